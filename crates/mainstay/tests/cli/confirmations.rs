@@ -1,6 +1,6 @@
 //! When a command asks for confirmation.
 
-use crate::support::{Said, mock_server, run, words};
+use crate::support::{CommandOutput, mock_server, run, words};
 use serde_json::{Value, json};
 
 const CLUSTER: &str = r#"{"id":"cl_1","name":"abc","project":"default","engine":"e","version":"1","mode":"single","status":"running","status_reason":null,"nodes":[],"protected":false,"auto_failover":true,"endpoints":{"read_write":{"host":"h","port":1,"url":"u"},"read_only":null},"allow_list":[],"created_at":"2026-01-01T00:00:00Z","deleted_at":null,"recoverability":{"to":null,"copies_verified":0,"copies":0,"last_drill_at":null,"last_drill_seconds":null,"sentence":"s"}}"#;
@@ -18,7 +18,7 @@ fn a_dangerous_verb_without_a_terminal_needs_yes() {
 
 /// Runs `disk free abc --replaced-data` against a disk with these uses. The server frees 2 bytes
 /// with the replaced data, otherwise 1.
-fn free_replaced_data(uses: Value, flags: &[&str]) -> Said {
+fn free_replaced_data(uses: Value, flags: &[&str]) -> CommandOutput {
     let disk = json!({ "path": "/", "total_bytes": 9, "free_bytes": 1, "used_percent": 90.0, "reserve_bytes": 0,
         "clusters": ["abc", "other"], "storages": [], "uses": uses });
     let server = mock_server(move |request| {

@@ -1,6 +1,6 @@
 //! Exit codes and messages when a server refuses, breaks off or does not answer.
 
-use crate::support::{command, mock_server, nobody, run, said, words};
+use crate::support::{command, decode_output, mock_server, run, unused_address, words};
 use std::{io::Read, net::TcpListener, process::Stdio, time::Duration};
 
 /// A server that gives every request one answer.
@@ -24,7 +24,7 @@ fn a_change_that_was_sent_and_not_answered_may_have_been_made() {
         (&closing, "cluster start abc", true),
         (&closing, "cluster start abc --dry-run", false),
         (&closing, "cluster list", false),
-        (&nobody(), "project create abc", false),
+        (&unused_address(), "project create abc", false),
     ];
     for (server, line, unknown) in table {
         let s = run(&[&words(line)[..], &["--server", server, "--token", "t"]].concat());
@@ -90,7 +90,7 @@ fn patience_ends_with_6_and_a_signal_with_130() {
     std::thread::sleep(Duration::from_millis(700));
     let pid = rustix::process::Pid::from_raw(child.id() as i32).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    let s = said(&child.wait_with_output().unwrap());
+    let s = decode_output(&child.wait_with_output().unwrap());
     assert!(s.code == 130, "{} {}", s.code, s.err);
     assert!(s.err.contains("interrupted"), "{} {}", s.code, s.err);
 }

@@ -1,11 +1,11 @@
 //! `latest` in place of the ID of a backup.
 
-use crate::support::{Said, mock_server, run, words};
+use crate::support::{CommandOutput, mock_server, run, words};
 use serde_json::{Value, json};
 
 /// Runs a command against a server that only answers which backup of `shop` is the latest. Also
 /// returns the other requests.
-fn run_with(status: u16, reply: &Value, line: &str) -> (Said, String) {
+fn run_with(status: u16, reply: &Value, line: &str) -> (CommandOutput, String) {
     let reply = reply.to_string();
     let (sender, requests) = std::sync::mpsc::channel::<String>();
     let server = mock_server(move |request| {
@@ -15,8 +15,8 @@ fn run_with(status: u16, reply: &Value, line: &str) -> (Said, String) {
         sender.send(request.into()).unwrap();
         (404, "{}".into())
     });
-    let said = run(&words(&format!("{line} --token t --server {server}")));
-    (said, requests.try_iter().collect())
+    let output = run(&words(&format!("{line} --token t --server {server}")));
+    (output, requests.try_iter().collect())
 }
 
 #[test]
@@ -35,10 +35,10 @@ fn it_is_the_backup_that_the_server_names() {
         "restore steps",
         download.as_str(),
     ] {
-        let (said, requests) =
+        let (output, requests) =
             run_with(200, &backup, &format!("{verb} latest --from-cluster shop"));
-        assert!(requests.contains("/backups/bk_2"), "{verb}: {requests} {}", said.err);
-        assert!(said.err.contains("using backup bk_2"), "{verb}: {requests} {}", said.err);
+        assert!(requests.contains("/backups/bk_2"), "{verb}: {requests} {}", output.err);
+        assert!(output.err.contains("using backup bk_2"), "{verb}: {requests} {}", output.err);
     }
 }
 
@@ -53,9 +53,9 @@ fn it_is_refused_where_it_needs_a_guess_or_could_delete_a_backup() {
         ("backup delete latest --from-cluster shop --yes", 2, "--from-cluster"),
         ("backup unpin latest --from-cluster shop", 2, "--from-cluster"),
     ] {
-        let (said, requests) = run_with(409, &problem, line);
-        assert!(said.code == code, "{line}: {} {}", said.code, said.err);
-        assert!(said.err.contains(why), "{line}: {} {}", said.code, said.err);
-        assert!(!requests.contains("/backups/"), "{line}: {} {}", said.code, said.err);
+        let (output, requests) = run_with(409, &problem, line);
+        assert!(output.code == code, "{line}: {} {}", output.code, output.err);
+        assert!(output.err.contains(why), "{line}: {} {}", output.code, output.err);
+        assert!(!requests.contains("/backups/"), "{line}: {} {}", output.code, output.err);
     }
 }

@@ -1,6 +1,6 @@
 //! The CLI with a real server that it finds by its data directory.
 
-use crate::support::{BIN, Said, command, said};
+use crate::support::{BIN, CommandOutput, command, decode_output};
 use std::{
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
@@ -51,8 +51,8 @@ impl Up {
             known["server"].as_str().unwrap().strip_prefix("http://").unwrap(),
         );
     }
-    fn ask(&self, args: &[&str]) -> Said {
-        said(
+    fn try_cli(&self, args: &[&str]) -> CommandOutput {
+        decode_output(
             &command(self.home.path())
                 .args(args)
                 .arg("--data-dir")
@@ -75,28 +75,31 @@ impl Drop for Up {
 #[test]
 fn a_server_of_this_machine_is_found_and_kept_to_one() {
     let up = Up::start();
-    let s = up.ask(&["cluster", "list", "--output", "json"]);
+    let s = up.try_cli(&["cluster", "list", "--output", "json"]);
     assert_eq!((s.code, s.out.trim()), (0, "[]"), "{}", s.err);
-    let s = up.ask(&["cluster", "list"]);
+    let s = up.try_cli(&["cluster", "list"]);
     assert!(s.code == 0, "{} {}", s.out, s.err);
     assert!(s.out.is_empty(), "{} {}", s.out, s.err);
     assert!(s.err.contains("no clusters"), "{} {}", s.out, s.err);
     for form in ["table", "json", "yaml"] {
-        let s = up.ask(&["storage", "list", "--output", form]);
+        let s = up.try_cli(&["storage", "list", "--output", form]);
         assert!(s.code == 0, "{form}: {} {}", s.out, s.err);
         assert!(s.out.contains("local"), "{form}: {} {}", s.out, s.err);
     }
-    assert_eq!(up.ask(&["cluster", "show", "nobody"]).code, 3);
-    assert_eq!(up.ask(&["cluster", "list", "--token", "mst_wrong"]).code, 5);
-    let s = up.ask(&["cluster", "create", "abc", "--engine", "x\x1b[0m", "--output", "json"]);
+    assert_eq!(up.try_cli(&["cluster", "show", "nobody"]).code, 3);
+    assert_eq!(up.try_cli(&["cluster", "list", "--token", "mst_wrong"]).code, 5);
+    let s = up.try_cli(&["cluster", "create", "abc", "--engine", "x\x1b[0m", "--output", "json"]);
     assert!(s.code == 2, "{} {}", s.code, s.err);
     assert!(s.out.is_empty(), "{} {}", s.code, s.err);
     assert!(!s.err.contains('\x1b'), "{} {}", s.code, s.err);
-    assert_eq!(up.ask(&["storage", "add", "Bad Name", "--kind", "local", "--path", "/x"]).code, 2);
-    let s = up.ask(&["audit", "verify"]);
+    assert_eq!(
+        up.try_cli(&["storage", "add", "Bad Name", "--kind", "local", "--path", "/x"]).code,
+        2
+    );
+    let s = up.try_cli(&["audit", "verify"]);
     assert_eq!(s.code, 0, "{}", s.err);
 
-    let second = said(
+    let second = decode_output(
         &command(up.home.path())
             .args(["up", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(&up.data)
@@ -110,7 +113,7 @@ fn a_server_of_this_machine_is_found_and_kept_to_one() {
 #[test]
 fn a_token_is_shown_once_and_a_key_written_once() {
     let up = Up::start();
-    let s = up.ask(&[
+    let s = up.try_cli(&[
         "token",
         "create",
         "nightly",
@@ -123,22 +126,25 @@ fn a_token_is_shown_once_and_a_key_written_once() {
     ]);
     let created: serde_json::Value = serde_json::from_str(&s.out).unwrap();
     let token = created["token"].as_str().unwrap();
-    assert_eq!(up.ask(&["cluster", "list", "--token", token]).code, 0);
+    assert_eq!(up.try_cli(&["cluster", "list", "--token", token]).code, 0);
     assert_eq!(
-        up.ask(&["storage", "add", "second", "--kind", "local", "--path", "/x", "--token", token])
-            .code,
+        up.try_cli(&[
+            "storage", "add", "second", "--kind", "local", "--path", "/x", "--token", token
+        ])
+        .code,
         5
     );
-    assert!(!up.ask(&["token", "list", "--output", "json"]).out.contains(token));
-    let of_project = up.ask(&["token", "list", "--project", "default"]).out;
+    assert!(!up.try_cli(&["token", "list", "--output", "json"]).out.contains(token));
+    let of_project = up.try_cli(&["token", "list", "--project", "default"]).out;
     assert!(of_project.contains("nightly"), "{of_project}");
     assert!(!of_project.contains("administrator"), "{of_project}");
-    assert_eq!(up.ask(&["token", "revoke", created["id"].as_str().unwrap()]).code, 0);
-    assert_eq!(up.ask(&["cluster", "list", "--token", token]).code, 5);
+    assert_eq!(up.try_cli(&["token", "revoke", created["id"].as_str().unwrap()]).code, 0);
+    assert_eq!(up.try_cli(&["cluster", "list", "--token", token]).code, 5);
 
     let file = up.home.path().join("recovery.key");
-    let key =
-        |up: &Up| up.ask(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
+    let key = |up: &Up| {
+        up.try_cli(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()])
+    };
     assert_eq!(key(&up).code, 0);
     let first = std::fs::read(&file).unwrap();
     assert!(first.len() > 24);
@@ -158,7 +164,7 @@ fn a_key_inside_the_data_directory_gets_a_warning() {
     {
         for (dir, warns) in [(up.data.as_path(), true), (up.home.path(), false)] {
             let file = dir.join(format!("saved.{name}"));
-            let s = up.ask(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>());
+            let s = up.try_cli(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>());
             assert_eq!(
                 (s.code, s.err.contains("inside the data directory")),
                 (0, warns),
@@ -197,7 +203,7 @@ fn a_waiting_verb_outlives_its_server() {
         let _ = lines.by_ref().find(is_step);
         up.fall_and_rise(Duration::from_millis(1500));
         let err = lines.collect::<Vec<_>>().join("\n");
-        let s = Said { err, ..said(&waiting.wait_with_output().unwrap()) };
+        let s = CommandOutput { err, ..decode_output(&waiting.wait_with_output().unwrap()) };
         let cluster: serde_json::Value =
             serde_json::from_str(&s.out).unwrap_or_else(|e| panic!("{e}: {} {}", s.code, s.err));
         assert!(s.code == 0, "{} {cluster}", s.code);
@@ -212,7 +218,7 @@ fn a_waiting_verb_outlives_its_server() {
 #[test]
 fn a_dry_run_does_nothing() {
     let up = Up::start();
-    let s = up.ask(&[
+    let s = up.try_cli(&[
         "storage",
         "add",
         "second",
@@ -226,16 +232,16 @@ fn a_dry_run_does_nothing() {
     ]);
     assert!(s.code == 0, "{} {}", s.out, s.err);
     assert!(s.out.contains("would add"), "{} {}", s.out, s.err);
-    let s = up.ask(&["token", "create", "abc", "--role", "viewer", "--dry-run"]);
+    let s = up.try_cli(&["token", "create", "abc", "--role", "viewer", "--dry-run"]);
     assert_eq!(s.code, 0);
-    assert!(!up.ask(&["storage", "list", "--output", "json"]).out.contains("second"));
-    assert!(!up.ask(&["token", "list", "--output", "json"]).out.contains("abc"));
+    assert!(!up.try_cli(&["storage", "list", "--output", "json"]).out.contains("second"));
+    assert!(!up.try_cli(&["token", "list", "--output", "json"]).out.contains("abc"));
 }
 
 #[test]
 fn a_token_is_revoked_by_its_name() {
     let up = Up::start();
-    let s = up.ask(&[
+    let s = up.try_cli(&[
         "token",
         "create",
         "ci",
@@ -247,7 +253,7 @@ fn a_token_is_revoked_by_its_name() {
         "JSON",
     ]);
     assert_eq!(s.code, 0, "{}", s.err);
-    let s = up.ask(&["token", "revoke", "ci", "--output", "json"]);
+    let s = up.try_cli(&["token", "revoke", "ci", "--output", "json"]);
     let token: serde_json::Value = serde_json::from_str(&s.out).unwrap();
     assert!(token["role"] == "owner", "{token}");
     assert!(token["expires_at"].is_null(), "{token}");
@@ -257,18 +263,18 @@ fn a_token_is_revoked_by_its_name() {
 #[test]
 fn messages_name_the_project() {
     let up = Up::start();
-    assert_eq!(up.ask(&["project", "create", "store"]).code, 0);
-    let s = up.ask(&["cluster", "show", "shop"]);
+    assert_eq!(up.try_cli(&["project", "create", "store"]).code, 0);
+    let s = up.try_cli(&["cluster", "show", "shop"]);
     assert!(s.code == 3, "{}", s.err);
     assert!(s.err.contains("in project default; choose another with --project"), "{}", s.err);
-    let s = up.ask(&["cluster", "list", "--project", "store"]);
+    let s = up.try_cli(&["cluster", "list", "--project", "store"]);
     assert!(s.err.contains("in project store"), "{}", s.err);
     assert!(s.err.contains("mainstay --project store cluster create"), "{}", s.err);
 
-    let s = up.ask(&["token", "create", "reader", "--role", "viewer", "--output", "json"]);
+    let s = up.try_cli(&["token", "create", "reader", "--role", "viewer", "--output", "json"]);
     let created: serde_json::Value = serde_json::from_str(&s.out).unwrap();
     assert_eq!(
-        up.ask(&["cluster", "list", "--token", created["token"].as_str().unwrap()]).err.trim(),
+        up.try_cli(&["cluster", "list", "--token", created["token"].as_str().unwrap()]).err.trim(),
         "no clusters"
     );
 }
@@ -280,7 +286,7 @@ fn the_first_sso_set_names_all_missing_options() {
         ("--name=Staff", "add --issuer, --client-id, --client-secret-file\n"),
         ("--client-id=mainstay", "add --issuer, --client-secret-file\n"),
     ] {
-        let s = up.ask(&["sso", "set", given]);
+        let s = up.try_cli(&["sso", "set", given]);
         assert_eq!(s.code, 2, "{given}: {}", s.err);
         assert!(s.err.contains(missing), "{given}: {}", s.err);
     }

@@ -1,4 +1,4 @@
-//! Runs the binary, and servers for it to talk to.
+//! Runs the binary, and starts mock servers for it to talk to.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -10,43 +10,45 @@ use std::{
 
 pub const BIN: &str = env!("CARGO_BIN_EXE_mainstay");
 
-pub struct Said {
+/// The exit code and the output of a command.
+pub struct CommandOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-pub fn said(output: &Output) -> Said {
-    let text = |b: &[u8]| String::from_utf8_lossy(b).into_owned();
-    Said {
+pub fn decode_output(output: &Output) -> CommandOutput {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    CommandOutput {
         code: output.status.code().unwrap_or(-1),
         out: text(&output.stdout),
         err: text(&output.stderr),
     }
 }
 
-/// No server, no token, no files of this machine's user.
+/// Returns the command line with an empty environment, so that it finds no server, token or user's
+/// file.
 pub fn command(home: &Path) -> Command {
-    let mut c = Command::new(BIN);
-    c.env_clear()
+    let mut cli = Command::new(BIN);
+    cli.env_clear()
         .env("HOME", home)
         .env("XDG_CONFIG_HOME", home)
         .env("XDG_DATA_HOME", home)
         .stdin(Stdio::null());
-    c
+    cli
 }
 
-pub fn run(args: &[&str]) -> Said {
+pub fn run(args: &[&str]) -> CommandOutput {
     let home = tempfile::tempdir().unwrap();
-    said(&command(home.path()).args(args).output().unwrap())
+    decode_output(&command(home.path()).args(args).output().unwrap())
 }
 
 pub fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// An address without a server.
-pub fn nobody() -> String {
+/// Returns a URL at which no server listens.
+pub fn unused_address() -> String {
     let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
     format!("http://127.0.0.1:{port}")
 }
@@ -77,9 +79,9 @@ fn respond(mut stream: TcpStream, reply: &impl Fn(&str) -> (u16, String)) {
             length = n.trim().parse().unwrap();
         }
     }
-    let mut sent = vec![0u8; length];
-    let _ = reader.read_exact(&mut sent);
-    request.push_str(&String::from_utf8_lossy(&sent));
+    let mut request_body = vec![0u8; length];
+    let _ = reader.read_exact(&mut request_body);
+    request.push_str(&String::from_utf8_lossy(&request_body));
     let (status, body) = reply(&request);
     let head = format!(
         "HTTP/1.1 {status} X\r\nContent-Type: application/problem+json\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",

@@ -1,6 +1,6 @@
 //! Wrong usage, and what the binary does without a server.
 
-use crate::support::{command, run, said, words};
+use crate::support::{command, decode_output, run, words};
 use std::{path::Path, process::Stdio};
 
 #[test]
@@ -89,7 +89,7 @@ fn a_reader_that_went_away_is_no_error() {
         .unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
-    let s = said(&output);
+    let s = decode_output(&output);
     assert!(s.code == 0, "{} {}", s.code, s.err);
     assert!(s.err.is_empty(), "{} {}", s.code, s.err);
 }

@@ -1,6 +1,6 @@
 //! What holds for every verb.
 
-use crate::support::{nobody, run, words};
+use crate::support::{run, unused_address, words};
 
 /// Every verb there is, with arguments that parse.
 const VERBS: &[&str] = &[
@@ -314,7 +314,7 @@ fn the_list_of_verbs_is_whole() {
 
 #[test]
 fn an_unreachable_server_is_7_for_every_verb() {
-    let server = nobody();
+    let server = unused_address();
     for line in VERBS {
         let s =
             run(&[&words(line)[..], &["--server", &server, "--token", "t", "--output", "json"]]

@@ -1,24 +1,25 @@
 //! The findings of `mainstay doctor` go when the commands that it prints are run.
 
-use crate::support::{Mainstay, said};
+use crate::support::{Mainstay, decode_output};
 use serde_json::Value;
 
 fn findings(m: &Mainstay) -> Vec<Value> {
-    let report = m.say(&["doctor"]);
+    let report = m.try_cli(&["doctor"]);
     assert_eq!(report.code, 9, "{report:?}");
     report.json()["findings"].as_array().unwrap().clone()
 }
 
-pub fn open(m: &Mainstay, code: &str) -> Option<Value> {
+/// Returns the finding with this code, if it is open.
+pub fn open_finding(m: &Mainstay, code: &str) -> Option<Value> {
     findings(m).into_iter().find(|finding| finding["code"] == code && finding["state"] == "open")
 }
 
 /// Runs the printed command in a shell, in a new directory, with a value for the placeholder
 /// `URL_SETTING`.
 pub fn run_remedy(m: &Mainstay, code: &str) {
-    let finding = open(m, code).unwrap_or_else(|| panic!("{code} is not open"));
+    let finding = open_finding(m, code).unwrap_or_else(|| panic!("{code} is not open"));
     let command = finding["objects"][0]["command"].as_str().unwrap();
-    let printed = said(m.command(&["doctor"]).output().unwrap());
+    let printed = decode_output(m.command(&["doctor"]).output().unwrap());
     assert!(printed.out.lines().any(|line| line.trim() == command), "{command}: {printed:?}");
     let section = format!("/docs/run/doctor#{code}");
     let is_link = |line: &str| line.starts_with("  manual: http") && line.ends_with(&section);
@@ -29,19 +30,19 @@ pub fn run_remedy(m: &Mainstay, code: &str) {
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", &line]).arg(mainstay.get_program()).current_dir(dir.path());
     shell.envs(mainstay.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let ran = said(shell.output().unwrap());
+    let ran = decode_output(shell.output().unwrap());
     assert_eq!(ran.code, 0, "{command}: {ran:?}");
 }
 
 fn mend(m: &Mainstay, code: &str) {
     run_remedy(m, code);
-    assert_eq!(open(m, code), None);
+    assert_eq!(open_finding(m, code), None);
 }
 
 #[test]
 fn the_printed_remedies_end_their_findings() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     m.cli(&["schedule", "pause", "cache"]);
     m.redis("cache", &["SET", "a", "1"]);
     m.cli(&["backup", "create", "cache"]);
@@ -64,9 +65,9 @@ fn the_printed_remedies_end_their_findings() {
         "--path",
         m.dir.join("second").to_str().unwrap(),
     ]);
-    assert!(open(&m, "no_offsite_storage").is_some(), "a directory is on this machine");
+    assert!(open_finding(&m, "no_offsite_storage").is_some(), "a directory is on this machine");
     for code in kits {
-        let finding = open(&m, code)
+        let finding = open_finding(&m, code)
             .unwrap_or_else(|| panic!("{code}: the kit does not name the new storage"));
         assert!(finding["objects"][0]["detail"].as_str().unwrap().ends_with("second"), "{finding}");
         mend(&m, code);
@@ -81,6 +82,8 @@ fn the_printed_remedies_end_their_findings() {
     }
     assert_eq!(m.cli(&["doctor"])["ready"], true);
     m.cli(&["doctor", "reopen", "no_host_failover", "cache"]);
-    assert!(open(&m, "no_host_failover").is_some());
-    assert!(said(m.command(&["status"]).output().unwrap()).out.contains("mainstay doctor"));
+    assert!(open_finding(&m, "no_host_failover").is_some());
+    assert!(
+        decode_output(m.command(&["status"]).output().unwrap()).out.contains("mainstay doctor")
+    );
 }

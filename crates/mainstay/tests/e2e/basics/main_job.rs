@@ -1,7 +1,7 @@
 //! The main workflow with the CLI and the engines' own clients: create, write, back up, damage, and
 //! restore in place and to a new cluster. Also reads the same storage with `restic`.
 
-use crate::support::{Mainstay, binary, files, said};
+use crate::support::{Mainstay, binary, decode_output, files};
 use mainstay_testkit::tripwire;
 use std::{path::PathBuf, process::Command};
 
@@ -79,7 +79,7 @@ fn redis_family() {
         "create",
         "kv-one",
         "--engine",
-        m.kv(),
+        m.redis_engine(),
         "--mode",
         "primary-replica",
         "--replicas",
@@ -99,9 +99,10 @@ fn redis_family() {
     assert_eq!(m.redis("kv-two", &["get", "k7"]), "v7");
 
     let file = m.dir.join("dump.rdb");
-    let download = m.say(&["backup", "download", &id, "--file", file.to_str().unwrap()]);
+    let download = m.try_cli(&["backup", "download", &id, "--file", file.to_str().unwrap()]);
     assert_eq!(download.code, 0, "{}", download.err);
-    let check = said(Command::new(check_rdb(m.kv())).arg(&file).output().unwrap());
+    let check =
+        decode_output(Command::new(check_rdb(m.redis_engine())).arg(&file).output().unwrap());
     assert!(check.code == 0, "{}", check.out);
     assert!(check.out.contains("50 keys read"), "{}", check.out);
 }
@@ -128,7 +129,7 @@ fn restic_reads_what_mainstay_wrote() {
     let snapshot = backup["copies"][0]["snapshot"].as_str().unwrap().to_string();
     let key = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
-    let again = m.say(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
+    let again = m.try_cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
     assert_ne!(again.code, 0, "an existing file is not overwritten");
 
     // Mainstay's own backups lie beside the cluster's.
@@ -139,7 +140,7 @@ fn restic_reads_what_mainstay_wrote() {
     let restic = |args: &[&str]| {
         let mut c = Command::new("restic");
         c.arg("-r").arg(repository).arg("--password-file").arg(&key).arg("--no-cache").args(args);
-        let s = said(c.env("HOME", &m.dir).output().unwrap());
+        let s = decode_output(c.env("HOME", &m.dir).output().unwrap());
         assert_eq!(s.code, 0, "restic {args:?}: {}", s.err);
         s.out
     };
@@ -152,8 +153,9 @@ fn restic_reads_what_mainstay_wrote() {
     );
     assert!(files(&target).iter().any(|f| f.ends_with("backup_label")));
     // A person reads the same commands from `backup show`.
-    let shown =
-        said(m.command(&["backup", "show", backup["id"].as_str().unwrap()]).output().unwrap());
+    let shown = decode_output(
+        m.command(&["backup", "show", backup["id"].as_str().unwrap()]).output().unwrap(),
+    );
     assert!(shown.out.contains("restic"), "{}", shown.out);
     assert!(shown.out.contains(&snapshot[..8]), "{}", shown.out);
     assert!(std::fs::metadata(binary()).is_ok());

@@ -1,11 +1,11 @@
 //! TLS at the endpoint, with the engines' own clients.
 
-use crate::support::{Mainstay, Said, said};
+use crate::support::{CommandOutput, Mainstay, decode_output};
 use mainstay_testkit::until;
 use std::process::{Command, Stdio};
 
-fn psql(url: &str, what: &str) -> Said {
-    said(
+fn psql(url: &str, what: &str) -> CommandOutput {
+    decode_output(
         Command::new("psql")
             .args([url, "-Atqc", what])
             .env("PGCONNECT_TIMEOUT", "12")
@@ -19,9 +19,9 @@ fn psql(url: &str, what: &str) -> Said {
 fn clients_speak_tls_and_verify_the_endpoint() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "books", "--engine", "postgres"]);
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     let ca = m.dir.join("ca.pem");
-    let pem = m.say(&["cluster", "ca-certificate"]);
+    let pem = m.try_cli(&["cluster", "ca-certificate"]);
     assert!(pem.code == 0, "{} {}", pem.out, pem.err);
     assert!(pem.out.starts_with("-----BEGIN CERTIFICATE-----"), "{} {}", pem.out, pem.err);
     std::fs::write(&ca, &pem.out).unwrap();
@@ -31,9 +31,9 @@ fn clients_speak_tls_and_verify_the_endpoint() {
     let tls = shown["tls_url"].as_str().expect("the endpoint offers TLS");
     let verified = tls.replace("ca.pem", ca.to_str().unwrap());
     for url in [verified.as_str(), &format!("{plain}?sslmode=require")] {
-        let said = psql(url, "\\conninfo");
-        assert!(said.code == 0, "{url}: {} {}", said.out, said.err);
-        assert!(said.out.contains("SSL connection"), "{url}: {} {}", said.out, said.err);
+        let output = psql(url, "\\conninfo");
+        assert!(output.code == 0, "{url}: {} {}", output.out, output.err);
+        assert!(output.out.contains("SSL connection"), "{url}: {} {}", output.out, output.err);
     }
     for url in [plain, &format!("{plain}?sslmode=disable")] {
         assert_eq!(psql(url, "select 'served'").out.trim(), "served", "{url}");

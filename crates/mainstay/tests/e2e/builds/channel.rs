@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fs};
 
 const SERVER: &str = "valkey-server";
 
-/// What the channel gains.
+/// The kinds of release that a test can publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
     /// The next patch version. It works, and its server reports that version.
@@ -24,7 +24,7 @@ pub enum Release {
 /// catalogue's build of Valkey 9.
 pub struct Channel {
     mirror: Mirror,
-    /// The newest version that it has.
+    /// The newest version in the channel.
     pub version: String,
     /// The catalogue's version.
     first_version: String,
@@ -34,7 +34,7 @@ pub struct Channel {
     records: BTreeMap<String, Value>,
 }
 
-/// Name, version and build string.
+/// Returns the name, the version and the build string of a package's path.
 fn parts(path: &str) -> [&str; 3] {
     let file = path.split_once('/').unwrap().1.strip_suffix(".conda").unwrap();
     let reversed: Vec<&str> = file.rsplitn(3, '-').collect();
@@ -71,12 +71,13 @@ impl Channel {
         &self.mirror.url
     }
 
-    /// For faults of the network.
+    /// Returns the mirror, with which a test can inject network faults.
     pub fn mirror(&self) -> &Mirror {
         &self.mirror
     }
 
-    /// Returns the version that a build of the channel's newest packages has.
+    /// Publishes a release, and returns the version that a build of the channel's newest packages
+    /// has.
     pub fn publish(&mut self, release: Release) -> String {
         let wanted = if release == Release::Library { "ca-certificates" } else { SERVER };
         let (path, package) =
@@ -107,7 +108,7 @@ impl Channel {
         next
     }
 
-    /// The server depends on all other packages.
+    /// Adds a package and updates the index. The server depends on all other packages.
     fn add(&mut self, path: &str, package: Vec<u8>) {
         let [name, version, build] = parts(path);
         let others = self
@@ -123,10 +124,11 @@ impl Channel {
         self.records.insert(path.into(), record);
         self.mirror.put(path, package);
         for folder in ["linux-64/", "noarch/"] {
-            let here = self.records.iter().filter_map(|(path, record)| {
+            let folder_records = self.records.iter().filter_map(|(path, record)| {
                 Some((path.strip_prefix(folder)?.to_string(), record.clone()))
             });
-            let index = json!({ "packages": {}, "packages.conda": here.collect::<Map<_, _>>() });
+            let index =
+                json!({ "packages": {}, "packages.conda": folder_records.collect::<Map<_, _>>() });
             self.mirror.put(&format!("{folder}repodata.json"), index.to_string().into_bytes());
         }
     }

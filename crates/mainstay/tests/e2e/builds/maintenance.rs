@@ -26,7 +26,7 @@ fn pass_window(m: &Mainstay, hours: i8, result: &str) {
         until_within(Duration::from_secs(240), "the window has its result", || {
             saw(last())["result"] == result
         });
-        clients::runs(m, name, nodes);
+        clients::wait_until_running(m, name, nodes);
     }
 }
 
@@ -60,7 +60,7 @@ fn a_window_takes_back_a_broken_build_and_applies_the_next() {
     let broken = channel.publish(Release::Broken);
     pass_window(&m, 3, "failed");
     for (name, load) in &loads {
-        load.more(20);
+        load.wait_for_writes(20);
         serves(&m, name, &first);
         until("the alert names the build", || {
             saw(alerts(&m, name))
@@ -73,7 +73,7 @@ fn a_window_takes_back_a_broken_build_and_applies_the_next() {
     let patched = channel.publish(Release::Patch);
     pass_window(&m, 5, "done");
     for (name, load) in loads {
-        load.more(20);
+        load.wait_for_writes(20);
         serves(&m, name, &patched);
         let acknowledged = load.end();
         let keys = m.redis(name, &["keys", "w:*"]);

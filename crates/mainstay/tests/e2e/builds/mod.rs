@@ -5,12 +5,13 @@ mod maintenance;
 mod updates;
 
 use crate::{
-    storage::recover::Kept,
+    storage::recover::RecoveryStorage,
     support::{
-        Mainstay, Said, binary,
+        CommandOutput, Mainstay, binary,
         clients::{self, Client},
+        decode_output,
         fleet::Fleet,
-        lose, said,
+        lose_data_dir,
     },
 };
 use mainstay_testkit::{
@@ -32,9 +33,9 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[track_caller]
-fn refused(said: Said, code: i32, text: &str) {
-    assert!(said.code == code, "{said:?}");
-    assert!(said.err.contains(text), "{said:?}");
+fn assert_refused(output: CommandOutput, code: i32, text: &str) {
+    assert!(output.code == code, "{output:?}");
+    assert!(output.err.contains(text), "{output:?}");
 }
 
 /// The directories of builds, complete or not.
@@ -53,7 +54,7 @@ fn tar(args: &[&str], dir: &Path) {
 
 pub fn bundle(dir: &Path, engine: &str) -> PathBuf {
     let file = dir.join("engines.tar");
-    let made = said(
+    let made = decode_output(
         Command::new(binary())
             .args(["engine", "bundle", engine, "--file"])
             .arg(&file)
@@ -82,15 +83,15 @@ fn mirror() -> Mirror {
 #[test]
 fn a_missing_engine_is_offered_pinned_and_recovered() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let create = "cluster create cache --engine valkey --version 9 --replicas 1";
-    refused(m.say(&words(create)), 2, "repeat this command with --yes");
-    refused(
-        m.say(&words(&format!("{create} --yes --no-install"))),
+    assert_refused(m.try_cli(&words(create)), 2, "repeat this command with --yes");
+    assert_refused(
+        m.try_cli(&words(&format!("{create} --yes --no-install"))),
         2,
         "mainstay engine install valkey@9.",
     );
-    refused(m.say(&words(&format!("{create} --yes --plan nothing"))), 2, "plan");
+    assert_refused(m.try_cli(&words(&format!("{create} --yes --plan nothing"))), 2, "plan");
     assert_eq!(m.cli(&words(&format!("{create} --yes --dry-run")))["kind"], "install_engine");
     assert_eq!(directories(&m.data()), [""; 0]);
 
@@ -102,14 +103,14 @@ fn a_missing_engine_is_offered_pinned_and_recovered() {
     );
     m.redis("cache", &["set", "a", "kept"]);
     assert_eq!(m.cli(&words("backup create cache --storage second"))["engine_build"], build);
-    refused(m.say(&words("engine remove valkey@9")), 4, "cluster cache");
+    assert_refused(m.try_cli(&words("engine remove valkey@9")), 4, "cluster cache");
 
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let planned = kept.recovered(&m.data(), &["--cluster", "cache", "--dry-run"]);
     assert!(planned.code == 0, "{planned:?}");
     assert!(planned.out.contains("Valkey 9."), "{planned:?}");
     assert!(!m.data().exists(), "{planned:?}");
-    refused(kept.recovered(&m.data(), &["--cluster", "cache"]), 4, "--yes");
+    assert_refused(kept.recovered(&m.data(), &["--cluster", "cache"]), 4, "--yes");
     let back = kept.recovered(&m.data(), &["--cluster", "cache", "--yes"]);
     assert_eq!((back.code, &back.json()["build"]), (0, &cluster["build"]), "{back:?}");
     m.up();
@@ -130,9 +131,9 @@ fn the_recovery_of_a_machine_installs_the_build() {
     m.cli(&words("backup create cache"));
     m.cli(&words("backup control-plane --now"));
     let builds = directories(&m.data());
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
-    let back = said(
+    let back = decode_output(
         Command::new(binary())
             .args(words("recover --all --yes --key"))
             .arg(kit)
@@ -153,13 +154,13 @@ fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
     m.redis("cache", &["set", "a", "kept"]);
     let home = m.data().join("engines").join(directories(&m.data()).remove(0));
     fs::remove_file(home.join("usr/bin/valkey-server")).unwrap();
-    refused(m.say(&words("engine verify")), 8, "mainstay engine install valkey@9.");
-    assert!(m.say(&words("engine install valkey 9")).err.contains("repaired 1 file"));
+    assert_refused(m.try_cli(&words("engine verify")), 8, "mainstay engine install valkey@9.");
+    assert!(m.try_cli(&words("engine install valkey 9")).err.contains("repaired 1 file"));
     assert_eq!(m.cli(&words("engine verify valkey"))[0]["state"], "intact");
 
     m.cli(&words("backup create cache"));
     assert_eq!(
-        said(
+        decode_output(
             Command::new(binary())
                 .args(["down", "--engines", "--data-dir"])
                 .arg(m.data())
@@ -169,15 +170,15 @@ fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
         .code,
         0
     );
-    m.ended();
+    m.wait_for_exit();
     fs::remove_dir_all(&home).unwrap();
     m.up();
     until("the node runs with the build installed again", || {
         saw(m.credentials("cache").redis(&["get", "a"])).out.trim() == "kept"
     });
 
-    clients::change(&m, &words("cluster delete cache --yes"));
-    refused(m.say(&words("engine remove valkey")), 4, "backup bk_");
+    clients::run_when_unlocked(&m, &words("cluster delete cache --yes"));
+    assert_refused(m.try_cli(&words("engine remove valkey")), 4, "backup bk_");
     m.cli(&words("cluster delete cache --now --yes"));
     m.cli(&words("engine remove valkey"));
     assert_eq!(
@@ -191,7 +192,7 @@ fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
 
 #[test]
 fn postgres_keeps_its_build_until_it_is_upgraded() {
-    let Some(m) = clients::with("postgresql17") else { return };
+    let Some(m) = clients::start_with_engine("postgresql17") else { return };
     let package = m.cli(&words("cluster create old --engine postgres --version 17 --yes"));
     assert_eq!((&package["build"], directories(&m.data()).len()), (&Value::Null, 0));
     let version =
@@ -214,8 +215,8 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     m.cli(&words("cluster restart shop"));
     assert_eq!(m.psql("shop", "show server_version"), version);
 
-    refused(m.say(&words("cluster upgrade old")), 4, "--to 18.");
-    refused(m.say(&words("cluster upgrade old --to 18 --yes")), 4, "backup create old");
+    assert_refused(m.try_cli(&words("cluster upgrade old")), 4, "--to 18.");
+    assert_refused(m.try_cli(&words("cluster upgrade old --to 18 --yes")), 4, "backup create old");
     assert_eq!(directories(&m.data()).len(), 1);
     assert!(
         m.cli(&words("cluster upgrade shop --to 18 --yes"))["version"]
@@ -234,18 +235,22 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     let backup = m.cli(&words("backup create shop"));
     assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
     m.cli(&words("cluster create plain --engine postgres --version 18.6+f801a7a6da25"));
-    refused(
-        m.say(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "plain", "--yes"]),
+    assert_refused(
+        m.try_cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "plain", "--yes"]),
         2,
         "upgrade plain --with postgis",
     );
-    refused(
-        m.say(&words("cluster upgrade shop --with nothing --yes")),
+    assert_refused(
+        m.try_cli(&words("cluster upgrade shop --with nothing --yes")),
         2,
         "extensions: pgvector, postgis",
     );
-    refused(m.say(&words("engine remove postgres@18")), 4, "several builds");
-    refused(m.say(&words("engine remove postgres@17")), 4, "the undo of the upgrade of shop");
+    assert_refused(m.try_cli(&words("engine remove postgres@18")), 4, "several builds");
+    assert_refused(
+        m.try_cli(&words("engine remove postgres@17")),
+        4,
+        "the undo of the upgrade of shop",
+    );
 }
 
 #[test]
@@ -263,7 +268,7 @@ fn postgres_16_works_without_icu() {
         "completed"
     );
     assert_eq!(m.psql("copy", "select v, 'Z' < 'a', upper('ä') from v"), "[1,2]|t|Ä");
-    let german = m.say(&words(&format!("{create} german --locale de")));
+    let german = m.try_cli(&words(&format!("{create} german --locale de")));
     assert!(german.code != 0, "{german:?}");
     assert!(german.err.contains("has no ICU"), "{german:?}");
 }
@@ -274,7 +279,7 @@ fn a_cluster_moves_from_a_package_to_a_build_with_a_rehearsal() {
         tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o755)).tempdir().unwrap();
     let package = dir.path().join("package");
     assert_eq!(
-        said(
+        decode_output(
             Command::new(binary())
                 .args(words("engine install postgres@17 --into"))
                 .arg(&package)
@@ -312,7 +317,7 @@ fn is_restored(parent: &Path, create: &str) -> Mainstay {
 }
 
 fn survives_restore(m: &Mainstay, cluster: &str) {
-    let client = Client::of(m, cluster);
+    let client = Client::for_cluster(m, cluster);
     let written = BTreeSet::from([1, 2, 3]);
     written.iter().for_each(|n| until("it takes a write", || client.write(*n)));
     let backup = m.cli(&["backup", "create", cluster]);
@@ -323,7 +328,7 @@ fn survives_restore(m: &Mainstay, cluster: &str) {
     );
     // Backups of a running RabbitMQ have no messages.
     if backup["engine"] != "rabbitmq" {
-        Client::of(m, "copy").has(&written);
+        Client::for_cluster(m, "copy").assert_contains(&written);
     }
     assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
     m.cli(&["engine", "verify"]);
@@ -334,7 +339,7 @@ fn mysql_is_restored() {
     let parent = with_space();
     let m = is_restored(parent.path(), "--engine mysql --version 8.4 --replicas 1");
     assert_eq!(
-        Client::of(&m, "one").mysql("SELECT @@collation_database").unwrap().trim(),
+        Client::for_cluster(&m, "one").mysql("SELECT @@collation_database").unwrap().trim(),
         "utf8mb4_0900_ai_ci"
     );
 }
@@ -352,14 +357,14 @@ fn a_failed_download_installs_nothing() {
     let closed = format!("http://127.0.0.1:{}", mainstay_testkit::reserve_port([127, 0, 0, 1]));
     let proxy = format!("http_proxy={}", mirror.url);
     let offline = Mainstay::start_with(&["--engine-mirror", &closed]);
-    refused(
-        offline.say(&words("cluster create cache --engine valkey --version 9 --yes")),
+    assert_refused(
+        offline.try_cli(&words("cluster create cache --engine valkey --version 9 --yes")),
         1,
         "engine bundle",
     );
     assert_eq!(offline.cli(&["cluster", "list"]), serde_json::json!([]));
-    refused(offline.say(&words("engine install valkey@3")), 2, "it has 9.");
-    refused(offline.say(&words("engine install kafka")), 2, "--from FILE");
+    assert_refused(offline.try_cli(&words("engine install valkey@3")), 2, "it has 9.");
+    assert_refused(offline.try_cli(&words("engine install kafka")), 2, "--from FILE");
 
     let m = Mainstay::start_through(
         &["env", "-u", "no_proxy", "-u", "NO_PROXY", &proxy],
@@ -371,7 +376,7 @@ fn a_failed_download_installs_nothing() {
         (Fault::CutWithoutRanges, 1, "cannot download Valkey 9"),
     ] {
         mirror.set(fault);
-        refused(m.say(&words("engine install valkey")), code, text);
+        assert_refused(m.try_cli(&words("engine install valkey")), code, text);
         assert_eq!(directories(&m.data()), [""; 0]);
     }
     mirror.set(Fault::Cut);
@@ -424,7 +429,7 @@ fn an_install_goes_on_after_a_kill_at_each_step() {
 fn a_full_or_noexec_disk_is_named() {
     let Some(disk) = Disk::mount("btrfs", 400) else { return };
     let m = Mainstay::start_in(&disk.path());
-    refused(m.say(&words("engine install postgres --with postgis")), 1, "MiB are free");
+    assert_refused(m.try_cli(&words("engine install postgres --with postgis")), 1, "MiB are free");
     // An upload stops before it takes the last space from the databases.
     let filler = disk.path().join("filler");
     let large = tempfile::NamedTempFile::new().unwrap();
@@ -438,8 +443,8 @@ fn a_full_or_noexec_disk_is_named() {
             .success()
     );
     large.as_file().set_len(1 << 20).unwrap();
-    refused(
-        m.say(&["engine", "install", "--from", large.path().to_str().unwrap()]),
+    assert_refused(
+        m.try_cli(&["engine", "install", "--from", large.path().to_str().unwrap()]),
         1,
         "the upload needs",
     );
@@ -452,7 +457,7 @@ fn a_full_or_noexec_disk_is_named() {
             .unwrap()
             .success()
     );
-    refused(m.say(&words("engine install valkey")), 1, "noexec");
+    assert_refused(m.try_cli(&words("engine install valkey")), 1, "noexec");
     assert_eq!(directories(&m.data()), [""; 0]);
 }
 
@@ -482,7 +487,7 @@ fn hosts_without_internet_get_the_build_from_the_first() {
 /// No release can be downloaded in tests, so the programs that tests use are packed in its layout:
 /// `layout` has the expressions of `tar --transform` for that.
 fn archive_is_restored(engine: &str, paths: &[&str], layout: &str) {
-    let source = clients::project().join(".deps").join(engine);
+    let source = clients::repository_root().join(".deps").join(engine);
     if !source.exists() {
         return mainstay_testkit::missing(engine);
     }

@@ -1,12 +1,13 @@
 //! Builds that no catalogue has.
 
 use super::{
+    assert_refused,
     channel::{Channel, Release},
-    refused, words,
+    words,
 };
 use crate::{
-    storage::recover::Kept,
-    support::{Mainstay, lose},
+    storage::recover::RecoveryStorage,
+    support::{Mainstay, lose_data_dir},
 };
 use mainstay_testkit::builds::Fault;
 use serde_json::json;
@@ -15,7 +16,7 @@ use serde_json::json;
 fn a_new_release_is_found_installed_and_recovered() {
     let mut channel = Channel::start();
     let mut m = Mainstay::start_with(&["--engine-mirror", channel.url()]);
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let first = m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));
     m.redis("cache", &["set", "a", "kept"]);
     let known = || m.cli(&words("engine list --available")).as_array().unwrap().len();
@@ -48,7 +49,7 @@ fn a_new_release_is_found_installed_and_recovered() {
 
     // The backup's build comes back, and not the channel's newest.
     channel.publish(Release::Broken);
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let back = kept
         .recovered(&m.data(), &["--cluster", "cache", "--yes", "--engine-mirror", channel.url()]);
     assert_eq!(back.code, 0, "{back:?}");
@@ -63,15 +64,15 @@ fn a_bad_channel_changes_nothing() {
     let m = Mainstay::start_with(&["--engine-mirror", channel.url()]);
     let listed = m.cli(&words("engine list --available"));
     let version = channel.publish(Release::Patch);
-    let update = || m.say(&words("engine update valkey"));
+    let update = || m.try_cli(&words("engine update valkey"));
 
     channel
         .mirror()
         .put(&format!("linux-64/valkey-server-{version}-h0_0.conda"), vec![0; 64 << 20]);
-    refused(update(), 1, "is larger than");
+    assert_refused(update(), 1, "is larger than");
     channel.mirror().put("linux-64/repodata.json", b"<html>Sign in</html>".to_vec());
-    refused(update(), 8, "index of linux-64 is invalid");
+    assert_refused(update(), 8, "index of linux-64 is invalid");
     channel.mirror().set(Fault::Status(503));
-    refused(update(), 1, "cannot read the channel");
+    assert_refused(update(), 1, "cannot read the channel");
     assert_eq!(m.cli(&words("engine list --available")), listed);
 }

@@ -3,8 +3,8 @@
 
 use crate::support::{
     Mainstay,
-    clients::{curl, project, stubbed},
-    said,
+    clients::{curl, repository_root, stub_engine_dir},
+    decode_output,
 };
 use mainstay_testkit::{servers::Moto, until};
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl Drop for Server {
 }
 
 fn unpacked(name: &str) -> Option<PathBuf> {
-    project()
+    repository_root()
         .join(".deps")
         .join(name)
         .canonicalize()
@@ -65,15 +65,16 @@ fn follow_steps(m: &Mainstay, backup: &Value, dir: &Path, own: &str, without: &s
         .envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))))
         .env("no_proxy", "*")
         .env("CURL_HOME", dir);
-    let done =
-        said(shell.args(["-eo", "pipefail", "-c", &script]).current_dir(dir).output().unwrap());
+    let done = decode_output(
+        shell.args(["-eo", "pipefail", "-c", &script]).current_dir(dir).output().unwrap(),
+    );
     assert_eq!(done.code, 0, "{script}\n{}\n{}", done.out, done.err);
 }
 
 #[test]
 fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let Some(etcd) = unpacked("etcd") else { return };
-    let stub = stubbed(
+    let stub = stub_engine_dir(
         "rke2",
         &["etcd", "etcdctl", "etcdutl"].map(|name| (name, etcd.join("usr/bin").join(name))),
     );
@@ -93,7 +94,7 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
         ]))
     };
     let keys = |args: &[&str]| {
-        said(
+        decode_output(
             Command::new(bin.join("etcdctl"))
                 .current_dir(&data)
                 .arg("--endpoints=unix://client:0")
@@ -108,7 +109,9 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let m = Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]);
     keys(&["put", "/registry/pods/web", "kept"]);
     assert!(
-        m.say(&["cluster", "create", "kube", "--engine", "rke2"]).err.contains("cluster attach")
+        m.try_cli(&["cluster", "create", "kube", "--engine", "rke2"])
+            .err
+            .contains("cluster attach")
     );
     let dir = format!("data_dir={}", data.display());
     let url = format!("url=https://{host}:{port}");
@@ -138,14 +141,14 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
         &["node", "add", "kube"],
         &["cluster", "credentials", "kube"],
     ] {
-        assert!(m.say(refused).err.contains("is attached"), "{refused:?}");
+        assert!(m.try_cli(refused).err.contains("is attached"), "{refused:?}");
     }
     for refused in [&["restore", "run", id, "--new", "copy", "--yes"][..], &["backup", "test", id]]
     {
-        assert!(m.say(refused).err.contains("restore steps"), "{refused:?}");
+        assert!(m.try_cli(refused).err.contains("restore steps"), "{refused:?}");
     }
     std::fs::write(data.join("server/token"), "another").unwrap();
-    assert!(m.say(&["backup", "create", "kube"]).err.contains("does not open the snapshot"));
+    assert!(m.try_cli(&["backup", "create", "kube"]).err.contains("does not open the snapshot"));
 
     drop(server);
     assert_eq!(m.cli(&["cluster", "show", "kube"])["status"], "unreachable");
@@ -162,8 +165,12 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let _server = start();
     assert!(keys(&["get", "/registry/pods/web"]).contains("kept"));
     m.cli(&["cluster", "delete", "kube", "--yes"]);
-    assert!(keys(&["get", "/registry/pods/web"]).contains("kept"), "{:?}", m.remnants());
-    assert!(m.remnants().is_empty(), "{:?}", m.remnants());
+    assert!(
+        keys(&["get", "/registry/pods/web"]).contains("kept"),
+        "{:?}",
+        m.node_and_tmp_entries()
+    );
+    assert!(m.node_and_tmp_entries().is_empty(), "{:?}", m.node_and_tmp_entries());
 }
 
 /// The calls of one backup, in Camunda's order.
@@ -238,7 +245,7 @@ impl Camunda {
         };
         until("OpenSearch listens", || address().is_some());
         let search = format!("http://{}", address()?);
-        let stub = project().join("tests/stubs/camunda").canonicalize().unwrap();
+        let stub = repository_root().join("tests/stubs/camunda").canonicalize().unwrap();
         let repository =
             json!({ "type": "fs", "settings": { "location": at("repository") } }).to_string();
         until("it has the repository", || {
@@ -291,7 +298,7 @@ impl Camunda {
         found["hits"]["hits"].as_array().unwrap().iter().map(|hit| hit["_id"].clone()).collect()
     }
 
-    fn attach(&self, m: &Mainstay, more: &[&str]) -> crate::support::Said {
+    fn attach(&self, m: &Mainstay, more: &[&str]) -> crate::support::CommandOutput {
         let url = &self.url;
         let dir = self.dir.path().display();
         std::fs::write(self.dir.path().join("password"), "s3cret\n").unwrap();
@@ -299,7 +306,7 @@ impl Camunda {
             "cluster attach flows --engine camunda --set url={url}/ --set search_url={url}/search --set repository=camunda \
              --set store_dir={dir}/store --set repository_dir={dir}/repository/ --username backup --password-file {dir}/password"
         );
-        m.say(&[&all.split_whitespace().collect::<Vec<_>>(), more].concat())
+        m.try_cli(&[&all.split_whitespace().collect::<Vec<_>>(), more].concat())
     }
 }
 
@@ -328,12 +335,12 @@ fn refuses_what_would_not_restore(m: &Mainstay, camunda: &Camunda) {
         ("zeebe", "Zeebe is FAILED"),
     ] {
         camunda.stub(json!({ "fail": fail }));
-        let refused = m.say(&["backup", "create", "flows"]);
+        let refused = m.try_cli(&["backup", "create", "flows"]);
         assert!(refused.err.contains(why), "{}", refused.err);
         assert!(camunda.stub(json!({ "fail": "" }))["paused"] == false, "{}", refused.err);
     }
     camunda.stub(json!({ "fail": "resume" }));
-    assert!(m.say(&["backup", "create", "flows"]).err.contains("resuming exporting"));
+    assert!(m.try_cli(&["backup", "create", "flows"]).err.contains("resuming exporting"));
     assert!(
         m.cli(&["cluster", "show", "flows"])["status_reason"]
             .as_str()
@@ -402,7 +409,7 @@ fn a_backup_of_camunda_is_whole_or_none_and_exporting_goes_on() {
         (backup["copies"].as_array().unwrap().len(), &backup["engine_version"]),
         (2, &json!("8.8.3"))
     );
-    assert!(m.say(&["backup", "create", "flows"]).err.contains("one manual backup an hour"));
+    assert!(m.try_cli(&["backup", "create", "flows"]).err.contains("one manual backup an hour"));
 
     camunda.start_process("second");
     std::fs::remove_file(dir.join("state")).unwrap();
@@ -438,10 +445,10 @@ fn refuses_what_it_cannot_read(m: &Mainstay, camunda: &Camunda, s3_url: &str) ->
     let key = camunda.dir.path().join("key");
     let mut settings: Vec<String> = vec![];
     let mut refused = |why: &str, then: &[&str]| {
-        let said = camunda.attach(m, &settings.iter().map(String::as_str).collect::<Vec<_>>());
-        assert!(said.code != 0, "{why}: {}", said.err);
-        assert!(said.err.contains(why), "{why}: {}", said.err);
-        assert!(!said.err.contains(SECRET_KEY), "{why}: {}", said.err);
+        let output = camunda.attach(m, &settings.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(output.code != 0, "{why}: {}", output.err);
+        assert!(output.err.contains(why), "{why}: {}", output.err);
+        assert!(!output.err.contains(SECRET_KEY), "{why}: {}", output.err);
         settings.extend(then.iter().flat_map(|setting| ["--set".to_string(), setting.to_string()]));
     };
     camunda.stub(json!({ "tenants": ["default", "risk"] }));
@@ -511,7 +518,7 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
         (json!({ "lose": "^$", "prefix": "absent-" }), "without any index"),
     ] {
         camunda.stub(set);
-        let refused = m.say(&["backup", "create", "flows"]);
+        let refused = m.try_cli(&["backup", "create", "flows"]);
         assert!(refused.err.contains(why), "{why}: {}", refused.err);
     }
     // More than one request reads.

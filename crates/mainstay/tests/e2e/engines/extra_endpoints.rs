@@ -2,9 +2,9 @@
 //! with `clickhouse-driver`.
 
 use crate::support::{
-    Mainstay, Said,
-    clients::{change, restore, with},
-    said,
+    CommandOutput, Mainstay,
+    clients::{restore, run_when_unlocked, start_with_engine},
+    decode_output,
 };
 use serde_json::Value;
 use std::{net::TcpStream, process::Command};
@@ -24,7 +24,7 @@ fn create_and_turn_on(m: &Mainstay, engine: &str) -> (String, u16) {
     assert!(before["extra"]["title"].is_string(), "{before}");
     assert!(before["extra"]["endpoint"].is_null(), "{before}");
     assert!(login(m).is_null());
-    change(m, &["cluster", "extra-endpoint", "shop", "on"]);
+    run_when_unlocked(m, &["cluster", "extra-endpoint", "shop", "on"]);
     let after = m.cli(&["cluster", "show", "shop"])["endpoints"].clone();
     assert_eq!(after["read_write"], before["read_write"]);
     let endpoint = &after["extra"]["endpoint"];
@@ -42,7 +42,7 @@ fn text(value: &Value) -> String {
 
 fn ca_certificate(m: &Mainstay) -> tempfile::NamedTempFile {
     let ca = tempfile::NamedTempFile::new().unwrap();
-    let pem = m.say(&["cluster", "ca-certificate"]);
+    let pem = m.try_cli(&["cluster", "ca-certificate"]);
     std::fs::write(ca.path(), pem.out).unwrap();
     ca
 }
@@ -52,13 +52,13 @@ fn status(url: &str, more: &[&str]) -> String {
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--noproxy", "*", "--max-time", "20", "--output", "/dev/null"]);
     curl.args(["--write-out", "%{http_code}", url]).args(more);
-    said(curl.output().unwrap()).out
+    decode_output(curl.output().unwrap()).out
 }
 
-fn native(url: &str, sql: &str) -> Said {
+fn native(url: &str, sql: &str) -> CommandOutput {
     let mut python = Command::new("/usr/bin/python3");
     python.args(["-c", NATIVE_CLIENT, sql]).env("CLIENT_URL", url);
-    said(python.output().unwrap())
+    decode_output(python.output().unwrap())
 }
 
 #[track_caller]
@@ -75,7 +75,7 @@ fn assert_refused(url: &str, reason: &str) {
 
 #[test]
 fn rabbitmqs_management_page_is_behind_the_allow_list_and_tls() {
-    let Some(m) = with("rabbitmq") else { return };
+    let Some(m) = start_with_engine("rabbitmq") else { return };
     let (host, port) = create_and_turn_on(&m, "rabbitmq");
     let page = format!("http://{host}:{port}");
     let whoami = format!("{}/api/whoami", text(&login(&m)["url"]));
@@ -83,16 +83,16 @@ fn rabbitmqs_management_page_is_behind_the_allow_list_and_tls() {
     assert_eq!(status(&whoami, &[]), "200");
     assert_eq!(status(&format!("{page}/api/whoami"), &["--user", "guest:guest"]), "401");
 
-    change(&m, &["db-user", "create", "shop", "worker", "--access", "owner"]);
+    run_when_unlocked(&m, &["db-user", "create", "shop", "worker", "--access", "owner"]);
     let worker = m.cli(&["db-user", "credentials", "shop", "worker"]);
     assert!(worker["extra"].is_null(), "it cannot log in there: {}", worker["extra"]);
 
     let allowed = ["--interface", ALLOWED];
-    change(&m, &["cluster", "allow", "shop", "--set", ALLOWED, "--yes"]);
+    run_when_unlocked(&m, &["cluster", "allow", "shop", "--set", ALLOWED, "--yes"]);
     assert_eq!(status(&whoami, &[]), NO_RESPONSE);
     assert_eq!(status(&whoami, &allowed), "200");
 
-    change(&m, &["cluster", "tls", "shop", "require", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "tls", "shop", "require", "--yes"]);
     assert_eq!(status(&whoami, &allowed), "403");
     let ca = ca_certificate(&m);
     let verified = ["--interface", ALLOWED, "--cacert", ca.path().to_str().unwrap()];
@@ -100,18 +100,18 @@ fn rabbitmqs_management_page_is_behind_the_allow_list_and_tls() {
     assert!(whoami.starts_with("https://"), "{whoami}");
     assert_eq!(status(&whoami, &verified), "200");
 
-    change(&m, &["cluster", "extra-endpoint", "shop", "off"]);
+    run_when_unlocked(&m, &["cluster", "extra-endpoint", "shop", "off"]);
     assert!(TcpStream::connect((host.as_str(), port)).is_err(), "{page} is still open");
 }
 
 #[test]
 fn clickhouses_native_protocol_follows_its_cluster() {
     let mut python = Command::new("/usr/bin/python3");
-    if said(python.args(["-c", "import clickhouse_driver"]).output().unwrap()).code != 0 {
+    if decode_output(python.args(["-c", "import clickhouse_driver"]).output().unwrap()).code != 0 {
         mainstay_testkit::missing("the package python3-clickhouse-driver is not installed");
         return;
     }
-    let Some(m) = with("clickhouse") else { return };
+    let Some(m) = start_with_engine("clickhouse") else { return };
     let (host, port) = create_and_turn_on(&m, "clickhouse");
     let url = text(&login(&m)["url"]);
     assert_answers(&url);
@@ -123,14 +123,14 @@ fn clickhouses_native_protocol_follows_its_cluster() {
     restore(&m, &backup, "--to", "shop");
     assert_answers(&url);
 
-    change(&m, &["cluster", "allow", "shop", "--set", ALLOWED, "--yes"]);
+    run_when_unlocked(&m, &["cluster", "allow", "shop", "--set", ALLOWED, "--yes"]);
     assert_refused(&url, "not in the allow-list");
-    change(&m, &["cluster", "allow", "shop", "--clear", "--yes"]);
-    change(&m, &["cluster", "tls", "shop", "require", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "allow", "shop", "--clear", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "tls", "shop", "require", "--yes"]);
     assert_refused(&url, "this cluster requires TLS");
     let ca = ca_certificate(&m);
     assert_answers(&format!("{}&ca_certs={}", text(&login(&m)["url"]), ca.path().display()));
 
-    change(&m, &["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
     assert!(TcpStream::connect((host.as_str(), port)).is_err(), "{host}:{port} is still open");
 }

@@ -2,24 +2,28 @@
 //! `make test` a stub of it.
 
 use crate::{
-    hosts::voting::{fleet_with, survives},
+    hosts::voting::{fleet_with, survives_host_loss},
     support::{
         Credentials, Mainstay,
-        clients::{change, curl, id_of, kill, restore, runs, stubbed, with},
-        fleet::{Fleet, placed},
+        clients::{
+            curl, kill_node, node_id, restore, run_when_unlocked, start_with_engine,
+            stub_engine_dir, wait_until_running,
+        },
+        fleet::{Fleet, placement},
     },
 };
 use mainstay_testkit::until;
 use serde_json::{Value, json};
 use std::process::Command;
 
+/// A client of Keycloak's admin API.
 pub(super) struct Admin {
     pub(super) url: String,
     pub(super) login: Credentials,
 }
 
 impl Admin {
-    pub(super) fn of(m: &Mainstay, cluster: &str) -> Admin {
+    pub(super) fn for_cluster(m: &Mainstay, cluster: &str) -> Admin {
         let login = m.credentials(cluster);
         Admin { url: format!("http://{}:{}", login.host, login.port), login }
     }
@@ -67,7 +71,7 @@ impl Admin {
         );
     }
 
-    /// With the user `ann`.
+    /// Creates a realm with the user `ann`.
     pub(super) fn add_realm(&self, realm: &str) {
         let ann = r#"{"username":"ann","enabled":true,"email":"a@example.com","firstName":"Ä","lastName":"N","credentials":[{"type":"password","value":"hers"}]}"#;
         self.change(
@@ -115,7 +119,7 @@ pub(super) fn servers(m: &Mainstay) -> Vec<i32> {
 
 /// An engine directory with the stub as the versions 26.0.1 and 26.0.2.
 pub(super) fn stub() -> tempfile::TempDir {
-    let dir = stubbed("keycloak", &[("java", "keycloak".into())]);
+    let dir = stub_engine_dir("keycloak", &[("java", "keycloak".into())]);
     for version in ["26.0.1", "26.0.2"] {
         let jars = dir.path().join(format!("opt/keycloak-{version}/lib/lib/main"));
         std::fs::create_dir_all(&jars).unwrap();
@@ -133,18 +137,18 @@ fn a_stub_is_upgraded_and_its_old_data_keeps_the_old_version() {
         m.cli(&["cluster", "show", cluster])["version"].as_str().unwrap().starts_with(version)
     };
     m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--version", "26.0.1"]);
-    let admin = Admin::of(&m, "login");
+    let admin = Admin::for_cluster(&m, "login");
     let backup = restores_a_deleted_realm(&m, &admin);
-    change(&m, &["cluster", "upgrade", "login", "--to", "26.0.2", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "upgrade", "login", "--to", "26.0.2", "--yes"]);
     assert!(admin.lets_ann_in("shop"));
     assert!(is_at("login", "26.0.2"));
-    let refused = m.say(&["restore", "plan", backup["id"].as_str().unwrap(), "--to", "login"]);
+    let refused = m.try_cli(&["restore", "plan", backup["id"].as_str().unwrap(), "--to", "login"]);
     assert!(refused.code != 0, "{}", refused.err);
     assert!(refused.err.contains("26.0.1"), "{}", refused.err);
     restore(&m, &backup, "--new", "copy");
-    assert!(Admin::of(&m, "copy").lets_ann_in("shop"));
+    assert!(Admin::for_cluster(&m, "copy").lets_ann_in("shop"));
     assert!(is_at("copy", "26.0.1"));
-    change(&m, &["cluster", "upgrade", "login", "--undo", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "upgrade", "login", "--undo", "--yes"]);
     assert!(admin.lets_ann_in("shop"));
     assert!(is_at("login", "26.0.1"));
 }
@@ -161,17 +165,17 @@ fn a_stub_follows_the_primary_and_the_password() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn the_server_has_a_deleted_realm_back_with_its_users_and_keys() {
-    let Some(m) = with("keycloak") else { return };
+    let Some(m) = start_with_engine("keycloak") else { return };
     m.cli(&["cluster", "create", "login", "--engine", "keycloak"]);
-    restores_a_deleted_realm(&m, &Admin::of(&m, "login"));
-    change(&m, &["cluster", "delete", "login", "--yes"]);
-    assert_eq!(m.remnants(), Vec::<String>::new());
+    restores_a_deleted_realm(&m, &Admin::for_cluster(&m, "login"));
+    run_when_unlocked(&m, &["cluster", "delete", "login", "--yes"]);
+    assert_eq!(m.node_and_tmp_entries(), Vec::<String>::new());
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn the_server_follows_the_primary_and_the_password() {
-    let Some(m) = with("keycloak") else { return };
+    let Some(m) = start_with_engine("keycloak") else { return };
     follows_the_primary_and_the_password(m);
 }
 
@@ -180,8 +184,12 @@ fn the_server_follows_the_primary_and_the_password() {
 fn the_server_keeps_its_realms_on_three_hosts() {
     let Some(mut fleet) = fleet_with(&["keycloak", "etcd"]) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
-    let is_whole =
-        |m: &Mainstay| (runs(m, "login", 3), until("it would survive", || survives(m, "login")));
+    let is_whole = |m: &Mainstay| {
+        (
+            wait_until_running(m, "login", 3),
+            until("it would survive", || survives_host_loss(m, "login")),
+        )
+    };
     m.cli(&[
         "cluster",
         "create",
@@ -193,29 +201,29 @@ fn the_server_keeps_its_realms_on_three_hosts() {
         "--hosts",
         "b,c,c",
     ]);
-    change(m, &["node", "move", "login", "login-3", "--host", "a", "--yes"]);
+    run_when_unlocked(m, &["node", "move", "login", "login-3", "--host", "a", "--yes"]);
     is_whole(m);
-    let admin = Admin::of(m, "login");
+    let admin = Admin::for_cluster(m, "login");
     admin.add_realm("first");
     let lost = std::time::Instant::now();
-    b.plug(false);
+    b.set_link_up(false);
     b.cut_power();
-    until("a replica takes over", || !placed(m, "login").contains("@b*"));
+    until("a replica takes over", || !placement(m, "login").contains("@b*"));
     until("users log in", || admin.lets_ann_in("first"));
     eprintln!("users log in {:.0?} after the host was lost", lost.elapsed());
-    b.plug(true);
+    b.set_link_up(true);
     b.start(m);
     is_whole(m);
 
-    if !placed(m, "login").contains("@c*") {
-        change(m, &["node", "promote", "login", "login-2", "--yes"]);
+    if !placement(m, "login").contains("@c*") {
+        run_when_unlocked(m, &["node", "promote", "login", "login-2", "--yes"]);
         is_whole(m);
     }
     admin.add_realm("second");
-    c.plug(false);
-    until("a replica takes over", || !placed(m, "login").contains("@c*"));
+    c.set_link_up(false);
+    until("a replica takes over", || !placement(m, "login").contains("@c*"));
     until("users log in", || admin.lets_ann_in("second"));
-    c.plug(true);
+    c.set_link_up(true);
     is_whole(m);
 
     admin.add_realm("third");
@@ -256,10 +264,10 @@ fn follows_the_primary_and_the_password(mut m: Mainstay) {
         "--set",
         "hostname=https://login.example.com",
     ]);
-    let admin = Admin::of(&m, "login");
+    let admin = Admin::for_cluster(&m, "login");
     assert_eq!(admin.issuer(), "https://login.example.com/realms/master");
     admin.add_realm("shop");
-    change(&m, &["node", "promote", "login", "login-2", "--yes"]);
+    run_when_unlocked(&m, &["node", "promote", "login", "login-2", "--yes"]);
     assert!(admin.lets_ann_in("shop"));
     assert!(servers(&m).len() == 1);
 
@@ -280,7 +288,7 @@ fn follows_the_primary_and_the_password(mut m: Mainstay) {
     let moment = jiff::Timestamp::now();
     admin.change("DELETE", "/shop", "");
     let restored = || {
-        m.say(&[
+        m.try_cli(&[
             "restore",
             "run",
             "--until",
@@ -295,31 +303,31 @@ fn follows_the_primary_and_the_password(mut m: Mainstay) {
             == 0
     };
     until("the archive has that moment", restored);
-    let copy = Admin::of(&m, "copy");
+    let copy = Admin::for_cluster(&m, "copy");
     assert!(copy.lets_ann_in("shop"));
     assert!(copy.lets_ann_in("later"));
     assert!(copy.token("master", "admin", &admin.login.password).is_none());
     copy.bearer();
     let issuer = copy.issuer().to_string();
     assert!(!issuer.contains("login.example.com"), "{issuer}");
-    change(&m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
 
     admin.lock_out();
     assert!(admin.token("master", "admin", &admin.login.password).is_none());
     let status = || m.cli(&["cluster", "show", "login"]).to_string();
     until("the status names the refusal", || status().contains("a required action"));
-    change(&m, &["cluster", "rotate", "login"]);
+    run_when_unlocked(&m, &["cluster", "rotate", "login"]);
     until("the warning ends", || !status().contains("refuses the cluster's login"));
     assert!(admin.token("master", "admin", &admin.login.password).is_none());
-    Admin::of(&m, "login").bearer();
+    Admin::for_cluster(&m, "login").bearer();
 
     // The primary loses its disk, and the replica takes over by itself.
-    let primary = id_of(&m, "login", "login-2");
+    let primary = node_id(&m, "login", "login-2");
     std::fs::remove_file(m.data().join("nodes").join(&primary).join("data/PG_VERSION")).unwrap();
-    kill(&m, &primary);
+    kill_node(&m, &primary);
     until("users log in", || admin.lets_ann_in("later"));
-    until("the node is rebuilt", || m.say(&["cluster", "resync", "login", "--yes"]).code == 0);
-    runs(&m, "login", 2);
+    until("the node is rebuilt", || m.try_cli(&["cluster", "resync", "login", "--yes"]).code == 0);
+    wait_until_running(&m, "login", 2);
     assert_eq!(servers(&m).len(), 1);
 
     m.cut_power();

@@ -3,7 +3,7 @@
 
 use crate::support::{
     Mainstay,
-    clients::{Client, Kind, change, project, restore, runs},
+    clients::{Client, Kind, repository_root, restore, run_when_unlocked, wait_until_running},
 };
 use mainstay_testkit::{missing, until};
 use serde_json::Value;
@@ -27,7 +27,7 @@ const FINALIZE: [&str; 5] = ["cluster", "upgrade", "shop", "--finalize", "--yes"
 fn with_both(names: [&str; 2]) -> Option<Mainstay> {
     let mut flags = vec![];
     for name in names {
-        let Ok(dir) = project().join(".deps").join(name).canonicalize() else {
+        let Ok(dir) = repository_root().join(".deps").join(name).canonicalize() else {
             missing(&format!("{name} is not unpacked; scripts/setup.sh test {name} fetches it"));
             return None;
         };
@@ -44,7 +44,7 @@ fn publish(client: &Client) -> Option<Vec<u64>> {
     let command = numbers.iter().fold("publish numbers".to_string(), |all, n| format!("{all} {n}"));
     let commands = ["declare numbers", command.as_str()];
     let confirmed =
-        if client.kind == Kind::Log { client.kafka(&commands) } else { client.amqp(&commands) };
+        if client.kind == Kind::Kafka { client.kafka(&commands) } else { client.amqp(&commands) };
     confirmed.map(|_| numbers)
 }
 
@@ -68,12 +68,12 @@ fn under_writer(m: &Mainstay, client: &Client, args: &[&str]) -> (BTreeSet<u64>,
     let count = || written.lock().unwrap().len();
     until("messages are confirmed before", || count() > 0);
     let before = count();
-    change(m, args);
+    run_when_unlocked(m, args);
     let after = count();
     until("messages are confirmed afterwards", || count() > after);
     is_done.store(true, Ordering::Relaxed);
     writer.join().unwrap();
-    runs(m, "shop", 3);
+    wait_until_running(m, "shop", 3);
     let confirmed = written.lock().unwrap().clone();
     (confirmed, after - before)
 }
@@ -81,7 +81,7 @@ fn under_writer(m: &Mainstay, client: &Client, args: &[&str]) -> (BTreeSet<u64>,
 /// Kafka's `metadata.version`, or which flags RabbitMQ's nodes have enabled, of the one that all
 /// clusters get and the one of 4.2.
 fn level(m: &Mainstay, client: &Client) -> String {
-    if client.kind == Kind::Log {
+    if client.kind == Kind::Kafka {
         return until("Kafka tells its level", || client.kafka(&["level"]).ok_or("no answer"));
     }
     let enabled = |node: &Value| {
@@ -106,22 +106,22 @@ fn upgrade_and_finalize(m: &Mainstay, client: &Client, to: &str, levels: [&str; 
     let upgrade = ["cluster", "upgrade", "shop", "--to", to, "--yes"];
     let (mut written, meanwhile) = under_writer(m, client, &upgrade);
     assert!(meanwhile > 0, "no message was confirmed during the upgrade");
-    client.has(&written);
+    client.assert_contains(&written);
     let shown = shown_with(m, to);
     assert_eq!(shown["pending_upgrade"]["can_finalize"], true, "{shown}");
-    assert_eq!(shown["pending_upgrade"]["can_undo"], client.kind == Kind::Log, "{shown}");
+    assert_eq!(shown["pending_upgrade"]["can_undo"], client.kind == Kind::Kafka, "{shown}");
     assert!(shown["notes"].to_string().contains("--finalize"), "{shown}");
-    let unconfirmed = m.say(&["cluster", "upgrade", "shop", "--finalize"]);
+    let unconfirmed = m.try_cli(&["cluster", "upgrade", "shop", "--finalize"]);
     assert!(unconfirmed.err.contains("--yes"), "{unconfirmed:?}");
     assert_eq!(level(m, client), levels[0], "after the upgrade");
 
     written.extend(under_writer(m, client, &FINALIZE).0);
-    client.has(&written);
+    client.assert_contains(&written);
     assert_eq!(level(m, client), levels[1], "after finalizing");
     let shown = shown_with(m, to);
     assert!(shown["pending_upgrade"].is_null(), "{shown}");
     for flag in ["--undo", "--finalize"] {
-        let refused = m.say(&["cluster", "upgrade", "shop", flag, "--yes"]);
+        let refused = m.try_cli(&["cluster", "upgrade", "shop", flag, "--yes"]);
         assert!(refused.err.contains("has no upgrade"), "{flag}: {refused:?}");
     }
 }
@@ -130,15 +130,15 @@ fn upgrade_and_finalize(m: &Mainstay, client: &Client, to: &str, levels: [&str; 
 fn restore_in_place(m: &Mainstay, nodes: usize) {
     let backup = m.cli(&["backup", "create", "shop"]);
     restore(m, &backup, "--to", "shop");
-    runs(m, "shop", nodes);
+    wait_until_running(m, "shop", nodes);
 }
 
 fn create(m: &Mainstay, nodes: usize, options: &[&str]) -> Client {
     let replicas = (nodes - 1).to_string();
     let create = ["cluster", "create", "shop", "--replicas", replicas.as_str()];
     m.cli(&[create.as_slice(), options].concat());
-    runs(m, "shop", nodes);
-    Client::of(m, "shop")
+    wait_until_running(m, "shop", nodes);
+    Client::for_cluster(m, "shop")
 }
 
 #[test]
@@ -162,15 +162,15 @@ fn kafka_returns_to_4_3_after_a_restore() {
     let Some(m) = with_both(["kafka43", "kafka"]) else { return };
     let client = create(&m, 1, &KAFKA);
     let mut written = BTreeSet::from_iter(until("it confirms messages", || publish(&client)));
-    change(&m, &["cluster", "upgrade", "shop", "--to", "4.4", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "upgrade", "shop", "--to", "4.4", "--yes"]);
     restore_in_place(&m, 1);
     assert_eq!(level(&m, &client), KAFKA_LEVELS[0], "after a restore");
 
     written.extend(until("it confirms messages", || publish(&client)));
-    change(&m, &["cluster", "upgrade", "shop", "--undo", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "upgrade", "shop", "--undo", "--yes"]);
     let shown = shown_with(&m, "4.3");
     assert!(shown["pending_upgrade"].is_null(), "{shown}");
-    client.has(&written);
+    client.assert_contains(&written);
 }
 
 /// It has three nodes, because a node that joins must not enable the flags either.
@@ -180,11 +180,11 @@ fn rabbitmq_keeps_its_flags_disabled_in_a_restore() {
     let Some(m) = with_both(["rabbitmq41", "rabbitmq"]) else { return };
     let client = create(&m, 3, &RABBITMQ);
     m.cli(&["backup", "create", "shop"]);
-    change(&m, &["cluster", "upgrade", "shop", "--to", "4.2", "--yes"]);
-    let undo = m.say(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "upgrade", "shop", "--to", "4.2", "--yes"]);
+    let undo = m.try_cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     assert!(undo.err.contains("cannot use the data"), "{undo:?}");
     restore_in_place(&m, 3);
     assert_eq!(level(&m, &client), RABBITMQ_LEVELS[0], "after a restore");
-    change(&m, &FINALIZE);
+    run_when_unlocked(&m, &FINALIZE);
     assert_eq!(level(&m, &client), RABBITMQ_LEVELS[1], "after finalizing");
 }

@@ -2,8 +2,8 @@
 
 use crate::support::{
     Mainstay,
-    clients::{Client, change, with},
-    said,
+    clients::{Client, run_when_unlocked, start_with_engine},
+    decode_output,
 };
 use mainstay_testkit::{saw, until};
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ fn metric(m: &Mainstay, name: &str, labels: &str) -> Option<f64> {
 /// Waits until the entry of `list` whose `key` is `name` has these fields, and returns it.
 fn wait_for(m: &Mainstay, verb: &str, list: &str, (key, name): (&str, &str), has: Value) -> Value {
     until(&format!("{name} has {has}"), || {
-        let shown = m.say(&["cluster", verb, "shop"]);
+        let shown = m.try_cli(&["cluster", verb, "shop"]);
         let all = (shown.code == 0).then(|| shown.json())?;
         let entry = all[list].as_array()?.iter().find(|entry| entry[key] == name)?;
         let is_equal = has.as_object()?.iter().all(|(field, value)| entry[field] == *value);
@@ -34,7 +34,8 @@ fn wait_for(m: &Mainstay, verb: &str, list: &str, (key, name): (&str, &str), has
 
 /// The words of the table's row that begins with `name`.
 fn row(m: &Mainstay, verb: &str, name: &str) -> Vec<String> {
-    let shown = said(m.command(&["cluster", verb, "shop", "--output", "table"]).output().unwrap());
+    let shown =
+        decode_output(m.command(&["cluster", verb, "shop", "--output", "table"]).output().unwrap());
     let line = shown.out.lines().find(|line| line.trim_start().starts_with(name));
     let line = line.unwrap_or_else(|| panic!("no row for {name}: {} {}", shown.out, shown.err));
     line.split_whitespace().map(String::from).collect()
@@ -42,9 +43,9 @@ fn row(m: &Mainstay, verb: &str, name: &str) -> Vec<String> {
 
 #[test]
 fn kafka_shows_lag_that_reaches_zero_after_transactions() {
-    let Some(m) = with("kafka") else { return };
+    let Some(m) = start_with_engine("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka", "--set", "heap_size=384MB"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     // The topic `paid` gets a message, its marker, an aborted message and its marker.
     let commands = [
         "declare orders 1",
@@ -68,7 +69,7 @@ fn kafka_shows_lag_that_reaches_zero_after_transactions() {
 
     let filtered = m.cli(&["cluster", "topics", "shop", "--filter", "ORD"]);
     assert_eq!(filtered["topics"].as_array().unwrap().len(), 1, "{filtered}");
-    let wrong = m.say(&["cluster", "queues", "shop"]);
+    let wrong = m.try_cli(&["cluster", "queues", "shop"]);
     assert!(wrong.err.contains("cluster topics shop"), "{} {}", wrong.out, wrong.err);
 
     let lag = |labels| metric(&m, "consumer_group_lag", labels);
@@ -81,9 +82,9 @@ fn kafka_shows_lag_that_reaches_zero_after_transactions() {
 
 #[test]
 fn rabbitmq_shows_depth_and_drops_it_when_stopped() {
-    let Some(m) = with("rabbitmq") else { return };
+    let Some(m) = start_with_engine("rabbitmq") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "rabbitmq"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     let commands = ["declare jobs", "publish jobs a b c", "declare id\"le classic"];
     assert!(shop.amqp(&commands).is_some());
     let queue = |name, has| wait_for(&m, "queues", "queues", ("name", name), has);
@@ -97,17 +98,17 @@ fn rabbitmq_shows_depth_and_drops_it_when_stopped() {
     until("the name is escaped", || depth(r#"queue="id\"le""#) == Some(0.0));
     assert_eq!(metric(&m, "queue_consumers", r#"queue="jobs""#), Some(0.0));
 
-    change(&m, &["cluster", "stop", "shop", "--yes"]);
-    let stopped = m.say(&["cluster", "queues", "shop"]);
+    run_when_unlocked(&m, &["cluster", "stop", "shop", "--yes"]);
+    let stopped = m.try_cli(&["cluster", "queues", "shop"]);
     assert!(stopped.err.contains("is stopped"), "{} {}", stopped.out, stopped.err);
     until("the series are gone", || depth("").is_none());
 }
 
 #[test]
 fn opensearch_shows_size_and_health() {
-    let Some(m) = with("opensearch") else { return };
+    let Some(m) = start_with_engine("opensearch") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     until("a document is written", || shop.write(1));
     // No node has this name, so the primary shard stays unassigned.
     let nowhere = r#"{"settings": {"index.routing.allocation.require._name": "nowhere"}}"#;

@@ -1,14 +1,14 @@
 //! A primary restarts with less data than its replica has.
 
 use crate::{
-    faults::nodes::{family, signal},
+    faults::nodes::{node_processes, signal},
     support::{
-        Mainstay, Resp, Said,
-        clients::{self, project},
-        durability::{is_ready, open},
+        CommandOutput, Mainstay, Resp,
+        clients::{self, repository_root},
+        decode_output,
+        durability::{start_fleet, wait_for_candidates},
         files,
-        fleet::{Fleet, placed},
-        said,
+        fleet::{Fleet, placement},
     },
 };
 use mainstay_testkit::{assert_fast, saw, until};
@@ -35,7 +35,7 @@ struct Shop {
 impl Shop {
     fn create(engine: &'static str, flags: &[&str]) -> Option<Shop> {
         let m = if ["mariadb", "mysql"].contains(&engine) {
-            clients::with(engine)?
+            clients::start_with_engine(engine)?
         } else {
             Mainstay::start()
         };
@@ -60,8 +60,8 @@ impl Shop {
             for statement in
                 ["create table t (n int primary key, v text)", &inserts[0], &inserts[1]]
             {
-                let said = shop.sql(statement);
-                assert_eq!(said.code, 0, "{said:?}");
+                let output = shop.sql(statement);
+                assert_eq!(output.code, 0, "{output:?}");
             }
         }
         sleep(PROBED);
@@ -69,13 +69,13 @@ impl Shop {
         Some(shop)
     }
 
-    fn sql(&self, sql: &str) -> Said {
+    fn sql(&self, sql: &str) -> CommandOutput {
         let login = self.m.credentials("shop");
         if self.engine == "postgres" {
             return login.psql(sql);
         }
         let mut client =
-            Command::new(project().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
+            Command::new(repository_root().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
         client.args([
             "--no-defaults",
             "-N",
@@ -88,7 +88,7 @@ impl Shop {
             &login.port.to_string(),
         ]);
         client.args((self.engine == "mysql").then_some("--get-server-public-key"));
-        said(
+        decode_output(
             client
                 .args([&login.database, "-e", sql])
                 .env("MYSQL_PWD", &login.password)
@@ -102,7 +102,7 @@ impl Shop {
         let count = "local n = 0 for _, key in ipairs(redis.call('keys', 'key*')) do \
                      if redis.call('get', key) == (tonumber(key:sub(4)) < tonumber(ARGV[1]) and 'first' or ARGV[2]) then n = n + 1 end end return n";
         until("the rows are served", || {
-            let said = saw(if self.engine == "valkey" {
+            let output = saw(if self.engine == "valkey" {
                 self.m.credentials("shop").redis(&[
                     "eval",
                     count,
@@ -113,7 +113,7 @@ impl Shop {
             } else {
                 self.sql(&format!("select count(distinct n) from t where v = case when n < {ROWS} then 'first' else '{MARK}' end"))
             });
-            said.out.trim().parse::<u32>().inspect(|rows| assert_eq!(*rows, ROWS)).is_ok()
+            output.out.trim().parse::<u32>().inspect(|rows| assert_eq!(*rows, ROWS)).is_ok()
         });
     }
 
@@ -128,7 +128,7 @@ impl Shop {
     /// The first node crashes, and its files change before it is started again.
     fn crash(&self, damage: fn(&Path)) {
         let data = self.first_data();
-        let processes = family(&self.m, &self.m.nodes("shop")[0]);
+        let processes = node_processes(&self.m, &self.m.nodes("shop")[0]);
         signal(&processes, Signal::STOP);
         damage(&data);
         signal(&processes, Signal::KILL);
@@ -251,7 +251,8 @@ fn gone_at_a_boot(engine: &'static str) {
     shop.boot(remove_everything);
     until("it is told", || shop.remedies().contains("node promote shop shop-2"));
     until("the replica is promoted", || {
-        saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code
+        saw(shop.m.try_cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]))
+            .code
             == 0
     });
     shop.serves_all_rows();
@@ -266,7 +267,7 @@ fn damaged_while_stopped(engine: &'static str) {
     let shop = Shop::create(engine, &[]).unwrap();
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     cut_log(&shop.first_data());
-    let start = shop.m.say(&["cluster", "start", "shop"]);
+    let start = shop.m.try_cli(&["cluster", "start", "shop"]);
     assert!(start.code != 0, "{start:?}");
     assert!(start.err.contains("held back"), "{start:?}");
     shop.replica_takes_over();
@@ -309,11 +310,12 @@ fn a_stop_right_after_a_crash_keeps_the_replica() {
     let shop = Shop::create("valkey", &["--no-auto-failover"]).unwrap();
     shop.crash(cut_log);
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
-    let start = shop.m.say(&["cluster", "start", "shop"]);
+    let start = shop.m.try_cli(&["cluster", "start", "shop"]);
     assert!(start.code != 0, "{start:?}");
     assert!(start.err.contains("held back"), "{start:?}");
     until("the replica is promoted", || {
-        saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code
+        saw(shop.m.try_cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]))
+            .code
             == 0
     });
     shop.serves_all_rows();
@@ -326,7 +328,7 @@ fn without_failover_no_command_gives_the_replica_up() {
     until("it is told", || {
         shop.alerts().contains("held back") && shop.remedies().contains("node promote shop shop-2")
     });
-    let resync = shop.m.say(&["cluster", "resync", "shop", "--yes"]);
+    let resync = shop.m.try_cli(&["cluster", "resync", "shop", "--yes"]);
     assert!(resync.code == 4, "{resync:?}");
     assert!(resync.err.contains("has writes that the primary lacks"), "{resync:?}");
     let removal = shop
@@ -338,11 +340,12 @@ fn without_failover_no_command_gives_the_replica_up() {
         "{removal}"
     );
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
-    let start = shop.m.say(&["cluster", "start", "shop"]);
+    let start = shop.m.try_cli(&["cluster", "start", "shop"]);
     assert!(start.code != 0, "{start:?}");
     assert!(start.err.contains("held back"), "{start:?}");
     until("the replica is promoted", || {
-        saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code
+        saw(shop.m.try_cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]))
+            .code
             == 0
     });
     shop.serves_all_rows();
@@ -352,15 +355,15 @@ fn without_failover_no_command_gives_the_replica_up() {
 
 #[test]
 fn on_several_hosts_a_replica_takes_over() {
-    let Some(mut fleet) = open(&["valkey"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["valkey"], None) else { return };
     let Fleet { m, b, .. } = &mut fleet;
-    is_ready(m, "valkey", 2);
+    wait_for_candidates(m, "valkey", 2);
     fill_keys(m, "valkey");
     sleep(PROBED);
     let server = b.pids("valkey-server");
     cut_log(&b.data.join("nodes"));
     signal(&server, Signal::KILL);
-    until("a replica takes over", || !saw(placed(m, "valkey")).contains("valkey-1@b*"));
+    until("a replica takes over", || !saw(placement(m, "valkey")).contains("valkey-1@b*"));
     until("the keys are served", || {
         saw(m.credentials("valkey").redis(&["dbsize"])).out.trim() == ROWS.to_string()
     });

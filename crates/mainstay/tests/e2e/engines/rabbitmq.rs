@@ -2,7 +2,7 @@
 
 use crate::support::{
     Mainstay,
-    clients::{Client, change, curl, with},
+    clients::{Client, curl, run_when_unlocked, start_with_engine},
 };
 use mainstay_testkit::until;
 
@@ -18,19 +18,19 @@ fn fewest_members(m: &Mainstay, client: &Client) -> Option<usize> {
 
 #[test]
 fn queues_have_three_members_after_a_removal_and_after_a_restart() {
-    let Some(m) = with("rabbitmq") else { return };
+    let Some(m) = start_with_engine("rabbitmq") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "rabbitmq", "--replicas", "3"]);
-    let client = Client::of(&m, "shop");
+    let client = Client::for_cluster(&m, "shop");
     for queue in ["a", "b", "c", "d"] {
         let declare = format!("declare {queue}");
         let publish = format!("publish {queue} job");
         assert!(client.amqp(&[declare.as_str(), publish.as_str()]).is_some());
     }
-    change(&m, &["node", "remove", "shop", "shop-4", "--yes"]);
+    run_when_unlocked(&m, &["node", "remove", "shop", "shop-4", "--yes"]);
     assert_eq!(fewest_members(&m, &client), Some(3));
     assert_eq!(client.amqp(&["read d"]).as_deref(), Some("job"));
 
     assert!(client.amqp(&["declare alone quorum x-quorum-initial-group-size=1"]).is_some());
-    change(&m, &["cluster", "restart", "shop", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "restart", "shop", "--yes"]);
     until("the queue has three members", || fewest_members(&m, &client) == Some(3));
 }

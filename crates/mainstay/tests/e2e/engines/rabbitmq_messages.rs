@@ -2,8 +2,8 @@
 
 use crate::support::{
     Mainstay, binary,
-    clients::{Client, change, curl, restore, runs, with},
-    lose, said, unpacked_dir,
+    clients::{Client, curl, restore, run_when_unlocked, start_with_engine, wait_until_running},
+    decode_output, lose_data_dir, unpacked_dir,
 };
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
@@ -23,7 +23,7 @@ fn bodies() -> String {
 
 /// Each queue is named after its type. One classic queue is declared at each node.
 fn fill(m: &Mainstay) {
-    let client = Client::of(m, "shop");
+    let client = Client::for_cluster(m, "shop");
     for kind in QUEUES {
         let declare = format!("declare {kind} {kind}");
         let publish = format!("publish {kind} {}", bodies());
@@ -41,7 +41,7 @@ fn fill(m: &Mainstay) {
 }
 
 fn assert_has_messages(m: &Mainstay, cluster: &str) {
-    let client = Client::of(m, cluster);
+    let client = Client::for_cluster(m, cluster);
     until("it serves", || client.amqp(&["declare routed"]).is_some());
     let ask = |command: &str| client.amqp(&[command]);
     assert_eq!(ask("read classic"), Some(bodies()), "{cluster}");
@@ -62,7 +62,7 @@ fn assert_has_messages(m: &Mainstay, cluster: &str) {
 }
 
 fn assert_has_three_members(m: &Mainstay) {
-    let login = Client::of(m, "shop").login;
+    let login = Client::for_cluster(m, "shop").login;
     let nodes = m.cli(&["node", "list", "shop"]);
     let address = nodes[0]["address"].as_str().unwrap();
     let port = nodes[0]["port"].as_u64().unwrap() + 10_000;
@@ -78,11 +78,11 @@ fn assert_has_three_members(m: &Mainstay) {
 }
 
 fn recover_all(m: &mut Mainstay, kit: &Path) {
-    lose(m);
+    lose_data_dir(m);
     let mut command = Command::new(binary());
     command.args(["recover", "--all", "--yes", "--key"]).arg(kit).arg("--data-dir").arg(m.data());
     command.arg("--engine-dir").arg(unpacked_dir("rabbitmq").unwrap());
-    let recovered = said(command.stdin(Stdio::null()).output().unwrap());
+    let recovered = decode_output(command.stdin(Stdio::null()).output().unwrap());
     assert_eq!(recovered.code, 0, "{recovered:?}");
     m.up();
 }
@@ -95,7 +95,7 @@ fn final_backup(m: &Mainstay) -> Value {
 
 #[test]
 fn the_messages_of_three_nodes_come_back() {
-    let Some(mut m) = with("rabbitmq") else { return };
+    let Some(mut m) = start_with_engine("rabbitmq") else { return };
     let cloud = m.dir.join("cloud");
     let kit = m.dir.join("control-plane.kit");
     let path = cloud.to_str().unwrap();
@@ -110,39 +110,39 @@ fn the_messages_of_three_nodes_come_back() {
     let plan = m.cli(&["backup", "create", "shop", "--stop-nodes", "--dry-run"]);
     assert!(plan["numbers"]["stop_seconds"].is_u64(), "{plan}");
     let create = ["backup", "create", "shop", "--stop-nodes", "--storage", "cloud"];
-    change(&m, &create);
+    run_when_unlocked(&m, &create);
     let backup = m.cli(&["backup", "list", "shop"])[0].clone();
     assert_eq!(backup["contents"], WITH_MESSAGES, "{backup}");
-    runs(&m, "shop", 3);
+    wait_until_running(&m, "shop", 3);
     assert_has_messages(&m, "shop");
 
-    change(&m, &["backup", "test", backup["id"].as_str().unwrap()]);
+    run_when_unlocked(&m, &["backup", "test", backup["id"].as_str().unwrap()]);
     let tested = m.cli(&["backup", "show", backup["id"].as_str().unwrap()]);
     assert_eq!(tested["drill"]["ok"], true, "{tested}");
 
     m.cli(&["backup", "control-plane", "--now"]);
     recover_all(&mut m, &kit);
-    runs(&m, "shop", 3);
+    wait_until_running(&m, "shop", 3);
     assert_has_three_members(&m);
     assert_has_messages(&m, "shop");
 
-    change(&m, &["backup", "create", "shop"]);
+    run_when_unlocked(&m, &["backup", "create", "shop"]);
     let plan = m.cli(&["restore", "plan", "latest", "--to", "shop"]);
     assert!(plan["warnings"].to_string().contains(backup["id"].as_str().unwrap()), "{plan}");
 
-    let client = Client::of(&m, "shop");
+    let client = Client::for_cluster(&m, "shop");
     assert!(client.amqp(&["delete quorum", "publish stream later"]).is_some());
     restore(&m, &backup, "--to", "shop");
-    runs(&m, "shop", 3);
+    wait_until_running(&m, "shop", 3);
     assert_has_three_members(&m);
     assert_has_messages(&m, "shop");
 
-    change(&m, &["cluster", "delete", "shop", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "delete", "shop", "--yes"]);
     let last = final_backup(&m);
     assert_eq!(last["contents"], WITH_MESSAGES, "{last}");
     restore(&m, &last, "--new", "copy");
     assert_has_messages(&m, "copy");
-    let copy = Client::of(&m, "copy");
+    let copy = Client::for_cluster(&m, "copy");
     until("the stream goes on at its next offset", || {
         let offsets = saw(copy.amqp(&["publish stream next", "offsets stream"]));
         offsets.is_some_and(|all| all.contains(&format!(" {MESSAGES}:next")))

@@ -1,15 +1,15 @@
 //! The life cycle of sharded Valkey and Redis clusters: resharding, backups, restores and access.
 
 use crate::{
-    faults::killed_at_each_step::follow,
+    faults::killed_at_each_step::wait_for_step,
     hosts::voting::fleet_with,
     support::{
         Credentials, Load, Mainstay, Resp,
-        clients::{change, restore, runs, with},
+        clients::{restore, run_when_unlocked, start_with_engine, wait_until_running},
         durability::signal,
         sharded::{
-            Follower, IOREDIS, NAME, REDIS_PY, create, library, load, primary, replica, session,
-            shards, size,
+            ClusterClient, IOREDIS, NAME, REDIS_PY, create, key_count, library_client, load,
+            primary, replica, session, shards,
         },
     },
 };
@@ -26,7 +26,7 @@ use std::{
 const FUNCTION: &str = "#!lua name=shop\nredis.register_function('peek', function(keys) return redis.call('GET', keys[1]) end)";
 
 fn fill(m: &Mainstay, keys: u64) -> Vec<u64> {
-    let mut client = Follower::of(m, NAME);
+    let mut client = ClusterClient::for_cluster(m, NAME);
     (0..keys)
         .inspect(|n| assert_eq!(client.call(&["SET", &format!("key:{n}"), &n.to_string()]), "+OK"))
         .collect()
@@ -43,7 +43,7 @@ fn load_function(m: &Mainstay) {
 
 /// Every shard has the function.
 fn calls_function(m: &Mainstay, cluster: &str) {
-    let mut client = Follower::of(m, cluster);
+    let mut client = ClusterClient::for_cluster(m, cluster);
     (0..50).for_each(|n| {
         assert_eq!(client.call(&["FCALL", "peek", "1", &format!("key:{n}")]), n.to_string())
     });
@@ -66,7 +66,7 @@ fn set_with_kills(m: &mut Mainstay, count: &str) {
     for step in plan["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap())
     {
         for _ in 0..if step == "move" { 3 } else { 1 } {
-            let seen = follow(m, &operation, step);
+            let seen = wait_for_step(m, &operation, step);
             std::thread::sleep(Duration::from_millis(if step == "move" { 300 } else { 0 }));
             m.kill();
             eprintln!("to {count} shards: killed for {step}, in {seen}");
@@ -78,26 +78,26 @@ fn set_with_kills(m: &mut Mainstay, count: &str) {
 
 #[test]
 fn three_become_five_and_three_again_under_two_clients_and_kills() {
-    let Some(mut m) = with("valkey") else { return };
+    let Some(mut m) = start_with_engine("valkey") else { return };
     create(&m, "valkey", "3", "1");
     let filled = fill(&m, 5000);
     load_function(&m);
     let loads = [("py", load(&m, REDIS_PY, "py", false)), ("js", load(&m, IOREDIS, "js", true))];
     for count in [5, 3] {
         set_with_kills(&mut m, &count.to_string());
-        loads.iter().for_each(|(_, load)| load.more(50));
-        runs(&m, NAME, count as usize * 2);
+        loads.iter().for_each(|(_, load)| load.wait_for_writes(50));
+        wait_until_running(&m, NAME, count as usize * 2);
         is_balanced(&m, NAME, count);
         calls_function(&m, NAME);
     }
-    let mut client = Follower::of(&m, NAME);
-    loads.into_iter().for_each(|(prefix, load)| client.has(prefix, &load.end()));
-    client.has("key", &filled);
-    assert_eq!(m.remnants().len(), 6, "{:?}", m.remnants());
+    let mut client = ClusterClient::for_cluster(&m, NAME);
+    loads.into_iter().for_each(|(prefix, load)| client.assert_contains(prefix, &load.end()));
+    client.assert_contains("key", &filled);
+    assert_eq!(m.node_and_tmp_entries().len(), 6, "{:?}", m.node_and_tmp_entries());
 }
 
 /// Runs `work` while the client sets `n:0`, `n:1` and so on. Returns also its longest wait.
-fn while_counting<T>(mut client: Follower, work: impl FnOnce() -> T) -> (T, Duration) {
+fn while_counting<T>(mut client: ClusterClient, work: impl FnOnce() -> T) -> (T, Duration) {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
         fn drop(&mut self) {
@@ -135,11 +135,11 @@ fn twenty_backups_under_a_writer_of_consecutive_numbers_have_no_hole() {
         std::thread::sleep(Duration::from_millis(10));
         true
     });
-    let (backups, _) = while_counting(Follower::of(m, NAME), || {
+    let (backups, _) = while_counting(ClusterClient::for_cluster(m, NAME), || {
         (0..20).map(|_| m.cli(&["backup", "create", NAME])).collect::<Vec<_>>()
     });
     stuttering.end();
-    change(
+    run_when_unlocked(
         m,
         &[
             "restore",
@@ -168,12 +168,17 @@ fn twenty_backups_under_a_writer_of_consecutive_numbers_have_no_hole() {
 
 #[test]
 fn a_backup_of_100000_keys_pauses_writes_briefly() {
-    let Some(m) = with("valkey") else { return };
+    let Some(m) = start_with_engine("valkey") else { return };
     create(&m, "valkey", "3", "1");
-    let mut client = Follower::of(&m, NAME);
+    let mut client = ClusterClient::for_cluster(&m, NAME);
     (0..100).for_each(|tag| client.fill(&tag.to_string(), 1000));
     let mut waits: Vec<_> = (0..5)
-        .map(|_| while_counting(Follower::of(&m, NAME), || m.cli(&["backup", "create", NAME])).1)
+        .map(|_| {
+            while_counting(ClusterClient::for_cluster(&m, NAME), || {
+                m.cli(&["backup", "create", NAME])
+            })
+            .1
+        })
         .collect();
     waits.sort();
     assert_fast(
@@ -187,7 +192,7 @@ fn a_backup_of_100000_keys_pauses_writes_briefly() {
 fn comes_back(m: &Mainstay, engine: &str) {
     create(m, engine, "3", "1");
     let filled = fill(m, 500);
-    let mut client = Follower::of(m, NAME);
+    let mut client = ClusterClient::for_cluster(m, NAME);
     load_function(m);
     client.call(&["SET", "größe", "1", "EX", "5000"]);
     m.cli(&[
@@ -219,47 +224,50 @@ fn comes_back(m: &Mainstay, engine: &str) {
     client.call(&["SET", "later", "1"]);
 
     for (name, count) in [("same", 3), ("fewer", 2), ("more", 5)] {
-        change(m, &["restore", "run", id, "--new", name, "--shards", &count.to_string(), "--yes"]);
-        let mut copy = Follower::of(m, name);
-        copy.has("key", &filled);
+        run_when_unlocked(
+            m,
+            &["restore", "run", id, "--new", name, "--shards", &count.to_string(), "--yes"],
+        );
+        let mut copy = ClusterClient::for_cluster(m, name);
+        copy.assert_contains("key", &filled);
         assert!(copy.call(&["TTL", "größe"])[1..].parse::<u32>().unwrap() > 4000);
         assert!(copy.call(&["GET", "later"]) == "$-1");
         is_balanced(m, name, count);
         calls_function(m, name);
-        change(m, &["cluster", "delete", name, "--skip-final-backup", "--yes"]);
+        run_when_unlocked(m, &["cluster", "delete", name, "--skip-final-backup", "--yes"]);
     }
     m.cli(&["cluster", "create", "plain", "--engine", engine]);
-    change(m, &["restore", "extract", id, "--keys", "key:1?", "--to", "plain", "--yes"]);
+    run_when_unlocked(m, &["restore", "extract", id, "--keys", "key:1?", "--to", "plain", "--yes"]);
     assert_eq!(m.redis("plain", &["DBSIZE"]), "10");
-    change(m, &["cluster", "delete", "plain", "--skip-final-backup", "--yes"]);
+    run_when_unlocked(m, &["cluster", "delete", "plain", "--skip-final-backup", "--yes"]);
     // A copy that knew the nodes of its source would have joined them.
     assert_eq!(
         (client.call(&["GET", "key:1"]), client.call(&["GET", "later"])),
         ("$-1".into(), "1".into())
     );
 
-    change(m, &["node", "promote", NAME, &replica(m, 2), "--yes"]);
+    run_when_unlocked(m, &["node", "promote", NAME, &replica(m, 2), "--yes"]);
     restore(m, &backup, "--to", NAME);
-    client.has("key", &filled);
+    client.assert_contains("key", &filled);
     assert_eq!(client.call(&["GET", "later"]), "$-1");
-    runs(m, NAME, 6);
-    change(
+    wait_until_running(m, NAME, 6);
+    run_when_unlocked(
         m,
         &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"],
     );
     assert_eq!(client.call(&["GET", "later"]), "1");
 
-    change(m, &["cluster", "delete", NAME, "--yes"]);
-    change(m, &["cluster", "undelete", NAME, "--yes"]);
-    assert_eq!(Follower::of(m, NAME).call(&["GET", "later"]), "1");
-    runs(m, NAME, 6);
-    change(m, &["cluster", "delete", NAME, "--skip-final-backup", "--yes"]);
-    assert_eq!(m.remnants(), Vec::<String>::new());
+    run_when_unlocked(m, &["cluster", "delete", NAME, "--yes"]);
+    run_when_unlocked(m, &["cluster", "undelete", NAME, "--yes"]);
+    assert_eq!(ClusterClient::for_cluster(m, NAME).call(&["GET", "later"]), "1");
+    wait_until_running(m, NAME, 6);
+    run_when_unlocked(m, &["cluster", "delete", NAME, "--skip-final-backup", "--yes"]);
+    assert_eq!(m.node_and_tmp_entries(), Vec::<String>::new());
 }
 
 #[test]
 fn valkey_comes_back_in_any_number_of_shards() {
-    with("valkey").iter().for_each(|m| comes_back(m, "valkey"));
+    start_with_engine("valkey").iter().for_each(|m| comes_back(m, "valkey"));
 }
 
 #[test]
@@ -288,7 +296,7 @@ fn another_installation_recovers_the_shards_from_the_storage_alone() {
         "--yes",
     ]);
     is_balanced(&other, NAME, 3);
-    Follower::of(&other, NAME).has("key", &filled);
+    ClusterClient::for_cluster(&other, NAME).assert_contains("key", &filled);
 }
 
 fn terminal(m: &Mainstay, input: &str) -> String {
@@ -300,8 +308,8 @@ fn terminal(m: &Mainstay, input: &str) -> String {
         .spawn()
         .unwrap();
     console.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    let said = crate::support::said(console.wait_with_output().unwrap());
-    said.out + &said.err
+    let output = crate::support::decode_output(console.wait_with_output().unwrap());
+    output.out + &output.err
 }
 
 fn endpoints(m: &Mainstay) -> Vec<Credentials> {
@@ -314,87 +322,91 @@ fn endpoints(m: &Mainstay) -> Vec<Credentials> {
 
 #[test]
 fn nodes_users_and_access_work_as_without_shards() {
-    let Some(mut m) = with("valkey") else { return };
+    let Some(mut m) = start_with_engine("valkey") else { return };
     create(&m, "valkey", "3", "1");
     let filled = fill(&m, 300);
     let load = load(&m, REDIS_PY, "py", true);
     let old = primary(&m, 2);
     let new = replica(&m, 2);
-    change(&m, &["node", "promote", NAME, &new, "--yes"]);
+    run_when_unlocked(&m, &["node", "promote", NAME, &new, "--yes"]);
     assert_eq!(primary(&m, 2), new);
-    change(&m, &["cluster", "resync", NAME, "--node", &old, "--yes"]);
-    change(&m, &["node", "add", NAME, "--shard", "2"]);
-    change(&m, &["node", "remove", NAME, &old, "--yes"]);
+    run_when_unlocked(&m, &["cluster", "resync", NAME, "--node", &old, "--yes"]);
+    run_when_unlocked(&m, &["node", "add", NAME, "--shard", "2"]);
+    run_when_unlocked(&m, &["node", "remove", NAME, &old, "--yes"]);
     assert_eq!(replica(&m, 2), "cache-7");
-    assert!(m.say(&["node", "remove", NAME, &new, "--yes"]).err.contains("promote"));
+    assert!(m.try_cli(&["node", "remove", NAME, &new, "--yes"]).err.contains("promote"));
     assert!(
         m.cli(&["node", "remove", NAME, "cache-7", "--dry-run"])["warnings"]
             .to_string()
             .contains("shard 2 will have no replica")
     );
-    change(&m, &["cluster", "restart", NAME, "--yes"]);
+    run_when_unlocked(&m, &["cluster", "restart", NAME, "--yes"]);
     assert!(
         !m.cli(&["alert", "list"]).to_string().contains("primary_lost"),
         "planned promotions are no failover"
     );
-    load.more(20);
+    load.wait_for_writes(20);
     let written = load.end();
     until("the replica has the keys", || {
-        size(&mut session(&m, "cache-7")) == size(&mut session(&m, &primary(&m, 2)))
+        key_count(&mut session(&m, "cache-7")) == key_count(&mut session(&m, &primary(&m, 2)))
     });
 
-    let said = terminal(&m, "GET key:101\nGET key:102\nGET key:103\nGET key:104\nDBSIZE\n");
+    let output = terminal(&m, "GET key:101\nGET key:102\nGET key:103\nGET key:104\nDBSIZE\n");
     assert!(
-        ["101", "102", "103", "104", "only the shard of"].iter().all(|value| said.contains(value)),
-        "{said}"
+        ["101", "102", "103", "104", "only the shard of"]
+            .iter()
+            .all(|value| output.contains(value)),
+        "{output}"
     );
 
     assert!(m.cli(&["cluster", "activity", NAME])["sessions"].is_array());
-    change(&m, &["db-user", "create", NAME, "reader", "--access", "read-only"]);
-    let mut reader = std::process::Command::new(crate::support::clients::project().join(IOREDIS));
+    run_when_unlocked(&m, &["db-user", "create", NAME, "reader", "--access", "read-only"]);
+    let mut reader =
+        std::process::Command::new(crate::support::clients::repository_root().join(IOREDIS));
     reader.env(
         "CLIENT_URL",
         m.cli(&["db-user", "credentials", NAME, "reader"])["url"].as_str().unwrap(),
     );
-    let mut reader = crate::support::Session::of(reader);
-    (0..10).for_each(|n| assert_eq!(reader.ask(&format!("GET key:{n}")), Some(format!("ok {n}"))));
-    assert!(reader.ask("SET key:1 2").unwrap().contains("NOPERM"));
+    let mut reader = crate::support::Session::spawn(reader);
+    (0..10)
+        .for_each(|n| assert_eq!(reader.query(&format!("GET key:{n}")), Some(format!("ok {n}"))));
+    assert!(reader.query("SET key:1 2").unwrap().contains("NOPERM"));
 
-    change(&m, &["cluster", "allow", NAME, "--set", "192.0.2.0/24", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "allow", NAME, "--set", "192.0.2.0/24", "--yes"]);
     assert!(endpoints(&m).iter().all(|endpoint| Resp::connect(endpoint).is_err()));
-    change(&m, &["cluster", "allow", NAME, "--clear"]);
-    change(&m, &["cluster", "rotate", NAME]);
+    run_when_unlocked(&m, &["cluster", "allow", NAME, "--clear"]);
+    run_when_unlocked(&m, &["cluster", "rotate", NAME]);
     assert!(endpoints(&m).iter().all(|endpoint| Resp::connect(endpoint).is_ok()));
 
     m.cut_power();
     m.up();
-    runs(&m, NAME, 6);
-    let mut client = Follower::of(&m, NAME);
-    client.has("key", &filled);
-    client.has("py", &written);
-    assert_eq!(library(&m, REDIS_PY, false)().ask("GET key:5").as_deref(), Some("ok 5"));
+    wait_until_running(&m, NAME, 6);
+    let mut client = ClusterClient::for_cluster(&m, NAME);
+    client.assert_contains("key", &filled);
+    client.assert_contains("py", &written);
+    assert_eq!(library_client(&m, REDIS_PY, false)().query("GET key:5").as_deref(), Some("ok 5"));
 }
 
 #[test]
 fn a_conversion_keeps_the_keys_although_the_log_has_emptied_another_database() {
-    let Some(m) = with("valkey") else { return };
+    let Some(m) = start_with_engine("valkey") else { return };
     m.cli(&["cluster", "create", NAME, "--engine", "valkey", "--replicas", "1"]);
     let filled = fill(&m, 300);
     let set = ["cluster", "shards", NAME, "--set", "3", "--yes"];
     m.redis(NAME, &["-n", "1", "SET", "elsewhere", "1"]);
-    let refused = m.say(&set);
+    let refused = m.try_cli(&set);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("database"), "{refused:?}");
     m.redis(NAME, &["-n", "1", "FLUSHDB"]);
-    assert!(m.say(&set[..5]).err.contains("--yes"));
+    assert!(m.try_cli(&set[..5]).err.contains("--yes"));
     let limit =
         |m: &Mainstay| m.cli(&["cluster", "settings", NAME])["settings"]["maxmemory"].clone();
     let whole = limit(&m);
-    let converted = m.say(&set);
+    let converted = m.try_cli(&set);
     assert!(converted.code == 0, "{converted:?}");
     assert!(converted.err.contains("cluster client"), "{converted:?}");
     assert_ne!(limit(&m), whole, "six nodes share the machine now");
-    runs(&m, NAME, 6);
+    wait_until_running(&m, NAME, 6);
     is_balanced(&m, NAME, 3);
-    Follower::of(&m, NAME).has("key", &filled);
+    ClusterClient::for_cluster(&m, NAME).assert_contains("key", &filled);
 }

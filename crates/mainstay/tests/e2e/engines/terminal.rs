@@ -1,7 +1,7 @@
 //! Terminals: `cluster connect` in scripts and interactively, and what remains of a session when
 //! Mainstay is killed.
 
-use crate::support::{Mainstay, Said, said};
+use crate::support::{CommandOutput, Mainstay, decode_output};
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
 use std::{
@@ -12,7 +12,7 @@ use std::{
 };
 
 /// Runs the statements as a script would.
-pub fn script(m: &Mainstay, args: &[&str], input: &str) -> Said {
+pub fn run_script(m: &Mainstay, args: &[&str], input: &str) -> CommandOutput {
     let mut child = m
         .command(&[&["cluster", "connect"], args].concat())
         .stdin(Stdio::piped())
@@ -20,12 +20,12 @@ pub fn script(m: &Mainstay, args: &[&str], input: &str) -> Said {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // One that was turned away reads nothing.
+    // A command that was refused does not read its input.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-    said(child.wait_with_output().unwrap())
+    decode_output(child.wait_with_output().unwrap())
 }
 
-fn answers(s: &Said) -> Vec<Value> {
+fn answers(s: &CommandOutput) -> Vec<Value> {
     s.out.lines().map(|l| serde_json::from_str(l).unwrap_or_else(|e| panic!("{e}: {l}"))).collect()
 }
 
@@ -103,7 +103,7 @@ fn sql_for_scripts_and_by_hand() {
     let mut m = Mainstay::start();
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
 
-    let made = script(
+    let made = run_script(
         &m,
         &["shop"],
         "CREATE TABLE t (a int,\n  b text);\nINSERT INTO t VALUES (1, 'ä'), (2, NULL);\nSELECT * FROM t ORDER BY a",
@@ -113,7 +113,7 @@ fn sql_for_scripts_and_by_hand() {
         made.out,
         "CREATE TABLE\nINSERT 0 2\n a | b\n---+------\n 1 | ä\n 2 | NULL\n(2 rows)\n"
     );
-    let export = script(
+    let export = run_script(
         &m,
         &["shop"],
         "COPY (SELECT g, 'ä' FROM generate_series(1, 200000) g) TO STDOUT;\n",
@@ -122,7 +122,7 @@ fn sql_for_scripts_and_by_hand() {
     assert!(export.out == rows, "{} bytes, {}", export.out.len(), export.err);
     assert!(export.err == "COPY 200000\n", "{} bytes, {}", export.out.len(), export.err);
 
-    let failed = script(
+    let failed = run_script(
         &m,
         &["shop", "--output", "json"],
         "SELECT 1 AS one;\nSELECT 1/0;\nINSERT INTO t VALUES (3);\n",
@@ -140,19 +140,19 @@ fn sql_for_scripts_and_by_hand() {
         "what comes after an error is not run"
     );
 
-    let open = script(&m, &["shop"], "BEGIN;\nINSERT INTO t VALUES (9);\n");
+    let open = run_script(&m, &["shop"], "BEGIN;\nINSERT INTO t VALUES (9);\n");
     assert_eq!(
         (open.code, m.psql("shop", "SELECT count(*) FROM t").as_str()),
         (0, "2"),
         "an open transaction ends with the terminal"
     );
-    let unfinished = script(&m, &["shop"], "SELECT 'x");
+    let unfinished = run_script(&m, &["shop"], "SELECT 'x");
     assert!(unfinished.code == 2, "{} {}", unfinished.code, unfinished.err);
     assert!(unfinished.err.contains("is incomplete"), "{} {}", unfinished.code, unfinished.err);
-    let replica = script(&m, &["shop", "--node", "shop-2"], "INSERT INTO t VALUES (4);");
+    let replica = run_script(&m, &["shop", "--node", "shop-2"], "INSERT INTO t VALUES (4);");
     assert!(replica.code == 1, "{} {}", replica.code, replica.err);
     assert!(replica.err.contains("read-only transaction"), "{} {}", replica.code, replica.err);
-    let refused = script(&m, &["shop"], "ALTER SYSTEM SET work_mem = '1GB';");
+    let refused = run_script(&m, &["shop"], "ALTER SYSTEM SET work_mem = '1GB';");
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
     assert!(
         refused.err.contains("mainstay cluster settings shop"),
@@ -160,13 +160,13 @@ fn sql_for_scripts_and_by_hand() {
         refused.code,
         refused.err
     );
-    assert_eq!(script(&m, &["nobody"], "").code, 3);
-    assert_eq!(script(&m, &["shop", "--node", "shop-9"], "").code, 3);
+    assert_eq!(run_script(&m, &["nobody"], "").code, 3);
+    assert_eq!(run_script(&m, &["shop", "--node", "shop-9"], "").code, 3);
     let token = m.cli(&["token", "create", "reader", "--role", "operator"])["token"]
         .as_str()
         .unwrap()
         .to_string();
-    let lacking = script(&m, &["shop", "--token", &token], "SELECT 1;");
+    let lacking = run_script(&m, &["shop", "--token", &token], "SELECT 1;");
     assert!(lacking.code == 5, "{} {}", lacking.code, lacking.err);
     assert!(lacking.err.contains("admin"), "{} {}", lacking.code, lacking.err);
 
@@ -221,15 +221,17 @@ fn sql_for_scripts_and_by_hand() {
 #[test]
 fn commands_for_scripts() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
-    let made = script(&m, &["kv-one"], "SET a 'b c'\n\nRPUSH l 1 2\nLRANGE l 0 -1\nGET nothing\n");
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
+    let made =
+        run_script(&m, &["kv-one"], "SET a 'b c'\n\nRPUSH l 1 2\nLRANGE l 0 -1\nGET nothing\n");
     assert_eq!(
         (made.code, made.out.as_str()),
         (0, "OK\n(integer) 2\n1) \"1\"\n2) \"2\"\n(nil)\n"),
         "{}",
         made.err
     );
-    let json = script(&m, &["kv-one", "--output", "json"], "GET a\nLRANGE l 0 -1\nINCR a\nGET a\n");
+    let json =
+        run_script(&m, &["kv-one", "--output", "json"], "GET a\nLRANGE l 0 -1\nINCR a\nGET a\n");
     let all = answers(&json);
     assert!(json.code == 1, "{all:?}");
     assert!(all.len() == 3, "{all:?}");
@@ -238,7 +240,7 @@ fn commands_for_scripts() {
         (&"b c".into(), &serde_json::json!(["1", "2"]))
     );
     assert!(all[2]["error"]["message"].as_str().unwrap().contains("not an integer"), "{all:?}");
-    let refused = script(&m, &["kv-one"], "CONFIG SET maxmemory 1\n");
+    let refused = run_script(&m, &["kv-one"], "CONFIG SET maxmemory 1\n");
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
     assert!(
         refused.err.contains("mainstay cluster settings kv-one"),

@@ -3,7 +3,10 @@
 
 use crate::support::{
     Load, Mainstay,
-    clients::{Client, Kind, amqp, change, curl, etcdctl, id_of, kafka, kill, restore, runs, with},
+    clients::{
+        Client, Kind, amqp, curl, etcdctl, kafka, kill_node, node_id, restore, run_when_unlocked,
+        start_with_engine, wait_until_running,
+    },
 };
 use mainstay_testkit::until;
 use std::collections::BTreeSet;
@@ -11,7 +14,7 @@ use std::collections::BTreeSet;
 /// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by
 /// leaving one node of three.
 fn three_nodes_keep_their_writes(engine: &str) {
-    let Some(mut m) = with(engine) else { return };
+    let Some(mut m) = start_with_engine(engine) else { return };
     m.cli(&[
         "cluster",
         "create",
@@ -21,52 +24,54 @@ fn three_nodes_keep_their_writes(engine: &str) {
         "--replicas",
         if engine == "rabbitmq" { "0" } else { "2" },
     ]);
-    let client = Client::of(&m, "shop");
-    if client.kind == Kind::Broker {
+    let client = Client::for_cluster(&m, "shop");
+    if client.kind == Kind::RabbitMq {
         // What was there before them has to get to the other nodes too.
         assert!(
             client
                 .amqp(&["declare größe stream", "publish größe early", "declare numbers"])
                 .is_some()
         );
-        (0..2).for_each(|_| change(&m, &["node", "add", "shop"]));
+        (0..2).for_each(|_| run_when_unlocked(&m, &["node", "add", "shop"]));
     }
     assert_eq!(m.cli(&["cluster", "show", "shop"])["mode"], "multi-primary");
     let load = Load::start({
         let client = client.clone();
         move |n| (client.write(n), std::thread::sleep(std::time::Duration::from_millis(400))).0
     });
-    load.more(2);
-    change(&m, &["node", "restart", "shop", "shop-1", "--yes"]);
-    load.more(2);
-    kill(&m, &id_of(&m, "shop", "shop-2"));
-    load.more(2);
-    runs(&m, "shop", 3);
+    load.wait_for_writes(2);
+    run_when_unlocked(&m, &["node", "restart", "shop", "shop-1", "--yes"]);
+    load.wait_for_writes(2);
+    kill_node(&m, &node_id(&m, "shop", "shop-2"));
+    load.wait_for_writes(2);
+    wait_until_running(&m, "shop", 3);
     let mut written: BTreeSet<u64> = load.end().into_iter().collect();
 
-    let first = id_of(&m, "shop", "shop-1");
+    let first = node_id(&m, "shop", "shop-1");
     m.cut_power();
     std::fs::remove_dir_all(m.data().join("nodes").join(first).join("data")).unwrap();
     m.up();
-    client.has(&written);
+    client.assert_contains(&written);
     let refused = || {
-        m.say(&["node", "restart", "shop", "shop-2", "--yes"])
+        m.try_cli(&["node", "restart", "shop", "shop-2", "--yes"])
             .err
             .contains("would have no majority")
     };
     until("the majority is protected", refused);
     until("the node is rebuilt", || {
-        m.say(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0
+        m.try_cli(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0
     });
-    runs(&m, "shop", 3);
+    wait_until_running(&m, "shop", 3);
 
-    if client.kind == Kind::Broker {
+    if client.kind == Kind::RabbitMq {
         until("the stream is read", || client.amqp(&["first größe"]).as_deref() == Some("early"));
-        assert!(m.say(&["node", "remove", "shop", "shop-2", "--dry-run"]).err.contains("größe"));
+        assert!(
+            m.try_cli(&["node", "remove", "shop", "shop-2", "--dry-run"]).err.contains("größe")
+        );
         assert!(client.amqp(&["delete größe"]).is_some());
     }
-    change(&m, &["cluster", "resync", "shop", "--node", "shop-2", "--yes"]);
-    if client.kind == Kind::Search {
+    run_when_unlocked(&m, &["cluster", "resync", "shop", "--node", "shop-2", "--yes"]);
+    if client.kind == Kind::OpenSearch {
         // Every node has shards that no other one has.
         assert!(
             client
@@ -80,7 +85,7 @@ fn three_nodes_keep_their_writes(engine: &str) {
         (0..20)
             .for_each(|_| assert!(client.http("POST", "/once/_doc?refresh=true", "{}").is_some()));
         assert!(
-            m.say(&["cluster", "resync", "shop", "--node", "shop-2", "--yes"])
+            m.try_cli(&["cluster", "resync", "shop", "--node", "shop-2", "--yes"])
                 .err
                 .contains("only it has all of")
         );
@@ -105,13 +110,13 @@ fn three_nodes_keep_their_writes(engine: &str) {
         );
     }
     for node in ["shop-2", "shop-3"] {
-        change(&m, &["node", "remove", "shop", node, "--yes"]);
+        run_when_unlocked(&m, &["node", "remove", "shop", node, "--yes"]);
         written.insert(written.last().unwrap() + 1);
         until("it serves", || client.write(*written.last().unwrap()));
     }
-    client.has(&written);
+    client.assert_contains(&written);
     assert!(
-        client.kind != Kind::Search
+        client.kind != Kind::OpenSearch
             || client.http("GET", "/once/_count", "").unwrap()["count"] == 20
     );
 }
@@ -135,15 +140,15 @@ fn three_nodes_of_etcd_keep_their_writes() {
 
 #[test]
 fn an_etcd_above_its_quota_has_an_alert_until_that_is_raised() {
-    let Some(m) = with("etcd") else { return };
+    let Some(m) = start_with_engine("etcd") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     let value = "x".repeat(120_000);
     (0..20).for_each(|n| {
         assert!(etcdctl(&shop.login, "http", &["put", &format!("large/{n}"), &value]).is_some())
     });
     let set_quota = |quota: &str, is_full: bool| {
-        change(
+        run_when_unlocked(
             &m,
             &[
                 "cluster",
@@ -154,7 +159,7 @@ fn an_etcd_above_its_quota_has_an_alert_until_that_is_raised() {
                 "--yes",
             ],
         );
-        change(&m, &["cluster", "restart", "shop", "--yes"]);
+        run_when_unlocked(&m, &["cluster", "restart", "shop", "--yes"]);
         assert_eq!(
             m.cli(&["cluster", "show", "shop"])["status"],
             if is_full { "degraded" } else { "running" }
@@ -168,16 +173,16 @@ fn an_etcd_above_its_quota_has_an_alert_until_that_is_raised() {
     let while_full = m.cli(&["backup", "create", "shop"]);
     set_quota("64MB", false);
     restore(&m, &while_full, "--new", "copy");
-    assert!(Client::of(&m, "copy").write(1), "the alarm came back with the data");
+    assert!(Client::for_cluster(&m, "copy").write(1), "the alarm came back with the data");
 }
 
 /// The operation goes on with the start of one node, which alone has no majority.
 #[test]
 fn a_power_cut_in_the_middle_of_a_restart_leaves_no_voter_waiting() {
-    let Some(mut m) = with("etcd") else { return };
+    let Some(mut m) = start_with_engine("etcd") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "etcd", "--replicas", "2"]);
-    assert!(Client::of(&m, "shop").write(1));
-    let second = id_of(&m, "shop", "shop-2");
+    assert!(Client::for_cluster(&m, "shop").write(1));
+    let second = node_id(&m, "shop", "shop-2");
     let process = |m: &Mainstay| {
         m.processes().into_iter().find(|(_, line)| line.contains(&second)).map(|(pid, _)| pid)
     };
@@ -187,9 +192,9 @@ fn a_power_cut_in_the_middle_of_a_restart_leaves_no_voter_waiting() {
     m.cut_power();
     m.up();
     mainstay_testkit::wait::until_within(std::time::Duration::from_secs(60), "it serves", || {
-        Client::of(&m, "shop").numbers() == Some([1].into())
+        Client::for_cluster(&m, "shop").numbers() == Some([1].into())
     });
-    runs(&m, "shop", 3);
+    wait_until_running(&m, "shop", 3);
 }
 
 #[test]
@@ -201,32 +206,32 @@ fn three_nodes_of_rabbitmq_keep_their_writes() {
 /// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in
 /// place, and that is undone.
 fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
-    Client::of(m, "shop").delete_all();
+    Client::for_cluster(m, "shop").delete_all();
     assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
     restore(m, backup, "--new", "copy");
-    change(m, &["cluster", "delete", "shop", "--yes"]);
-    let copy = Client::of(m, "copy");
+    run_when_unlocked(m, &["cluster", "delete", "shop", "--yes"]);
+    let copy = Client::for_cluster(m, "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
-    change(m, &["node", "add", "copy"]);
-    change(m, &["node", "add", "copy"]);
+    run_when_unlocked(m, &["node", "add", "copy"]);
+    run_when_unlocked(m, &["node", "add", "copy"]);
     assert!(copy.write(3));
     restore(m, backup, "--to", "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
-    runs(m, "copy", 3);
-    change(
+    wait_until_running(m, "copy", 3);
+    run_when_unlocked(
         m,
         &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"],
     );
-    copy.has(&[1, 2, 3].into());
-    change(m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
-    assert_eq!(m.remnants(), Vec::<String>::new());
+    copy.assert_contains(&[1, 2, 3].into());
+    run_when_unlocked(m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
+    assert_eq!(m.node_and_tmp_entries(), Vec::<String>::new());
 }
 
 #[test]
 fn etcd_comes_back_to_one_node_and_to_three() {
-    let Some(m) = with("etcd") else { return };
+    let Some(m) = start_with_engine("etcd") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
-    let client = Client::of(&m, "shop");
+    let client = Client::for_cluster(&m, "shop");
     let ca = m.data().join("tls/ca.pem");
     assert!(client.write(1));
     assert!(
@@ -239,18 +244,18 @@ fn etcd_comes_back_to_one_node_and_to_three() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn opensearch_comes_back_to_one_node_and_to_three() {
-    let Some(m) = with("opensearch") else { return };
+    let Some(m) = start_with_engine("opensearch") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
-    assert!(Client::of(&m, "shop").write(1));
-    assert!(Client::of(&m, "shop").write(2));
+    assert!(Client::for_cluster(&m, "shop").write(1));
+    assert!(Client::for_cluster(&m, "shop").write(2));
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
 }
 
 #[test]
 fn opensearch_comes_back_with_what_people_keep_beside_documents() {
-    let Some(m) = with("opensearch") else { return };
+    let Some(m) = start_with_engine("opensearch") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
     assert!(shop.write(1));
@@ -269,9 +274,9 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
         assert!(shop.http(method, path, body).is_some(), "{path}");
     }
     let backup = m.cli(&["backup", "create", "shop"]);
-    change(&m, &["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
     restore(&m, &backup, "--new", "copy");
-    let copy = Client::of(&m, "copy");
+    let copy = Client::for_cluster(&m, "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
     assert!(
         ["/_data_stream/logs", "/_ingest/pipeline/tidy"]
@@ -288,10 +293,10 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn kafka_comes_back_to_one_node_and_to_three() {
-    let Some(m) = with("kafka") else { return };
+    let Some(m) = start_with_engine("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
-    assert!(Client::of(&m, "shop").write(1));
-    assert!(Client::of(&m, "shop").write(2));
+    assert!(Client::for_cluster(&m, "shop").write(1));
+    assert!(Client::for_cluster(&m, "shop").write(2));
     m.cli(&[
         "cluster",
         "assertions",
@@ -310,9 +315,9 @@ fn kafka_comes_back_to_one_node_and_to_three() {
 #[test]
 #[ignore = "it waits for Kafka to compact; make soak runs it"]
 fn kafka_comes_back_with_the_offsets_that_compaction_took() {
-    let Some(m) = with("kafka") else { return };
+    let Some(m) = start_with_engine("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     let topic =
         "declare users 1 cleanup.policy=compact segment.ms=1000 min.cleanable.dirty.ratio=0.01";
     assert!(
@@ -329,9 +334,9 @@ fn kafka_comes_back_with_the_offsets_that_compaction_took() {
 
 #[test]
 fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
-    let Some(m) = with("kafka") else { return };
+    let Some(m) = start_with_engine("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
     let login = m.cli(&["cluster", "credentials", "shop"]);
@@ -372,9 +377,9 @@ fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
 
 #[test]
 fn rabbitmq_comes_back_with_and_without_its_messages() {
-    let Some(m) = with("rabbitmq") else { return };
+    let Some(m) = start_with_engine("rabbitmq") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "rabbitmq"]);
-    let client = Client::of(&m, "shop");
+    let client = Client::for_cluster(&m, "shop");
     let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
     assert!(client.write(1));
@@ -386,7 +391,7 @@ fn rabbitmq_comes_back_with_and_without_its_messages() {
         )
         .is_some()
     );
-    let online = m.say(&["backup", "create", "shop"]);
+    let online = m.try_cli(&["backup", "create", "shop"]);
     assert!(online.err.contains("but no messages"), "{}", online.err);
     assert!(online.json()["contents"] == "definitions only, no messages", "{}", online.err);
     assert!(
@@ -395,7 +400,7 @@ fn rabbitmq_comes_back_with_and_without_its_messages() {
             .unwrap()
             .contains("(definitions only, no messages)")
     );
-    change(&m, &["cluster", "stop", "shop", "--yes"]);
+    run_when_unlocked(&m, &["cluster", "stop", "shop", "--yes"]);
     m.cli(&[
         "cluster",
         "assertions",

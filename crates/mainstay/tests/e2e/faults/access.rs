@@ -1,6 +1,6 @@
 //! The allow-list at the endpoint, and termination protection.
 
-use crate::support::{Mainstay, Resp, said};
+use crate::support::{Mainstay, Resp, decode_output};
 use std::{
     io::Read,
     net::{SocketAddr, TcpStream},
@@ -11,7 +11,7 @@ use std::{
 #[test]
 fn an_address_off_the_list_reads_why_and_nothing_else_and_open_sessions_end() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     let credentials = m.credentials("kv-one");
     let mut open = Resp::connect(&credentials).unwrap();
     assert_eq!(open.call(&["SET", "a", "1"]).unwrap(), "+OK");
@@ -28,7 +28,7 @@ fn an_address_off_the_list_reads_why_and_nothing_else_and_open_sessions_end() {
     // Clients of the loopback block come from 127.0.0.1 unless they choose otherwise.
     m.cli(&["cluster", "allow", "kv-one", "--set", "127.0.0.0/8", "--yes"]);
     assert_eq!(m.redis("kv-one", &["get", "a"]), "1");
-    let bad = m.say(&["cluster", "allow", "kv-one", "--set", "10.0.0.1/8", "--yes"]);
+    let bad = m.try_cli(&["cluster", "allow", "kv-one", "--set", "10.0.0.1/8", "--yes"]);
     assert!(bad.code == 2, "{} {}", bad.code, bad.err);
     assert!(bad.err.contains("10.0.0.0/8"), "{} {}", bad.code, bad.err);
     m.cli(&["cluster", "allow", "kv-one", "--clear", "--yes"]);
@@ -38,15 +38,15 @@ fn an_address_off_the_list_reads_why_and_nothing_else_and_open_sessions_end() {
 #[test]
 fn a_protected_cluster_is_neither_stopped_nor_deleted() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     m.cli(&["cluster", "protect", "kv-one", "on"]);
     for verb in ["stop", "delete"] {
-        let said = m.say(&["cluster", verb, "kv-one", "--yes"]);
-        assert!(said.code == 4, "{verb}: {} {}", said.code, said.err);
-        assert!(said.err.contains("protect"), "{verb}: {} {}", said.code, said.err);
+        let output = m.try_cli(&["cluster", verb, "kv-one", "--yes"]);
+        assert!(output.code == 4, "{verb}: {} {}", output.code, output.err);
+        assert!(output.err.contains("protect"), "{verb}: {} {}", output.code, output.err);
     }
     m.cli(&["cluster", "protect", "kv-one", "off"]);
-    let deleted = m.say(&["cluster", "delete", "kv-one", "--yes"]);
+    let deleted = m.try_cli(&["cluster", "delete", "kv-one", "--yes"]);
     assert_eq!(deleted.code, 0, "{}", deleted.err);
     let backups = m.cli(&["backup", "list"]);
     assert_eq!(
@@ -54,11 +54,11 @@ fn a_protected_cluster_is_neither_stopped_nor_deleted() {
         (Some("final"), Some("completed")),
         "{backups}"
     );
-    assert_eq!(m.remnants(), Vec::<String>::new());
+    assert_eq!(m.node_and_tmp_entries(), Vec::<String>::new());
     // From the final backup it comes back.
     m.cli(&["restore", "run", backups[0]["id"].as_str().unwrap(), "--new", "kv-one"]);
     assert_eq!(m.cli(&["cluster", "show", "kv-one"])["status"], "running");
-    assert_eq!(m.say(&["cluster", "show", "nobody"]).code, 3);
+    assert_eq!(m.try_cli(&["cluster", "show", "nobody"]).code, 3);
 }
 
 #[test]
@@ -73,8 +73,8 @@ fn clusters_that_are_created_at_the_same_time_get_different_endpoints() {
             .unwrap()
     };
     for creating in names.map(create) {
-        let said = said(creating.wait_with_output().unwrap());
-        assert_eq!(said.code, 0, "{}", said.err);
+        let output = decode_output(creating.wait_with_output().unwrap());
+        assert_eq!(output.code, 0, "{}", output.err);
     }
     let ports: std::collections::BTreeSet<u16> =
         names.iter().map(|name| m.credentials(name).port).collect();

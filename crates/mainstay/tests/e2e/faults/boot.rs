@@ -1,6 +1,6 @@
 //! What a machine may lack after a boot: its firewall rules, its data disk, or an address.
 
-use crate::support::{Mainstay, Said, binary, fleet::own_network, said};
+use crate::support::{CommandOutput, Mainstay, binary, decode_output, fleet::own_network};
 use mainstay_testkit::{saw, until};
 use std::{os::unix::process::CommandExt, process::Command};
 
@@ -24,14 +24,14 @@ fn in_own_network(test: fn()) {
 }
 
 /// As a person on the machine asks, who names no server.
-fn status(m: &Mainstay, marker: &str) -> Said {
+fn status(m: &Mainstay, marker: &str) -> CommandOutput {
     let mut command = Command::new(binary());
     command.arg("--data-dir").arg(m.data()).arg("status").env("MAINSTAY_SERVICE_MARKER", marker);
-    said(command.output().unwrap())
+    decode_output(command.output().unwrap())
 }
 
 fn down(m: &mut Mainstay) {
-    let stopped = said(
+    let stopped = decode_output(
         Command::new(binary())
             .args(["down", "--engines", "--data-dir"])
             .arg(m.data())
@@ -39,7 +39,7 @@ fn down(m: &mut Mainstay) {
             .unwrap(),
     );
     assert_eq!(stopped.code, 0, "{stopped:?}");
-    m.ended();
+    m.wait_for_exit();
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn firewall_rules_come_back_after_a_flush_and_a_boot() {
             "create",
             "cache",
             "--engine",
-            m.kv(),
+            m.redis_engine(),
             "--allow",
             "192.0.2.0/24",
             "--yes",
@@ -94,7 +94,7 @@ fn the_service_waits_for_its_data_and_starts_anew_only_on_purpose() {
         binary(),
         &[],
     );
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     let credentials = m.credentials("cache");
     m.redis("cache", &["set", "kept", "yes"]);
     down(&mut m);
@@ -124,7 +124,7 @@ fn databases_start_without_the_address_of_the_dashboard() {
     const ADDRESS: &str = "10.77.9.1";
     in_own_network(|| {
         let mut m = Mainstay::start();
-        m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+        m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
         let credentials = m.credentials("cache");
         down(&mut m);
         // Only the flag is made from this URL: the server speaks HTTPS there.

@@ -26,7 +26,7 @@ fn delete_and_bring_back(m: &Mainstay, cluster: &str, load: Load) -> Vec<u64> {
 fn no_acknowledged_write_is_lost_with_a_deletion() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     m.psql("pg-one", "create table w(n int primary key)");
     let acked = delete_and_bring_back(&m, "pg-one", sql_load(at_its_node(&m, "pg-one")));
     let there = m.psql("pg-one", "select n from w");
@@ -51,7 +51,7 @@ fn a_server_that_does_not_reload_is_not_deleted_and_serves_on() {
         .join("data/postgresql.auto.conf");
     let sound = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, format!("{sound}no_such_setting = 'x\n")).unwrap();
-    let refused = m.say(&["cluster", "delete", "pg-one", "--yes"]);
+    let refused = m.try_cli(&["cluster", "delete", "pg-one", "--yes"]);
     assert!(refused.code != 0, "{}", refused.err);
     assert!(refused.err.contains("did not apply its access rules"), "{}", refused.err);
     assert_eq!(m.psql("pg-one", "select 1"), "1");

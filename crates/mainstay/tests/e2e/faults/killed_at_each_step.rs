@@ -5,7 +5,7 @@
 //! By default each operation is killed at a few points. `MAINSTAY_KILLS=all` kills it at several
 //! points in every step.
 
-use crate::support::{Mainstay, files, said, storage_servers::Bucket};
+use crate::support::{Mainstay, decode_output, files, storage_servers::Bucket};
 use mainstay_model::backup::{BackupStatus, PendingDeletion};
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -38,14 +38,14 @@ fn moments(m: &Mainstay, verb: &[&str], few: &[(&str, u64)]) -> Vec<Moment> {
 
 /// Begins the verb, kills `up` at the moment, starts it again, and waits for the operation's end.
 fn killed(m: &mut Mainstay, verb: &[&str], moment: &Moment) -> Value {
-    let begun = m.say(&[verb, &["--no-wait"]].concat());
+    let begun = m.try_cli(&[verb, &["--no-wait"]].concat());
     assert_eq!(begun.code, 0, "{verb:?}: {}", begun.err);
     let operation = begun.json()["id"].as_str().unwrap().to_string();
-    let seen = follow(m, &operation, &moment.step);
+    let seen = wait_for_step(m, &operation, &moment.step);
     std::thread::sleep(moment.after);
     m.kill();
     m.up();
-    let ended = end(m, &operation);
+    let ended = wait_for_end(m, &operation);
     let why = ended["error"]["message"].as_str().unwrap_or_default();
     eprintln!(
         "{} killed {:?} after {} ({seen}): {} {why}",
@@ -57,17 +57,18 @@ fn killed(m: &mut Mainstay, verb: &[&str], moment: &Moment) -> Value {
     ended
 }
 
-/// Reads the operation's events until the step has begun, or the operation is over.
-pub fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
+/// Reads the operation's events until the step has begun or the operation has ended. Returns the
+/// last step that it saw.
+pub fn wait_for_step(m: &Mainstay, operation: &str, step: &str) -> String {
     let token = std::fs::read_to_string(m.data().join("admin.token")).unwrap();
     let host = m.url.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let ask = format!(
+    let request = format!(
         "GET /api/v1/operations/{operation}/events HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {}\r\nConnection: close\r\n\r\n",
         token.trim()
     );
-    stream.write_all(ask.as_bytes()).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
     let mut last = String::from("nothing seen");
     for line in BufReader::new(stream).lines() {
         let line = line.unwrap();
@@ -77,9 +78,9 @@ pub fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
             continue;
         };
         last = event["step"].as_str().unwrap_or("no step").to_string();
-        let begun = |s: &Value| s["name"] == step && !s["started_at"].is_null();
+        let has_begun = |s: &Value| s["name"] == step && !s["started_at"].is_null();
         if event["step"] == step
-            || event["steps"].as_array().unwrap().iter().any(begun)
+            || event["steps"].as_array().unwrap().iter().any(has_begun)
             || !event["finished_at"].is_null()
         {
             break;
@@ -88,11 +89,13 @@ pub fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
     last
 }
 
-pub fn end(m: &Mainstay, operation: &str) -> Value {
+/// Polls the API until the operation has ended, and returns it. It must not get stuck.
+pub fn wait_for_end(m: &Mainstay, operation: &str) -> Value {
     until("the operation ends", || {
-        let o = mainstay_testkit::saw(ask(m, &format!("/operations/{operation}")));
-        assert_ne!(o["status"], "stuck", "{o}");
-        matches!(o["status"].as_str().unwrap(), "succeeded" | "failed" | "cancelled").then_some(o)
+        let shown = mainstay_testkit::saw(ask(m, &format!("/operations/{operation}")));
+        assert_ne!(shown["status"], "stuck", "{shown}");
+        matches!(shown["status"].as_str().unwrap(), "succeeded" | "failed" | "cancelled")
+            .then_some(shown)
     })
 }
 
@@ -130,7 +133,7 @@ fn published(m: &Mainstay) -> BTreeSet<String> {
     {
         let restic = |args: &[&str]| {
             let mut c = Command::new("restic");
-            said(
+            decode_output(
                 c.arg("-r")
                     .arg(config.parent().unwrap())
                     .args(["--no-cache", "--password-file"])
@@ -172,7 +175,7 @@ fn nothing_left_over(m: &Mainstay) {
         .map(|c| c["nodes"].as_array().unwrap().len())
         .sum();
     let left = || {
-        let all = m.remnants();
+        let all = m.node_and_tmp_entries();
         (
             all.iter().filter(|n| n.starts_with("nodes/")).count(),
             all.iter().filter(|n| n.starts_with("tmp/")).count(),
@@ -229,7 +232,7 @@ fn sound(m: &Mainstay, sql: &str, kv: &str) {
 
 fn fill(m: &Mainstay, sql: &str, kv: &str) {
     m.cli(&["cluster", "create", sql, "--engine", "postgres"]);
-    m.cli(&["cluster", "create", kv, "--engine", m.kv()]);
+    m.cli(&["cluster", "create", kv, "--engine", m.redis_engine()]);
     m.psql(sql, "create table t as select g i, md5(g::text) || md5((g + 1)::text) b from generate_series(1, 40000) g");
     m.redis(kv, &["mset", "a", "1", "b", "2"]);
 }
@@ -348,7 +351,7 @@ fn of_restores_in_place_and_to_a_new_cluster() {
         let o = killed(&mut m, &["restore", "run", &id, "--new", &name], moment);
         match o["status"].as_str().unwrap() {
             "succeeded" => assert_eq!(m.psql(&name, SUM), sum, "{o}"),
-            _ => assert_eq!(m.say(&["cluster", "show", &name]).code, 3, "{o}"),
+            _ => assert_eq!(m.try_cli(&["cluster", "show", &name]).code, 3, "{o}"),
         }
     }
     sound(&m, "shop", "memo");
@@ -405,7 +408,7 @@ fn of_recoveries_and_group_backups() {
         let o = killed(&mut m, &verb.iter().map(String::as_str).collect::<Vec<_>>(), moment);
         match o["status"].as_str().unwrap() {
             "succeeded" => assert_eq!(m.psql(&name, SUM), lost, "{o}"),
-            _ => assert_eq!(m.say(&["cluster", "show", &name]).code, 3, "{o}"),
+            _ => assert_eq!(m.try_cli(&["cluster", "show", &name]).code, 3, "{o}"),
         }
     }
     nothing_left_over(&m);

@@ -9,20 +9,22 @@ use std::time::Duration;
 /// Kills at several moments of the verb, each on the same Mainstay; after each kill and new start
 /// every operation has come to an end.
 fn kill_during(m: &mut Mainstay, args: &[&str], after: Duration) -> Value {
-    let said = m.say(&[args, &["--no-wait"]].concat());
-    assert_eq!(said.code, 0, "{args:?}: {}", said.err);
-    let operation = said.json()["id"].as_str().unwrap().to_string();
+    let output = m.try_cli(&[args, &["--no-wait"]].concat());
+    assert_eq!(output.code, 0, "{args:?}: {}", output.err);
+    let operation = output.json()["id"].as_str().unwrap().to_string();
     std::thread::sleep(after);
     m.kill();
     m.up();
-    ended(m, &operation)
+    wait_for_operation(m, &operation)
 }
 
-pub fn ended(m: &Mainstay, operation: &str) -> Value {
+/// Waits until the operation has ended, and returns it. It must not get stuck.
+pub fn wait_for_operation(m: &Mainstay, operation: &str) -> Value {
     until("the operation ends", || {
-        let o = m.cli(&["operation", "show", operation]);
-        assert_ne!(o["status"], "stuck", "{o}");
-        matches!(o["status"].as_str().unwrap(), "succeeded" | "failed" | "cancelled").then_some(o)
+        let shown = m.cli(&["operation", "show", operation]);
+        assert_ne!(shown["status"], "stuck", "{shown}");
+        matches!(shown["status"].as_str().unwrap(), "succeeded" | "failed" | "cancelled")
+            .then_some(shown)
     })
 }
 
@@ -35,9 +37,9 @@ fn during_every_verb() {
         "create table w(n bigint primary key); insert into w select generate_series(1, 3000)",
     );
     let mut session = m.credentials("pg-one").session();
-    assert_eq!(session.ask("select pg_backend_pid() > 0").as_deref(), Some("t"));
+    assert_eq!(session.query("select pg_backend_pid() > 0").as_deref(), Some("t"));
 
-    let kv = m.kv();
+    let kv = m.redis_engine();
     for (i, ms) in [30u64, 400, 1200].into_iter().enumerate() {
         let name = format!("kv-{i}a");
         let o = kill_during(
@@ -57,10 +59,10 @@ fn during_every_verb() {
             Duration::from_millis(ms / 10),
         );
         assert_eq!(o["status"], "succeeded", "{o}");
-        assert_eq!(m.say(&["cluster", "show", &name]).code, 3);
+        assert_eq!(m.try_cli(&["cluster", "show", &name]).code, 3);
     }
     // The session of before all of that is still the same session.
-    assert_eq!(session.ask("select count(*) from w").as_deref(), Some("3000"));
+    assert_eq!(session.query("select count(*) from w").as_deref(), Some("3000"));
     nothing_left_over(&m, 5);
 }
 
@@ -104,7 +106,7 @@ fn during_promotion_and_restore() {
 
 /// As many node directories and engines as nodes, and nothing on its way out.
 fn nothing_left_over(m: &Mainstay, expected: usize) {
-    let nodes: Vec<String> = m.remnants();
+    let nodes: Vec<String> = m.node_and_tmp_entries();
     assert_eq!(nodes.iter().filter(|n| n.starts_with("nodes/")).count(), expected, "{nodes:?}");
     assert!(!nodes.iter().any(|n| n.starts_with("tmp/")), "{nodes:?}");
     let operations = m.cli(&["operation", "list"]);

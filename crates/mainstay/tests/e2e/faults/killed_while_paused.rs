@@ -11,9 +11,9 @@ const WITHIN: Duration = Duration::from_secs(40);
 
 /// Kills it when the operation has come to this step, or a later one that is in time.
 fn kill_at(m: &mut Mainstay, args: &[&str], step: &str) -> String {
-    let said = m.say(&[args, &["--no-wait"]].concat());
-    assert_eq!(said.code, 0, "{args:?}: {}", said.err);
-    let begun = said.json();
+    let output = m.try_cli(&[args, &["--no-wait"]].concat());
+    assert_eq!(output.code, 0, "{args:?}: {}", output.err);
+    let begun = output.json();
     let id = begun["id"].as_str().unwrap().to_string();
     let names: Vec<String> = begun["steps"]
         .as_array()
@@ -59,7 +59,7 @@ fn a_promotion_ends_without_mainstay() {
         m.up();
         let end = m.cli(&["operation", "show", &id]);
         assert!(end["status"] == "succeeded" || end["status"] == "running", "{end}");
-        m.say(&["operation", "watch", &id]);
+        m.try_cli(&["operation", "watch", &id]);
         assert_eq!(m.psql("pg-one", "select count(*) from w"), rows.to_string());
         let leads = m.nodes("pg-one").into_iter().filter(|n| n["role"] == "primary").count();
         assert_eq!(leads, 1, "{:?}", m.nodes("pg-one"));
@@ -70,7 +70,7 @@ fn a_promotion_ends_without_mainstay() {
 #[test]
 fn writers_that_an_engine_holds_go_on_too() {
     let mut m = Mainstay::start();
-    let engine = m.kv();
+    let engine = m.redis_engine();
     m.cli(&["cluster", "create", "kv-one", "--engine", engine, "--replicas", "1"]);
     let kv = m.credentials("kv-one");
     for (i, step) in ["stop_writes", "wait_for_position", "promote"].into_iter().enumerate() {
@@ -78,7 +78,7 @@ fn writers_that_an_engine_holds_go_on_too() {
         let id = kill_at(&mut m, &["node", "promote", "kv-one", &node, "--yes"], step);
         writes_again(step, || kv.redis(&["set", step, "1"]).out.trim() == "OK");
         m.up();
-        m.say(&["operation", "watch", &id]);
+        m.try_cli(&["operation", "watch", &id]);
         assert_eq!(m.redis("kv-one", &["get", step]), "1");
     }
 }
@@ -95,12 +95,12 @@ fn a_restore_ends_without_mainstay() {
         let id = kill_at(&mut m, &["restore", "run", &backup, "--to", "pg-one", "--yes"], step);
         let mut met = String::new();
         writes_again(step, || {
-            let said = pg.psql("with new as (insert into w values (3) on conflict do nothing) select max(n) from w where n < 3");
-            met = said.out.trim().into();
-            said.code == 0
+            let output = pg.psql("with new as (insert into w values (3) on conflict do nothing) select max(n) from w where n < 3");
+            met = output.out.trim().into();
+            output.code == 0
         });
         m.up();
-        m.say(&["operation", "watch", &id]);
+        m.try_cli(&["operation", "watch", &id]);
         let expected =
             match (m.cli(&["operation", "show", &id])["status"] == "succeeded", met.as_str()) {
                 (true, "1") => "1,3",

@@ -1,7 +1,7 @@
 //! A primary is killed, its data are damaged, and a replica takes over by itself.
 
 use crate::{
-    faults::nodes::{family, none_lost, signal, sql_present},
+    faults::nodes::{assert_none_lost, node_processes, signal, stored_rows},
     support::{Mainstay, files, redis_load, sql_load},
 };
 use mainstay_testkit::until;
@@ -10,7 +10,11 @@ use serde_json::Value;
 use std::path::PathBuf;
 
 /// Damages these files of the first node, kills it, and returns its data directory.
-pub fn lose(m: &Mainstay, cluster: &str, damaged: impl Fn(&str) -> bool) -> PathBuf {
+pub fn damage_and_kill_first_node(
+    m: &Mainstay,
+    cluster: &str,
+    damaged: impl Fn(&str) -> bool,
+) -> PathBuf {
     let node = m.nodes(cluster)[0].clone();
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
     let hit: Vec<_> = files(&data)
@@ -18,7 +22,7 @@ pub fn lose(m: &Mainstay, cluster: &str, damaged: impl Fn(&str) -> bool) -> Path
         .filter(|f| damaged(f.file_name().unwrap().to_str().unwrap()))
         .collect();
     assert!(!hit.is_empty(), "nothing to damage in {}", data.display());
-    let all = family(m, &node);
+    let all = node_processes(m, &node);
     for file in hit {
         std::fs::write(file, "damaged").unwrap();
     }
@@ -32,7 +36,7 @@ fn wal_receiver(m: &Mainstay, cluster: &str) -> Vec<Pid> {
         std::fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))
             .unwrap_or_default()
     };
-    let found: Vec<Pid> = family(m, &m.nodes(cluster)[1])
+    let found: Vec<Pid> = node_processes(m, &m.nodes(cluster)[1])
         .into_iter()
         .filter(|pid| title(pid).contains("walreceiver"))
         .collect();
@@ -70,21 +74,21 @@ fn a_postgres_that_does_not_start_again_is_replaced_and_loses_nothing() {
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1"]);
     m.psql("pg-one", "create table w(n bigint primary key)");
     let load = sql_load(m.credentials("pg-one"));
-    until("there is load", || sql_present(&m).len() > 50);
+    until("there is load", || stored_rows(&m).len() > 50);
     // The replica is far behind: what was written last is only in the log of the lost primary.
     let receiver = wal_receiver(&m, "pg-one");
     signal(&receiver, Signal::STOP);
     m.psql("pg-one", "create table late as select g n, repeat(md5(g::text), 30) t from generate_series(1, 40000) g");
-    let data = lose(&m, "pg-one", |name| name == "pg_control");
+    let data = damage_and_kill_first_node(&m, "pg-one", |name| name == "pg_control");
     signal(&receiver, Signal::CONT);
     let client = m.credentials("pg-one");
     let lost = std::time::Instant::now();
     until("clients write again", || client.psql("insert into w values (1000000000)").code == 0);
     mainstay_testkit::assert_fast("a failover", lost.elapsed(), std::time::Duration::from_secs(15));
-    let before = sql_present(&m).len();
-    until("the load goes on", || sql_present(&m).len() > before + 10);
+    let before = stored_rows(&m).len();
+    until("the load goes on", || stored_rows(&m).len() > before + 10);
     let acked = load.end();
-    none_lost(&acked, &sql_present(&m));
+    assert_none_lost(&acked, &stored_rows(&m));
     assert_eq!(m.psql("pg-one", "select count(*), max(n) from late"), "40000|40000");
     took_over(&m, "pg-one", &data);
 }
@@ -92,16 +96,18 @@ fn a_postgres_that_does_not_start_again_is_replaced_and_loses_nothing() {
 #[test]
 fn a_key_value_store_that_does_not_start_again_is_replaced() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv(), "--replicas", "1"]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine(), "--replicas", "1"]);
     let load = redis_load(m.credentials("kv-one"));
-    load.more(50);
+    load.wait_for_writes(50);
     until("the replica is in step", || m.nodes("kv-one")[1]["lag_bytes"].is_u64());
-    let data = lose(&m, "kv-one", |name| name.ends_with(".rdb") || name.ends_with(".aof"));
+    let data = damage_and_kill_first_node(&m, "kv-one", |name| {
+        name.ends_with(".rdb") || name.ends_with(".aof")
+    });
     let client = m.credentials("kv-one");
     let lost = std::time::Instant::now();
     until("clients write again", || client.redis(&["set", "after", "1"]).out.trim() == "OK");
     mainstay_testkit::assert_fast("a failover", lost.elapsed(), std::time::Duration::from_secs(15));
-    load.more(10);
+    load.wait_for_writes(10);
     load.end();
     took_over(&m, "kv-one", &data);
 }

@@ -4,8 +4,8 @@
 use crate::support::{Mainstay, sql_load};
 use mainstay_testkit::until;
 
-/// Every acknowledged write is there afterwards.
-pub fn none_lost(acked: &[u64], present: &std::collections::HashSet<u64>) {
+/// Asserts that every acknowledged write is present.
+pub fn assert_none_lost(acked: &[u64], present: &std::collections::HashSet<u64>) {
     let lost: Vec<&u64> = acked.iter().filter(|n| !present.contains(n)).collect();
     assert!(
         lost.is_empty(),
@@ -15,11 +15,14 @@ pub fn none_lost(acked: &[u64], present: &std::collections::HashSet<u64>) {
     );
 }
 
-pub fn sql_present(m: &Mainstay) -> std::collections::HashSet<u64> {
+/// Returns the numbers in the table `w` of the cluster `pg-one`.
+pub fn stored_rows(m: &Mainstay) -> std::collections::HashSet<u64> {
     m.psql("pg-one", "select n from w").lines().map(|l| l.parse().unwrap()).collect()
 }
 
-pub fn promoted(m: &Mainstay, cluster: &str, node: &str) {
+/// Asserts that all nodes run, that `node` is the primary, and that the promotion's backup is
+/// complete.
+pub fn assert_promoted(m: &Mainstay, cluster: &str, node: &str) {
     let nodes = m.nodes(cluster);
     for n in &nodes {
         let expected = if n["name"] == node { "primary" } else { "replica" };
@@ -68,7 +71,7 @@ fn nodes_come_and_go() {
     m.cli(&["cluster", "resync", "pg-one", "--yes"]);
     m.cli(&["node", "restart", "pg-one", "pg-one-2", "--yes"]);
     assert_eq!(
-        m.say(&["node", "remove", "pg-one", "pg-one-1", "--yes"]).code,
+        m.try_cli(&["node", "remove", "pg-one", "pg-one-1", "--yes"]).code,
         4,
         "the primary is not removed"
     );
@@ -97,7 +100,7 @@ fn plans_say_what_they_come_to() {
     let credentials = m.credentials("pg-one");
     let mut open: Vec<_> = (0..3).map(|_| credentials.session()).collect();
     for session in &mut open {
-        assert_eq!(session.ask("select 1").as_deref(), Some("1"));
+        assert_eq!(session.query("select 1").as_deref(), Some("1"));
     }
     let numbers = |args: &[&str]| m.cli(&[args, &["--dry-run"]].concat())["numbers"].clone();
     let is = |n: &serde_json::Value, name: &str, value: u64| {
@@ -133,14 +136,14 @@ fn plans_say_what_they_come_to() {
     is(&numbers(&["cluster", "allow", "pg-one", "--set", "10.0.0.0/8"]), "connections_cut", 3);
     is(&numbers(&["cluster", "allow", "pg-one", "--set", "127.0.0.0/8"]), "connections_cut", 0);
     // What a person reads.
-    let said = crate::support::said(
+    let output = crate::support::decode_output(
         m.command(&["node", "promote", "pg-one", "pg-one-2", "--dry-run"]).output().unwrap(),
     );
-    assert!(said.out.contains("connections cut: 3"), "{}", said.out);
-    assert!(said.out.contains("replicas left: 2"), "{}", said.out);
+    assert!(output.out.contains("connections cut: 3"), "{}", output.out);
+    assert!(output.out.contains("replicas left: 2"), "{}", output.out);
     // None of it was done, and what cannot be asked is not known rather than none.
     for session in &mut open {
-        assert_eq!(session.ask("select 2").as_deref(), Some("2"));
+        assert_eq!(session.query("select 2").as_deref(), Some("2"));
     }
     let gateway = m.processes().into_iter().find(|(_, line)| line.contains(" gateway")).unwrap().0;
     signal(&[rustix::process::Pid::from_raw(gateway).unwrap()], rustix::process::Signal::KILL);
@@ -148,8 +151,8 @@ fn plans_say_what_they_come_to() {
     assert!(deleted.as_object().unwrap().contains_key("connections_cut"), "{deleted}");
 }
 
-/// Every process that works in the node's data directory.
-pub fn family(m: &Mainstay, node: &serde_json::Value) -> Vec<rustix::process::Pid> {
+/// Returns every process whose working directory is the node's data directory.
+pub fn node_processes(m: &Mainstay, node: &serde_json::Value) -> Vec<rustix::process::Pid> {
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
     let pids = std::fs::read_dir("/proc")
         .unwrap()
@@ -163,8 +166,8 @@ pub fn family(m: &Mainstay, node: &serde_json::Value) -> Vec<rustix::process::Pi
     found
 }
 
-pub fn signal(family: &[rustix::process::Pid], signal: rustix::process::Signal) {
-    for pid in family {
+pub fn signal(pids: &[rustix::process::Pid], signal: rustix::process::Signal) {
+    for pid in pids {
         let _ = rustix::process::kill_process(*pid, signal);
     }
 }
@@ -184,15 +187,15 @@ fn fenced_until_resynced(m: &mut Mainstay, cluster: &str, old: &str) {
     m.up();
     m.cli(&["cluster", "restart", cluster, "--yes"]);
     assert_eq!(status(m)["status"], "fenced");
-    assert_eq!(m.say(&["node", "restart", cluster, old, "--yes"]).code, 4);
-    assert_eq!(m.say(&["node", "promote", cluster, old, "--allow-data-loss", "--yes"]).code, 4);
+    assert_eq!(m.try_cli(&["node", "restart", cluster, old, "--yes"]).code, 4);
+    assert_eq!(m.try_cli(&["node", "promote", cluster, old, "--allow-data-loss", "--yes"]).code, 4);
     m.cli(&["cluster", "resync", cluster, "--yes"]);
     let nodes = m.nodes(cluster);
     assert!(nodes.iter().all(|n| n["status"] == "running"), "{nodes:?}");
 }
 
 fn given_up(m: &Mainstay, cluster: &str, node: &str) {
-    let refused = m.say(&["node", "promote", cluster, node, "--yes"]);
+    let refused = m.try_cli(&["node", "promote", cluster, node, "--yes"]);
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
     assert!(refused.err.contains("--allow-data-loss"), "{} {}", refused.code, refused.err);
     let forced = ["node", "promote", cluster, node, "--allow-data-loss"];
@@ -203,9 +206,9 @@ fn given_up(m: &Mainstay, cluster: &str, node: &str) {
         plan["warnings"][0].as_str().unwrap().starts_with("the data loss is unknown"),
         "{plan}"
     );
-    let without_a_yes = m.say(&forced);
+    let without_a_yes = m.try_cli(&forced);
     assert_eq!(without_a_yes.code, 2, "{}", without_a_yes.err);
-    let done = m.say(&[&forced[..], &["--yes"]].concat());
+    let done = m.try_cli(&[&forced[..], &["--yes"]].concat());
     assert!(done.code == 0, "{} {}", done.code, done.err);
     assert!(done.err.contains("lost:"), "{} {}", done.code, done.err);
     assert!(done.err.contains("fenced"), "{} {}", done.code, done.err);
@@ -219,15 +222,15 @@ fn a_postgres_that_hangs_is_given_up_only_when_that_is_said() {
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1"]);
     m.psql("pg-one", "create table w(n bigint primary key)");
     let load = sql_load(m.credentials("pg-one"));
-    load.more(50);
-    let old = family(&m, &m.nodes("pg-one")[0]);
+    load.wait_for_writes(50);
+    let old = node_processes(&m, &m.nodes("pg-one")[0]);
     signal(&old, rustix::process::Signal::STOP);
     given_up(&m, "pg-one", "pg-one-2");
     // Woken up, nothing of it is there to answer anybody.
     signal(&old, rustix::process::Signal::CONT);
-    load.more(50);
+    load.wait_for_writes(50);
     let acked = load.end();
-    let present = sql_present(&m);
+    let present = stored_rows(&m);
     // What was acknowledged by the new primary is there; what is lost is the old one's tail.
     let lost: Vec<u64> = acked.iter().copied().filter(|n| !present.contains(n)).collect();
     let kept_before = acked
@@ -240,7 +243,7 @@ fn a_postgres_that_hangs_is_given_up_only_when_that_is_said() {
         "a hole of {lost:?}, {kept_before} kept after it"
     );
     fenced_until_resynced(&mut m, "pg-one", "pg-one-1");
-    assert_eq!(sql_present(&m), present);
+    assert_eq!(stored_rows(&m), present);
 }
 
 #[test]
@@ -248,7 +251,7 @@ fn a_postgres_that_hangs_is_restarted_without_a_checkpoint() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
     m.psql("pg-one", "create table t as select 1 n");
-    signal(&family(&m, &m.nodes("pg-one")[0]), rustix::process::Signal::STOP);
+    signal(&node_processes(&m, &m.nodes("pg-one")[0]), rustix::process::Signal::STOP);
     m.cli(&["node", "restart", "pg-one", "pg-one-1", "--yes", "--timeout", "120"]);
     assert_eq!(m.psql("pg-one", "select n from t"), "1");
 }
@@ -261,7 +264,7 @@ fn a_dead_engine_of_the_redis_family_is_given_up_only_when_that_is_said() {
         "create",
         "kv-one",
         "--engine",
-        m.kv(),
+        m.redis_engine(),
         "--replicas",
         "1",
         "--no-auto-failover",
@@ -271,7 +274,7 @@ fn a_dead_engine_of_the_redis_family_is_given_up_only_when_that_is_said() {
     until("the replica follows", || m.nodes("kv-one")[1]["lag_bytes"] == 0);
     // It dies, and what would bring it up again finds that it cannot.
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
-    let old = family(&m, &node);
+    let old = node_processes(&m, &node);
     std::fs::rename(&data, data.with_file_name("elsewhere")).unwrap();
     signal(&old, rustix::process::Signal::KILL);
     let typed = "mainstay node promote kv-one kv-one-2 --allow-data-loss";

@@ -2,8 +2,8 @@
 
 use crate::support::{
     Mainstay, Session,
-    clients::{self, project},
-    said,
+    clients::{self, repository_root},
+    decode_output,
 };
 use mainstay_testkit::{missing, reserve_port, saw, until};
 use serde_json::{Value, json};
@@ -15,11 +15,12 @@ use std::{
 const SORT_ON_DISK: &str = "set work_mem = '64kB'; select count(*) from (select * from generate_series(1, 20000) order by 1 desc) s";
 
 fn rules() -> PathBuf {
-    project().join("packaging/monitoring/prometheus-rules.yml")
+    repository_root().join("packaging/monitoring/prometheus-rules.yml")
 }
 
 fn dashboard() -> String {
-    std::fs::read_to_string(project().join("packaging/monitoring/grafana-dashboard.json")).unwrap()
+    std::fs::read_to_string(repository_root().join("packaging/monitoring/grafana-dashboard.json"))
+        .unwrap()
 }
 
 fn has_prometheus() -> bool {
@@ -32,7 +33,7 @@ fn has_prometheus() -> bool {
 
 #[track_caller]
 fn assert_accepted(promtool: &mut Command) {
-    let result = said(promtool.output().unwrap());
+    let result = decode_output(promtool.output().unwrap());
     assert_eq!(result.code, 0, "{promtool:?}: {} {}", result.out, result.err);
 }
 
@@ -59,7 +60,7 @@ impl Prometheus {
             .arg("--storage.tsdb.path")
             .arg(m.dir.join("prometheus"));
         command.args(["--web.listen-address", &address, "--log.level", "warn"]);
-        Prometheus { url: format!("http://{address}"), _process: Session::of(command) }
+        Prometheus { url: format!("http://{address}"), _process: Session::spawn(command) }
     }
 
     fn has_data(&self, query: &str) -> bool {
@@ -67,7 +68,7 @@ impl Prometheus {
             .args(["query", "instant", "--format", "json", &self.url, query])
             .output()
             .unwrap();
-        let result = saw(said(output));
+        let result = saw(decode_output(output));
         result.code == 0
             && result.json().as_array().unwrap().iter().any(|sample| sample["value"][1] != "NaN")
     }
@@ -105,14 +106,16 @@ fn the_rules_are_valid_and_fire() {
         assert_accepted(
             Command::new("promtool")
                 .args(["test", "rules"])
-                .arg(project().join("tests/prometheus/rules-test.yml")),
+                .arg(repository_root().join("tests/prometheus/rules-test.yml")),
         );
     }
 }
 
 #[test]
 fn each_query_of_the_dashboard_returns_data() {
-    let Some(m) = has_prometheus().then(|| clients::with("mariadb")).flatten() else { return };
+    let Some(m) = has_prometheus().then(|| clients::start_with_engine("mariadb")).flatten() else {
+        return;
+    };
     let prometheus = Prometheus::scraping(&m);
     m.cli(&["alert", "thresholds", "--set", "disk_percent=1"]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
@@ -125,7 +128,7 @@ fn each_query_of_the_dashboard_returns_data() {
         "--set",
         "innodb_log_file_size=32MB",
     ]);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     m.cli(&["backup", "create", "shop"]);
     until("a counter has grown", || {
         m.psql("shop", SORT_ON_DISK);

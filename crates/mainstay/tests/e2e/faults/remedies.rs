@@ -101,7 +101,7 @@ impl Run {
 
     /// A write that is acknowledged gets a second to reach asynchronous replicas.
     fn write(&mut self, n: u64) -> bool {
-        let client = Client::of(&self.fleet.m, "shop");
+        let client = Client::for_cluster(&self.fleet.m, "shop");
         let is_postgres = self.engine == "postgres";
         let (tell, told) = mpsc::channel();
         let sql =
@@ -127,7 +127,7 @@ impl Run {
                 .split_whitespace()
                 .map(|n| n.parse().unwrap())
                 .collect(),
-            _ => Client::of(&self.fleet.m, "shop").numbers().unwrap(),
+            _ => Client::for_cluster(&self.fleet.m, "shop").numbers().unwrap(),
         }
     }
 
@@ -174,7 +174,7 @@ impl Run {
             return true;
         };
         let answer =
-            self.fleet.m.say(&command.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>());
+            self.fleet.m.try_cli(&command.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>());
         eprintln!("  exit {}: {}", answer.code, answer.err.lines().last().unwrap_or_default());
         // An operation that fails was not refused.
         if answer.code > 1 && !answer.err.contains("the operation is stuck") {

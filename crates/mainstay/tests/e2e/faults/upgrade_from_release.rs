@@ -3,8 +3,8 @@
 
 use crate::{
     basics::doctor,
-    faults::killed_at_each_step::{end, follow},
-    hosts::gateway_upgrade::{self, Knocker},
+    faults::killed_at_each_step::{wait_for_end, wait_for_step},
+    hosts::gateway_upgrade::{self, ConnectionProber},
     support::{Mainstay, binary, sql_load, unpacked_dir},
 };
 use mainstay_testkit::until;
@@ -22,13 +22,13 @@ fn interrupt(release: &str, command: &str, step: &str) -> Mainstay {
     let args: Vec<&str> = command.split(' ').chain(["--no-wait"]).collect();
     let begun = m.cli(&args);
     let operation = begun["id"].as_str().unwrap();
-    follow(&m, operation, step);
+    wait_for_step(&m, operation, step);
     m.kill();
 
     let killed_at = jiff::Timestamp::now();
     m.program = binary().into();
     m.up();
-    let ended = end(&m, operation);
+    let ended = wait_for_end(&m, operation);
     assert_eq!(ended["status"], "succeeded", "{command}: {ended}");
     let finished_at: jiff::Timestamp = ended["finished_at"].as_str().unwrap().parse().unwrap();
     assert!(finished_at > killed_at, "the release has finished `{command}` before it was killed");
@@ -66,7 +66,7 @@ fn its_nodes_are_a_finding_until_the_printed_restart() {
     m.program = binary().into();
     m.up();
 
-    let finding = || doctor::open(&m, "restart_after_upgrade");
+    let finding = || doctor::open_finding(&m, "restart_after_upgrade");
     let is_running = || m.cli(&["cluster", "show", "shop"])["status"] == "running";
     until("the cluster runs", is_running);
     let found = until("doctor asks for a restart", finding);
@@ -88,9 +88,9 @@ fn the_gateway_stays_until_it_is_replaced_by_the_command() {
     m.psql("shop", "create table w(n bigint primary key)");
     let shop = m.credentials("shop");
     let mut open = shop.session();
-    assert_eq!(open.ask("select 1").as_deref(), Some("1"));
+    assert_eq!(open.query("select 1").as_deref(), Some("1"));
     let load = sql_load(shop.clone());
-    let knocker = Knocker::start(shop);
+    let knocker = ConnectionProber::start(shop);
     let former = gateway_upgrade::pids(&m);
 
     m.kill();
@@ -99,11 +99,14 @@ fn the_gateway_stays_until_it_is_replaced_by_the_command() {
     // Mainstay looks at its gateway every three seconds.
     std::thread::sleep(std::time::Duration::from_secs(4));
     assert!(m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("cannot hand"));
-    assert_eq!((open.ask("select 2").as_deref(), &gateway_upgrade::pids(&m)), (Some("2"), &former));
+    assert_eq!(
+        (open.query("select 2").as_deref(), &gateway_upgrade::pids(&m)),
+        (Some("2"), &former)
+    );
 
     m.cli(&["host", "replace-gateway", "--yes"]);
-    load.more(5);
-    assert_eq!(open.ask("select 3"), None);
+    load.wait_for_writes(5);
+    assert_eq!(open.query("select 3"), None);
     assert_eq!(gateway_upgrade::state(&m), serde_json::json!({ "outdated": null, "draining": [] }));
     assert!(matches!(gateway_upgrade::pids(&m)[..], [only] if !former.contains(&only)));
     let log = std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();

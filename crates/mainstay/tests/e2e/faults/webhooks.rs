@@ -34,22 +34,27 @@ impl Request {
 
     /// As any receiver would: recomputed from the secret, the time in the header and the body.
     fn is_signed(&self) -> bool {
-        let said = self.header("mainstay-signature");
-        let t: i64 =
-            said.strip_prefix("t=").and_then(|s| s.split(',').next()).unwrap().parse().unwrap();
-        said == mainstay_notifiers::sign(
-            SECRET,
-            mainstay_model::Time::from_micros(t * 1_000_000),
-            &self.body,
-        )
+        let signature = self.header("mainstay-signature");
+        let t: i64 = signature
+            .strip_prefix("t=")
+            .and_then(|s| s.split(',').next())
+            .unwrap()
+            .parse()
+            .unwrap();
+        signature
+            == mainstay_notifiers::sign(
+                SECRET,
+                mainstay_model::Time::from_micros(t * 1_000_000),
+                &self.body,
+            )
     }
 }
 
-/// Answers 204 and keeps what it got, or says nothing at all.
+/// A webhook receiver that records each request and answers 204, or that never answers.
 pub struct Receiver {
     address: &'static str,
     port: u16,
-    got: Arc<Mutex<Vec<Request>>>,
+    received: Arc<Mutex<Vec<Request>>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -62,9 +67,9 @@ impl Receiver {
     pub fn at(address: &'static str, port: u16, hangs: bool) -> Receiver {
         let listener = TcpListener::bind((address, port)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let got = Arc::new(Mutex::new(vec![]));
+        let received = Arc::new(Mutex::new(vec![]));
         let stop = Arc::new(AtomicBool::new(false));
-        let kept = got.clone();
+        let recorded = received.clone();
         let stopped = stop.clone();
         let thread = std::thread::spawn(move || {
             let mut held = vec![];
@@ -75,20 +80,20 @@ impl Receiver {
                 if hangs {
                     held.push(stream);
                 } else if let Some(request) = answer(stream) {
-                    kept.lock().unwrap().push(request);
+                    recorded.lock().unwrap().push(request);
                 }
             }
         });
-        Receiver { address, port, got, stop, thread: Some(thread) }
+        Receiver { address, port, received, stop, thread: Some(thread) }
     }
 
     pub fn url(&self) -> String {
         format!("http://{}:{}/hooks/1", self.address, self.port)
     }
 
-    /// How many messages have this text.
+    /// Returns the number of messages that contain `text`.
     pub fn count(&self, text: &str) -> usize {
-        self.got
+        self.received
             .lock()
             .unwrap()
             .iter()
@@ -97,16 +102,16 @@ impl Receiver {
     }
 
     /// Waits until `count` messages of the event have come, and returns their delivery ids.
-    fn has(&self, event: &str, count: usize) -> Vec<String> {
+    fn wait_for_events(&self, event: &str, count: usize) -> Vec<String> {
         until(&format!("{count} of {event} arrive"), || {
-            let got = self.got.lock().unwrap();
-            let ids: Vec<String> = got
+            let received = self.received.lock().unwrap();
+            let ids: Vec<String> = received
                 .iter()
                 .filter(|r| r.header("mainstay-event") == event)
                 .map(|r| r.header("mainstay-delivery").into())
                 .collect();
             (ids.len() >= count).then_some(ids).ok_or_else(|| {
-                Vec::from_iter(got.iter().map(|r| r.header("mainstay-event").to_string()))
+                Vec::from_iter(received.iter().map(|r| r.header("mainstay-event").to_string()))
             })
         })
     }
@@ -145,7 +150,7 @@ fn answer(mut stream: TcpStream) -> Option<Request> {
 #[test]
 fn people_are_told() {
     let mut m = Mainstay::start();
-    let kv = m.kv();
+    let kv = m.redis_engine();
     m.cli(&["cluster", "create", "shop", "--engine", kv]);
     m.cli(&["backup", "create", "shop"]);
     let begun = Instant::now();
@@ -187,7 +192,7 @@ fn people_are_told() {
     assert!(drawn["secret"].as_str().is_some_and(|s| s.len() >= 32), "{drawn}");
     let url_file = m.dir.join("own.url");
     std::fs::write(&url_file, format!("{own}\n")).unwrap();
-    let said = m.say(&[
+    let output = m.try_cli(&[
         "notifier",
         "add",
         "own",
@@ -196,15 +201,15 @@ fn people_are_told() {
         "--url-file",
         url_file.to_str().unwrap(),
     ]);
-    assert!(said.code == 2, "{said:?}");
-    assert!(said.err.contains("Mainstay itself listens on this address"), "{said:?}");
-    let said = m.say(&["notifier", "add", "own", "--kind", "webhook", "--url", &own]);
-    assert!(said.code == 2, "{} {}", said.code, said.err);
+    assert!(output.code == 2, "{output:?}");
+    assert!(output.err.contains("Mainstay itself listens on this address"), "{output:?}");
+    let output = m.try_cli(&["notifier", "add", "own", "--kind", "webhook", "--url", &own]);
+    assert!(output.code == 2, "{} {}", output.code, output.err);
     assert!(
-        said.err.contains("Mainstay itself listens on this address"),
+        output.err.contains("Mainstay itself listens on this address"),
         "{} {}",
-        said.code,
-        said.err
+        output.code,
+        output.err
     );
 
     // A receiver that hangs delays no backup and no other receiver.
@@ -215,10 +220,10 @@ fn people_are_told() {
         "{:?} instead of {alone:?}",
         begun.elapsed()
     );
-    receiver.has("backup_succeeded", 1);
+    receiver.wait_for_events("backup_succeeded", 1);
     let (told, signed) = {
-        let got = receiver.got.lock().unwrap();
-        (got[0].json(), got[0].is_signed())
+        let received = receiver.received.lock().unwrap();
+        (received[0].json(), received[0].is_signed())
     };
     assert!(signed, "{told}");
     assert_eq!(
@@ -228,19 +233,19 @@ fn people_are_told() {
     assert_eq!(m.cli(&["notifier", "show", "deaf"])["pending"], 1);
 
     assert_eq!(m.cli(&["notifier", "test", "ops"])["said"], "204 No Content");
-    receiver.has("test", 1);
+    receiver.wait_for_events("test", 1);
 
     // Nobody is there, Mainstay is killed, both come back: it is told all the same.
     let port = receiver.port;
     drop(receiver);
     m.cli(&["backup", "create", "shop"]);
-    let tested = m.say(&["notifier", "test", "ops"]);
+    let tested = m.try_cli(&["notifier", "test", "ops"]);
     assert!(tested.code == 1, "{} {}", tested.code, tested.err);
     assert!(tested.json()["ok"] == false, "{} {}", tested.code, tested.err);
     m.kill();
     let receiver = Receiver::start(port, false);
     m.up();
-    let ids = receiver.has("backup_succeeded", 1);
+    let ids = receiver.wait_for_events("backup_succeeded", 1);
     assert!(ids[0].starts_with("nt_"), "{ids:?}");
 
     m.cli(&["notifier", "remove", "deaf"]);

@@ -1,19 +1,19 @@
 //! Clusters whose nodes are on several hosts, and hosts that join, fail and are removed.
 
 use crate::{
-    engines::terminal::script,
+    engines::terminal::run_script,
     faults::{
-        killed_during_operations::ended,
-        nodes::{none_lost, sql_present},
+        killed_during_operations::wait_for_operation,
+        nodes::{assert_none_lost, stored_rows},
     },
-    sql::promotions::over_and_over,
+    sql::promotions::check_repeated_promotions,
     storage::{
-        groups::{Bank, balanced},
+        groups::{Bank, assert_balanced},
         pitr::window,
     },
     support::{
         Mainstay, files,
-        fleet::{Fleet, placed, token},
+        fleet::{Fleet, placement, token},
         redis_load, sql_load, unpacked_dir,
     },
 };
@@ -34,9 +34,9 @@ fn id(object: &Value) -> &str {
 #[test]
 fn postgres_is_promoted_from_host_to_host_and_comes_back_at_any_moment() {
     let Some(fleet) = Fleet::start(&[]) else { return };
-    over_and_over(&fleet.m, "postgres", None);
+    check_repeated_promotions(&fleet.m, "postgres", None);
     assert_eq!(
-        placed(&fleet.m, "shop").replace('*', ""),
+        placement(&fleet.m, "shop").replace('*', ""),
         "shop-1@a shop-2@c shop-3@b",
         "another region comes first"
     );
@@ -45,8 +45,8 @@ fn postgres_is_promoted_from_host_to_host_and_comes_back_at_any_moment() {
 fn of_the_mysql_family(engine: &str) {
     let Some(dir) = unpacked_dir(engine) else { return };
     let Some(fleet) = Fleet::start(&["--engine-dir", dir.to_str().unwrap()]) else { return };
-    over_and_over(&fleet.m, engine, Some(dir.join("usr/bin").join(engine)));
-    assert_eq!(placed(&fleet.m, "shop").replace('*', ""), "shop-1@a shop-2@c");
+    check_repeated_promotions(&fleet.m, engine, Some(dir.join("usr/bin").join(engine)));
+    assert_eq!(placement(&fleet.m, "shop").replace('*', ""), "shop-1@a shop-2@c");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn everything_works_away_from_the_first_host() {
         "--host",
         "b,c",
     ]);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv(), "--host", "c"]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine(), "--host", "c"]);
     m.cli(&["cluster", "allow", "shop", "--set", "127.0.0.1", "--yes"]);
     m.cli(&["group", "create", "store", "shop", "cache"]);
     let bank = Bank::open(m);
@@ -83,7 +83,7 @@ fn everything_works_away_from_the_first_host() {
     let of_group = m.cli(&["group", "backup", "store"]);
     assert!(bank.close().iter().all(|rounds| *rounds > 20));
     m.cli(&["group", "restore", id(&of_group), "--in-place", "--yes"]);
-    assert!(balanced(m, "shop", "cache").iter().all(|taken| *taken > 0));
+    assert!(assert_balanced(m, "shop", "cache").iter().all(|taken| *taken > 0));
 
     m.psql("shop", "create table big as select n, md5(n::text) from generate_series(1, 50000) n");
     let last_read = || std::fs::read(c.data.join("agent/last-backup.json")).unwrap();
@@ -94,13 +94,15 @@ fn everything_works_away_from_the_first_host() {
     let copied =
         m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
     assert_eq!(copied["restored"]["method"], "partial", "{copied}");
-    assert!(script(m, &["shop"], "select count(*) from big;\n").out.contains("50000"));
+    assert!(run_script(m, &["shop"], "select count(*) from big;\n").out.contains("50000"));
     assert!(m.cli(&["node", "logs", "shop", "shop-2"]).to_string().contains("ready to accept"));
     m.cli(&["db-user", "create", "shop", "analyst", "--access", "read-only"]);
     let activity = m.cli(&["cluster", "activity", "shop"]);
     assert!(activity["top_queries"].to_string().contains("count(*) from big"), "{activity}");
     assert!(activity["largest"].to_string().contains("big"), "{activity}");
-    assert!(m.say(&["node", "logs", "shop", "shop-2", "--all"]).out.contains("ready to accept"));
+    assert!(
+        m.try_cli(&["node", "logs", "shop", "shop-2", "--all"]).out.contains("ready to accept")
+    );
     assert!(m.cli(&["cluster", "browse", "shop", "big"])["next_cursor"].is_string());
     assert!(
         m.cli(&["node", "metrics", "shop", "shop-2"])["data_bytes"].as_u64().unwrap() > 1 << 20
@@ -121,7 +123,7 @@ fn everything_works_away_from_the_first_host() {
         "a host has the recovery key"
     );
     for cluster in ["shop", "cache"] {
-        m.say(&["group", "delete", "store", "--yes"]);
+        m.try_cli(&["group", "delete", "store", "--yes"]);
         m.cli(&["cluster", "delete", cluster, "--yes", "--skip-final-backup"]);
     }
     assert_eq!((b.node_directories(), c.node_directories()), (0, 0));
@@ -169,11 +171,11 @@ fn a_host_is_drained_under_load_and_removed() {
         "--host",
         "b,c",
     ]);
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--host", "b"]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine(), "--host", "b"]);
     m.psql("pg-one", "create table w(n bigint primary key)");
     let sql = sql_load(m.credentials("pg-one"));
     let kv = redis_load(m.credentials("memo"));
-    let refused = m.say(&["host", "remove", "b", "--gone", "--yes"]);
+    let refused = m.try_cli(&["host", "remove", "b", "--gone", "--yes"]);
     assert!(refused.code == 4, "{}", refused.err);
     assert!(refused.err.contains("host drain b"), "{}", refused.err);
 
@@ -186,23 +188,26 @@ fn a_host_is_drained_under_load_and_removed() {
         b.start(m);
     }
     for one in begun["moves"].as_array().unwrap() {
-        let end = ended(m, id(&one["operation"]));
+        let end = wait_for_operation(m, id(&one["operation"]));
         assert_eq!(end["status"], "succeeded", "{end}");
     }
-    [&sql, &kv].iter().for_each(|load| load.more(50));
+    [&sql, &kv].iter().for_each(|load| load.wait_for_writes(50));
     let sql = sql.end();
     let kv = kv.end();
-    none_lost(&sql, &sql_present(m));
-    none_lost(
+    assert_none_lost(&sql, &stored_rows(m));
+    assert_none_lost(
         &kv,
         &m.redis("memo", &["keys", "w:*"])
             .lines()
             .filter_map(|l| l.strip_prefix("w:")?.parse().ok())
             .collect(),
     );
-    assert_eq!((placed(m, "pg-one"), b.node_directories()), ("pg-one-2@c pg-one-3@a*".into(), 0));
+    assert_eq!(
+        (placement(m, "pg-one"), b.node_directories()),
+        ("pg-one-2@c pg-one-3@a*".into(), 0)
+    );
     assert_eq!(m.cli(&["cluster", "show", "memo"])["mode"], "single");
-    assert!(m.say(&["node", "add", "memo", "--host", "b"]).err.contains("it is drained"));
+    assert!(m.try_cli(&["node", "add", "memo", "--host", "b"]).err.contains("it is drained"));
 
     m.cli(&["host", "remove", "b", "--yes"]);
     let once = token(m, "eu");
@@ -227,7 +232,7 @@ fn hosts_are_cut_off_and_lost() {
         "--host",
         "b,c",
     ]);
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--host", "c"]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine(), "--host", "c"]);
     m.psql("pg-one", "create table w(n bigint primary key); insert into w values (1)");
     m.cli(&["cluster", "pitr", "on", "pg-one"]);
     m.redis("memo", &["set", "kept", "yes"]);
@@ -236,7 +241,7 @@ fn hosts_are_cut_off_and_lost() {
     let mut session = m.credentials("pg-one").session();
     b.kill_agent();
     assert_eq!(
-        session.ask("insert into w values (2) returning n").as_deref(),
+        session.query("insert into w values (2) returning n").as_deref(),
         Some("2"),
         "clients need no agent"
     );
@@ -245,16 +250,16 @@ fn hosts_are_cut_off_and_lost() {
     all_run(m, "pg-one");
 
     until("the first base", || window(m, "pg-one")["from"].is_string());
-    b.plug(false);
+    b.set_link_up(false);
     let began = std::time::Instant::now();
     until("the alert", || m.cli(&["alert", "list"]).to_string().contains("host_unreachable"));
     assert!((13..25).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
     assert!(m.nodes("pg-one")[0]["status"] == "unknown");
-    assert!(b.shown(m)["status"] == "unreachable");
-    assert_eq!(m.say(&["node", "promote", "pg-one", "pg-one-2", "--yes"]).code, 4);
+    assert!(b.show(m)["status"] == "unreachable");
+    assert_eq!(m.try_cli(&["node", "promote", "pg-one", "pg-one-2", "--yes"]).code, 4);
     m.cli(&["node", "promote", "pg-one", "pg-one-2", "--allow-data-loss", "--yes"]);
     assert_eq!(m.psql("pg-one", "insert into w values (3); select count(*) from w"), "3");
-    b.plug(true);
+    b.set_link_up(true);
     until("the old primary is fenced", || {
         !files(&b.data.join("agent/nodes"))
             .iter()
@@ -264,7 +269,7 @@ fn hosts_are_cut_off_and_lost() {
     m.cli(&["node", "promote", "pg-one", "pg-one-1", "--yes"]);
 
     c.cut_power();
-    assert_eq!(m.say(&["host", "remove", "c", "--yes"]).code, 4);
+    assert_eq!(m.try_cli(&["host", "remove", "c", "--yes"]).code, 4);
     assert_eq!(
         m.cli(&["host", "remove", "c", "--gone", "--yes"])["lost"].as_array().unwrap().len(),
         2
@@ -276,6 +281,9 @@ fn hosts_are_cut_off_and_lost() {
         ("yes".into(), "3".into())
     );
     all_run(m, "pg-one");
-    assert_eq!([placed(m, "pg-one"), placed(m, "memo")], ["pg-one-1@b* pg-one-2@a", "memo-1@a*"]);
+    assert_eq!(
+        [placement(m, "pg-one"), placement(m, "memo")],
+        ["pg-one-1@b* pg-one-2@a", "memo-1@a*"]
+    );
     assert!(c.join(&token(m, "us")).err.contains("has nodes of a host that was removed"));
 }

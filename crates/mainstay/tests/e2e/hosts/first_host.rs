@@ -6,12 +6,12 @@ mod replaced;
 
 use crate::{
     faults::webhooks::Receiver,
-    storage::recover::{Kept, copied},
+    storage::recover::{RecoveryStorage, back_up_control_plane},
     support::{
-        Mainstay, Said, binary,
-        durability::{Checked, is_ready, open_with},
-        fleet::{FIRST, Fleet, placed},
-        lose, said,
+        CommandOutput, Mainstay, binary, decode_output,
+        durability::{CheckedLoad, start_fleet_with, wait_for_candidates},
+        fleet::{FIRST_HOST, Fleet, placement},
+        lose_data_dir,
     },
 };
 use mainstay_testkit::{saw, until};
@@ -19,18 +19,18 @@ use serde_json::Value;
 use std::process::Command;
 
 fn alert(m: &Mainstay, kind: &str) -> Option<String> {
-    sentence(&m.say(&["alert", "list"]), kind)
+    sentence(&m.try_cli(&["alert", "list"]), kind)
 }
 
 /// `None` also if the list failed, as it does while Mainstay restarts.
-fn sentence(alerts: &Said, kind: &str) -> Option<String> {
+fn sentence(alerts: &CommandOutput, kind: &str) -> Option<String> {
     let all: Value = serde_json::from_str(&alerts.out).ok()?;
     Some(all.as_array()?.iter().find(|alert| alert["kind"] == kind)?["sentence"].as_str()?.into())
 }
 
 /// `mainstay agent VERB NODE` on the machine of `m`.
-fn on_node(m: &Mainstay, verb: &str, node: &str) -> Said {
-    said(
+fn on_node(m: &Mainstay, verb: &str, node: &str) -> CommandOutput {
+    decode_output(
         Command::new(binary())
             .args(["agent", verb, node, "--output", "json", "--data-dir"])
             .arg(m.data())
@@ -40,13 +40,13 @@ fn on_node(m: &Mainstay, verb: &str, node: &str) -> Said {
 }
 
 /// Asks at the URL that `agent open-node` has printed.
-fn query(opened: &Said, sql: &str) -> String {
+fn query(opened: &CommandOutput, sql: &str) -> String {
     assert_eq!(opened.code, 0, "{opened:?}");
     let login = opened.json();
     let mut psql = Command::new("psql");
     psql.args(["-XAtq", login["url"].as_str().unwrap(), "-c", sql])
         .env("PGPASSWORD", login["password"].as_str().unwrap());
-    let answer = said(psql.output().unwrap());
+    let answer = decode_output(psql.output().unwrap());
     assert_eq!(answer.code, 0, "{answer:?}");
     answer.out.trim().into()
 }
@@ -54,9 +54,9 @@ fn query(opened: &Said, sql: &str) -> String {
 #[test]
 fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     let periods = ["--task-period=heartbeat=1s", "--task-period=first_host_backups=1s"];
-    let Some(mut fleet) = open_with(binary(), &[], &periods, None) else { return };
-    let alerts = Receiver::at(FIRST, 0, false);
-    let heartbeats = Receiver::at(FIRST, 0, false);
+    let Some(mut fleet) = start_fleet_with(binary(), &[], &periods, None) else { return };
+    let alerts = Receiver::at(FIRST_HOST, 0, false);
+    let heartbeats = Receiver::at(FIRST_HOST, 0, false);
     fleet.m.cli(&[
         "notifier",
         "add",
@@ -81,11 +81,11 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     ]);
     for cluster in ["postgres", "second"] {
         fleet.m.cli(&["cluster", "create", cluster, "--engine", "postgres", "--replicas", "2"]);
-        is_ready(&fleet.m, cluster, 2);
+        wait_for_candidates(&fleet.m, cluster, 2);
     }
-    assert!(placed(&fleet.m, "postgres").contains("@a*"), "primaries are spread");
-    assert!(placed(&fleet.m, "second").contains("@b*"), "primaries are spread");
-    let checked = Checked::start(&fleet, "postgres", false);
+    assert!(placement(&fleet.m, "postgres").contains("@a*"), "primaries are spread");
+    assert!(placement(&fleet.m, "second").contains("@b*"), "primaries are spread");
+    let checked = CheckedLoad::start(&fleet, "postgres", false);
     let Fleet { m, b, c, .. } = &mut fleet;
     m.cli(&["backup", "create", "second"]);
     let named =
@@ -93,14 +93,14 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     assert!(named.contains("second"), "{named}");
     until("heartbeats come", || heartbeats.count("heartbeat") >= 2);
     assert_eq!(alerts.count("Mainstay is running"), 0);
-    let kept = Kept::of(m);
-    copied(m);
+    let kept = RecoveryStorage::create(m);
+    back_up_control_plane(m);
     let servers = || [b.pids("bin/postgres"), c.pids("bin/postgres")];
     let before = servers();
 
-    checked.see_takeover("the first host is lost", || lose(m));
+    checked.expect_takeover("the first host is lost", || lose_data_dir(m));
     until("another host tells of it", || alerts.count("has not heard from Mainstay") > 0);
-    let status = said(b.mainstay().arg("status").output().unwrap());
+    let status = decode_output(b.mainstay().arg("status").output().unwrap());
     assert!(status.code == 0, "{status:?}");
     assert!(status.out.contains("has been silent"), "{status:?}");
     assert!(status.out.contains("took over from postgres-1"), "{status:?}");
@@ -121,22 +121,22 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
         [alerts.count("hears from a new Mainstay on"), alerts.count("hears from Mainstay again")],
         [1, 0]
     );
-    until("the takeover is recorded", || !placed(m, "postgres").contains("@a*"));
+    until("the takeover is recorded", || !placement(m, "postgres").contains("@a*"));
     for (cluster, node) in [("postgres", "postgres-1"), ("second", "second-3")] {
-        assert!(placed(m, cluster).contains(&format!("{node}@a")), "{}", placed(m, cluster));
+        assert!(placement(m, cluster).contains(&format!("{node}@a")), "{}", placement(m, cluster));
         until("no operation is in the way", || {
-            saw(m.say(&["cluster", "resync", cluster, "--node", node, "--yes"])).code == 0
+            saw(m.try_cli(&["cluster", "resync", cluster, "--node", node, "--yes"])).code == 0
         });
-        is_ready(m, cluster, 2);
+        wait_for_candidates(m, cluster, 2);
     }
     assert_eq!((servers(), checked.primary()), (before, primary));
-    checked.pass();
+    checked.assert_passes();
 }
 
 #[test]
 fn nodes_that_run_without_a_known_cluster_are_an_alert() {
     let mut m = Mainstay::start_with(&["--task-period=unknown_nodes=1s"]);
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     assert_eq!(alert(&m, "unknown_nodes"), None);
     m.kill();
     for name in ["mainstay.db", "mainstay.db-wal", "mainstay.db-shm"] {
@@ -172,10 +172,10 @@ fn a_replica_that_became_writable_is_not_resynced() {
     until("the replica is writable", || query(&opened, "select pg_is_in_recovery()") == "f");
     query(&opened, "create table only_here as select 1 n");
 
-    let refused = m.say(&["cluster", "resync", "shop", "--yes"]);
+    let refused = m.try_cli(&["cluster", "resync", "shop", "--yes"]);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("agent open-node shop-2"), "{refused:?}");
     assert_eq!(query(&opened, "select n from only_here"), "1");
-    assert_eq!(m.say(&["node", "remove", "shop", "shop-2", "--yes"]).code, 4);
+    assert_eq!(m.try_cli(&["node", "remove", "shop", "shop-2", "--yes"]).code, 4);
     m.cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--yes"]);
 }

@@ -1,10 +1,9 @@
 //! One name and one floating address for all hosts, with keepalived as the manual sets it up.
 
 use crate::support::{
-    binary,
-    durability::{is_ready, open_with},
+    binary, decode_output,
+    durability::{start_fleet_with, wait_for_candidates},
     fleet::Fleet,
-    said,
 };
 use mainstay_testkit::{saw, until};
 use std::process::{Child, Command, Stdio};
@@ -58,7 +57,7 @@ impl Drop for Keepalived {
 }
 
 fn health(n: u8) -> String {
-    said(
+    decode_output(
         Command::new("curl")
             .args([
                 "-s",
@@ -82,7 +81,7 @@ fn a_floating_address_follows_the_healthy_hosts() {
         return mainstay_testkit::missing("keepalived");
     }
     let flags = ["--endpoint-name", NAME, "--floating-address", FLOATING];
-    let Some(mut fleet) = open_with(binary(), &["postgres", "valkey"], &flags, None) else {
+    let Some(mut fleet) = start_fleet_with(binary(), &["postgres", "valkey"], &flags, None) else {
         return;
     };
     let Fleet { m, b, c, .. } = &mut fleet;
@@ -98,7 +97,7 @@ fn a_floating_address_follows_the_healthy_hosts() {
             .args([url, "-Atqc", sql])
             .current_dir(m.data().join("tls"))
             .env("PGCONNECT_TIMEOUT", "3");
-        saw(said(
+        saw(decode_output(
             command
                 .envs(at.map(|address| ("PGHOSTADDR", address)))
                 .stdin(Stdio::null())
@@ -117,11 +116,12 @@ fn a_floating_address_follows_the_healthy_hosts() {
         });
     }
     assert_eq!(psql(all_hosts_url, None, "create table w(n int)").code, 0);
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
 
     let program = "/usr/sbin/keepalived";
     let _on_c = Keepalived::start(c.command(program), &m.dir, 3, "eth0");
-    let has_it = |mut ip: Command| said(ip.arg("address").output().unwrap()).out.contains(FLOATING);
+    let has_it =
+        |mut ip: Command| decode_output(ip.arg("address").output().unwrap()).out.contains(FLOATING);
     let write = |what: &str| {
         until(what, || psql(tls_url, Some(FLOATING), "insert into w values (1)").code == 0)
     };
@@ -136,13 +136,13 @@ fn a_floating_address_follows_the_healthy_hosts() {
     write("a write goes through b");
     c.start(m);
     let _on_a = Keepalived::start(Command::new(program), &m.dir, 1, "br0");
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
 
     // It has the address and the primary.
-    b.plug(false);
+    b.set_link_up(false);
     write("a write goes through another host, to another primary");
     let own = || {
-        said(
+        decode_output(
             b.command("curl")
                 .args([
                     "-s",
@@ -159,5 +159,5 @@ fn a_floating_address_follows_the_healthy_hosts() {
         )
     };
     until("a host that is cut off is unhealthy", || saw(own()).out.ends_with("503"));
-    b.plug(true);
+    b.set_link_up(true);
 }

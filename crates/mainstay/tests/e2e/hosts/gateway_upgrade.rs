@@ -14,10 +14,10 @@ use std::{
 };
 
 /// Opens a connection every few milliseconds, and keeps the errors.
-pub struct Knocker(Sender<()>, JoinHandle<Vec<String>>);
+pub struct ConnectionProber(Sender<()>, JoinHandle<Vec<String>>);
 
-impl Knocker {
-    pub fn start(to: Credentials) -> Knocker {
+impl ConnectionProber {
+    pub fn start(to: Credentials) -> ConnectionProber {
         let (stop, stopped) = channel();
         let knock = move || {
             let mut errors = vec![];
@@ -29,7 +29,7 @@ impl Knocker {
             }
             errors
         };
-        Knocker(stop, std::thread::spawn(knock))
+        ConnectionProber(stop, std::thread::spawn(knock))
     }
 
     pub fn errors(self) -> Vec<String> {
@@ -74,22 +74,22 @@ fn sessions_outlast_an_upgrade_and_follow_a_promotion() {
     m.psql("shop", "create table w(n bigint primary key)");
     let shop = m.credentials("shop");
     let mut open = shop.session();
-    assert_eq!(open.ask("select 1").as_deref(), Some("1"));
+    assert_eq!(open.query("select 1").as_deref(), Some("1"));
     let load = sql_load(shop.clone());
-    let knocker = Knocker::start(shop);
-    load.more(5);
+    let knocker = ConnectionProber::start(shop);
+    load.wait_for_writes(5);
 
     let former = upgrade(&mut m, "next");
-    load.more(5);
+    load.wait_for_writes(5);
     assert_eq!(knocker.errors(), Vec::<String>::new());
-    assert_eq!(open.ask("select 2").as_deref(), Some("2"));
+    assert_eq!(open.query("select 2").as_deref(), Some("2"));
     assert!(
         m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("host replace-gateway")
     );
 
     m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
-    assert_eq!(open.ask("insert into w values (-1) returning n").as_deref(), Some("-1"));
-    load.more(5);
+    assert_eq!(open.query("insert into w values (-1) returning n").as_deref(), Some("-1"));
+    load.wait_for_writes(5);
     let acknowledged = load.end();
     let stored = m.psql("shop", "select n from w");
     let stored: Vec<i64> = stored.lines().map(|n| n.parse().unwrap()).collect();
@@ -108,7 +108,7 @@ fn a_draining_gateway_never_outlives_its_orders() {
     let connect = |m: &Mainstay| {
         until("a client connects", || {
             let mut session = m.credentials("shop").session();
-            session.ask("select 1").map(|_| session)
+            session.query("select 1").map(|_| session)
         })
     };
 
@@ -118,7 +118,7 @@ fn a_draining_gateway_never_outlives_its_orders() {
     signal(&[former], Signal::STOP);
     m.cli(&["cluster", "allow", "shop", "--set", "127.0.0.0/8", "--yes"]);
     assert!(!pids(&m).contains(&former.as_raw_pid()));
-    assert_eq!(open.ask("select 1"), None);
+    assert_eq!(open.query("select 1"), None);
 
     // The serving gateway crashes.
     let mut open = connect(&m);
@@ -128,12 +128,12 @@ fn a_draining_gateway_never_outlives_its_orders() {
     let crashed = *before.iter().find(|pid| draining != **pid).unwrap();
     signal(&[Pid::from_raw(crashed).unwrap()], Signal::KILL);
     until("one new gateway runs", || matches!(pids(&m)[..], [only] if !before.contains(&only)));
-    assert_eq!(open.ask("select 1"), None);
+    assert_eq!(open.query("select 1"), None);
 
     let mut open = connect(&m);
     upgrade(&mut m, "fourth");
     m.cli(&["host", "replace-gateway", "--yes"]);
-    assert_eq!((open.ask("select 1"), pids(&m).len()), (None, 1));
+    assert_eq!((open.query("select 1"), pids(&m).len()), (None, 1));
 
     let _open = connect(&m);
     upgrade(&mut m, "fifth");

@@ -3,13 +3,13 @@
 
 use crate::{
     faults::{
-        killed_at_each_step::{end, follow},
-        nodes::none_lost,
+        killed_at_each_step::{wait_for_end, wait_for_step},
+        nodes::assert_none_lost,
     },
     support::{
         Mainstay,
-        durability::{is_ready, open},
-        fleet::{Fleet, placed},
+        durability::{start_fleet, wait_for_candidates},
+        fleet::{Fleet, placement},
         sql_load,
     },
 };
@@ -38,20 +38,21 @@ fn at_each_step(fleet: &mut Fleet, verb: &str, before: impl Fn(&Mainstay)) {
     {
         before(m);
         let operation = cli(m, words(m, "--no-wait"))["id"].as_str().unwrap().to_string();
-        follow(m, &operation, step);
+        wait_for_step(m, &operation, step);
         m.kill();
         b.kill_agent();
         m.up();
         b.start(m);
-        let ended = end(m, &operation);
+        let ended = wait_for_end(m, &operation);
         let _ = writeln!(
             std::io::stderr(),
             "{verb}, killed at {step}: {}; {}",
             ended["status"],
-            placed(m, CLUSTER)
+            placement(m, CLUSTER)
         );
         until("all nodes run", || m.nodes(CLUSTER).iter().all(|node| node["status"] == "running"));
-        let directories = || m.remnants().len() + b.node_directories() + c.node_directories();
+        let directories =
+            || m.node_and_tmp_entries().len() + b.node_directories() + c.node_directories();
         until("nothing is left over", || directories() == m.nodes(CLUSTER).len());
     }
 }
@@ -59,9 +60,9 @@ fn at_each_step(fleet: &mut Fleet, verb: &str, before: impl Fn(&Mainstay)) {
 /// Once no operation is under way.
 fn with_nodes(m: &Mainstay, count: usize) {
     until("it has so many nodes", || match m.nodes(CLUSTER).len().cmp(&count) {
-        std::cmp::Ordering::Less => m.say(&["node", "add", CLUSTER]).code < 0,
+        std::cmp::Ordering::Less => m.try_cli(&["node", "add", CLUSTER]).code < 0,
         std::cmp::Ordering::Greater => {
-            m.say(&["node", "remove", CLUSTER, &replica(m), "--yes"]).code < 0
+            m.try_cli(&["node", "remove", CLUSTER, &replica(m), "--yes"]).code < 0
         }
         std::cmp::Ordering::Equal => m
             .cli(&["operation", "list"])
@@ -75,7 +76,7 @@ fn with_nodes(m: &Mainstay, count: usize) {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn every_step_ends() {
-    let Some(mut fleet) = open(&[CLUSTER], None) else { return };
+    let Some(mut fleet) = start_fleet(&[CLUSTER], None) else { return };
     fleet.m.psql(CLUSTER, "create table w(n bigint primary key)");
     let load = sql_load(fleet.m.credentials(CLUSTER));
     // A drain is a move of each node.
@@ -89,8 +90,8 @@ fn every_step_ends() {
     ] {
         at_each_step(&mut fleet, verb, |m| with_nodes(m, nodes));
     }
-    is_ready(&fleet.m, CLUSTER, 1);
-    none_lost(
+    wait_for_candidates(&fleet.m, CLUSTER, 1);
+    assert_none_lost(
         &load.end(),
         &fleet.m.psql(CLUSTER, "select n from w").lines().map(|n| n.parse().unwrap()).collect(),
     );
@@ -99,25 +100,25 @@ fn every_step_ends() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn nobody_takes_over_under_a_restore() {
-    let Some(Fleet { m, b, .. }) = &mut open(&[CLUSTER], None) else { return };
-    is_ready(m, CLUSTER, 2);
+    let Some(Fleet { m, b, .. }) = &mut start_fleet(&[CLUSTER], None) else { return };
+    wait_for_candidates(m, CLUSTER, 2);
     m.psql(CLUSTER, "create table w as select 1 n");
     let backup = m.cli(&["backup", "create", CLUSTER]);
     m.psql(CLUSTER, "update w set n = 2");
     let restore =
         ["restore", "run", backup["id"].as_str().unwrap(), "--to", CLUSTER, "--yes", "--no-wait"];
     let operation = m.cli(&restore)["id"].as_str().unwrap().to_string();
-    follow(m, &operation, "swap");
+    wait_for_step(m, &operation, "swap");
     b.cut_power();
     std::thread::sleep(Duration::from_secs(12));
-    assert!(placed(m, CLUSTER).contains("@b*"));
+    assert!(placement(m, CLUSTER).contains("@b*"));
     b.start(m);
     // It may have waited for a decision meanwhile.
     until("it has ended", || {
-        m.say(&["operation", "retry", &operation]).code >= 0
+        m.try_cli(&["operation", "retry", &operation]).code >= 0
             && !m.cli(&["operation", "show", &operation])["finished_at"].is_null()
     });
-    let expected = if end(m, &operation)["status"] == "succeeded" { "1" } else { "2" };
+    let expected = if wait_for_end(m, &operation)["status"] == "succeeded" { "1" } else { "2" };
     until("it serves", || m.credentials(CLUSTER).psql("select n from w").out.trim() == expected);
-    assert!(placed(m, CLUSTER).contains("@b*"));
+    assert!(placement(m, CLUSTER).contains("@b*"));
 }

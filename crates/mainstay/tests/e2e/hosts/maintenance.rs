@@ -2,10 +2,10 @@
 //! Mainstay.
 
 use crate::support::{
-    Mainstay, binary,
-    durability::{Checked, is_ready, open, open_with, signal},
-    fleet::{FIRST, Fleet, Machine, placed},
-    said, sql_load, unpacked_dir,
+    Mainstay, binary, decode_output,
+    durability::{CheckedLoad, signal, start_fleet, start_fleet_with, wait_for_candidates},
+    fleet::{FIRST_HOST, Fleet, Machine, placement},
+    sql_load, unpacked_dir,
 };
 use mainstay_testkit::{saw, until, until_within};
 use rustix::process::Signal;
@@ -23,7 +23,7 @@ fn reaches_etcd(machine: &Machine) -> bool {
     let identity = machine.data.join("agent/identity");
     let mut command = machine.command(etcdctl.to_str().unwrap());
     command.args([
-        &format!("--endpoints=https://{FIRST}:8422"),
+        &format!("--endpoints=https://{FIRST_HOST}:8422"),
         "--command-timeout=3s",
         "get",
         "/mainstay",
@@ -33,22 +33,22 @@ fn reaches_etcd(machine: &Machine) -> bool {
     for (flag, file) in [("--cert", "chain.pem"), ("--key", "key.pem"), ("--cacert", "ca.pem")] {
         command.arg(flag).arg(identity.join(file));
     }
-    saw(said(command.output().unwrap())).code == 0
+    saw(decode_output(command.output().unwrap())).code == 0
 }
 
 #[test]
 fn hosts_are_replaced_alive_or_dead_and_lose_their_access() {
-    let Some(fleet) = open(&["postgres"], None) else { return };
+    let Some(fleet) = start_fleet(&["postgres"], None) else { return };
     let mut d = fleet.add("d", 4);
     let e = fleet.add("e", 5);
     let spare = fleet.add("spare", 6);
     let Fleet { m, b, c, .. } = &fleet;
     m.psql("postgres", "create table w(n bigint primary key)");
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
     let load = sql_load(m.credentials("postgres"));
     let primary = b.pids("bin/postgres");
 
-    assert_eq!(m.say(&["coordination", "set", "--lease", "2s"]).code, 2);
+    assert_eq!(m.try_cli(&["coordination", "set", "--lease", "2s"]).code, 2);
     assert_eq!(m.cli(&["coordination", "set", "--lease", "12.5s"])["lease_seconds"], 12.5);
     etcd_runs(m);
     let setup = || std::fs::read_to_string(b.data.join("agent/lead/setup.json")).unwrap();
@@ -60,22 +60,22 @@ fn hosts_are_replaced_alive_or_dead_and_lose_their_access() {
         !reaches_etcd(&spare) && reaches_etcd(c) && !reaches_etcd(&spare)
     });
 
-    is_ready(m, "postgres", 2);
-    assert_eq!(m.say(&["host", "replace", "c", "c", "--yes"]).code, 2);
-    assert_eq!(m.say(&["host", "replace", "a", "d", "--yes"]).code, 4);
+    wait_for_candidates(m, "postgres", 2);
+    assert_eq!(m.try_cli(&["host", "replace", "c", "c", "--yes"]).code, 2);
+    assert_eq!(m.try_cli(&["host", "replace", "a", "d", "--yes"]).code, 4);
     m.cli(&["host", "replace", "c", "d", "--yes"]);
-    assert_eq!(placed(m, "postgres"), "postgres-1@b* postgres-3@a postgres-4@d");
+    assert_eq!(placement(m, "postgres"), "postgres-1@b* postgres-3@a postgres-4@d");
     etcd_runs(m);
     until("a former member is refused too", || reaches_etcd(&d) && !reaches_etcd(c));
 
     d.cut_power();
     m.cli(&["host", "replace", "d", "e", "--yes"]);
     assert_eq!(
-        (placed(m, "postgres").as_str(), e.node_directories()),
+        (placement(m, "postgres").as_str(), e.node_directories()),
         ("postgres-1@b* postgres-3@a postgres-4@e", 1)
     );
     etcd_runs(m);
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
     let acknowledged = load.end();
     assert!(
         m.psql("postgres", "select count(*) from w").parse::<usize>().unwrap()
@@ -100,7 +100,7 @@ fn a_stuck_operation_continues_when_its_host_is_back() {
         "a,b",
     ]);
     // The copy waits at its beginning.
-    let mut primary = crate::faults::nodes::family(m, &m.nodes("shop")[0]);
+    let mut primary = crate::faults::nodes::node_processes(m, &m.nodes("shop")[0]);
     primary.retain(|pid| {
         m.processes()
             .iter()
@@ -130,20 +130,21 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     else {
         return;
     };
-    let Some(mut fleet) = open_with(released.to_str().unwrap(), &["postgres"], &[], None) else {
+    let Some(mut fleet) = start_fleet_with(released.to_str().unwrap(), &["postgres"], &[], None)
+    else {
         return;
     };
-    is_ready(&fleet.m, "postgres", 2);
+    wait_for_candidates(&fleet.m, "postgres", 2);
     fleet.m.cli(&["cluster", "pitr", "on", "postgres"]);
-    let checked = Checked::start(&fleet, "postgres", false);
+    let checked = CheckedLoad::start(&fleet, "postgres", false);
     let Fleet { m, b, c, .. } = &mut fleet;
     let works = |m: &Mainstay, primary: &str| {
-        is_ready(m, "postgres", 2);
+        wait_for_candidates(m, "postgres", 2);
         checked.load.note_fault("a planned promotion");
         until("a planned promotion", || {
-            saw(m.say(&["node", "promote", "postgres", primary, "--yes"])).code == 0
+            saw(m.try_cli(&["node", "promote", "postgres", primary, "--yes"])).code == 0
         });
-        is_ready(m, "postgres", 2);
+        wait_for_candidates(m, "postgres", 2);
         assert_eq!(m.cli(&["backup", "create", "postgres"])["status"], "completed");
         checked.primary();
     };
@@ -160,10 +161,10 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     m.program = binary().into();
     m.up();
     works(m, "postgres-1");
-    let old = b.shown(m);
+    let old = b.show(m);
     assert!(old["protocol"] == 1, "{old}");
     assert!(old["status_reason"].as_str().unwrap().contains("older version"), "{old}");
-    let refused = m.say(&["coordination", "set", "--lease", "10s"]);
+    let refused = m.try_cli(&["coordination", "set", "--lease", "10s"]);
     assert!(refused.code == 4, "{refused:?}");
     assert!(refused.err.contains("host b runs an older version"), "{refused:?}");
     works(m, "postgres-3");
@@ -176,14 +177,14 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
         });
         m.cli(&["host", "replace-gateway", host, "--yes"]);
         until("it is of this version", || saw(why()).is_none());
-        is_ready(m, "postgres", 2);
+        wait_for_candidates(m, "postgres", 2);
     }
     works(m, "postgres-1");
-    checked.see_takeover("the primary's host is cut off", || b.plug(false));
-    b.plug(true);
+    checked.expect_takeover("the primary's host is cut off", || b.set_link_up(false));
+    b.set_link_up(true);
     until("it is back", || {
-        b.shown(m)["status"] == "ready" && !placed(m, "postgres").contains("@b*")
+        b.show(m)["status"] == "ready" && !placement(m, "postgres").contains("@b*")
     });
-    is_ready(m, "postgres", 2);
-    checked.pass();
+    wait_for_candidates(m, "postgres", 2);
+    checked.assert_passes();
 }

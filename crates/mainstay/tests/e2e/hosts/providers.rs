@@ -2,8 +2,8 @@
 
 use crate::{
     builds::bundle,
-    hosts::voting::survives,
-    support::cloud::{Cloud, FIRST, http, refused},
+    hosts::voting::survives_host_loss,
+    support::cloud::{Cloud, FIRST_HOST, assert_refused, http},
 };
 use mainstay_testkit::until;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ for_each_provider!(
 
 fn a_host_comes_and_goes(kind: &'static str) {
     let Some(c) = Cloud::with_provider(kind, &[]) else { return };
-    c.has(0);
+    c.assert_machine_count(0);
     assert_eq!(c.cli("provider check cloud")["ok"], true);
     assert!(c.cli("provider regions").as_array().unwrap().len() >= 3, "more than a page");
     let plans = c.cli(&format!("provider plans --region {}", c.fact("region").to_uppercase()));
@@ -47,7 +47,7 @@ fn a_host_comes_and_goes(kind: &'static str) {
         .map_or("an unknown amount".into(), |price| format!("{price:.2}"));
     assert!(kind == "ec2" || !plan["price"].is_null());
     assert!(
-        c.cli(&format!("host add db2 {} --dry-run", c.order()))["summary"][0]
+        c.cli(&format!("host add db2 {} --dry-run", c.machine_flags()))["summary"][0]
             .as_str()
             .unwrap()
             .contains(&cost)
@@ -65,28 +65,28 @@ fn a_host_comes_and_goes(kind: &'static str) {
     });
     c.control("faults", faults);
     let no_etcd = if kind == "hetzner" { "--no-etcd" } else { "" };
-    let host = c.cli(&format!("host add db2 {} {no_etcd}", c.order()));
+    let host = c.cli(&format!("host add db2 {} {no_etcd}", c.machine_flags()));
     check_order_details(&c, kind);
     assert_eq!(
         (&host["status"], &host["region"], &host["machine"]["plan"]),
         (&json!("ready"), &json!(c.fact("region")), &plan["name"])
     );
-    let own = format!("{FIRST}/32");
+    let own = format!("{FIRST_HOST}/32");
     let between = json!({ "ports": "8421-8424", "sources": [own, format!("{}/32", host["address"].as_str().unwrap())] });
     assert_eq!(c.state()["firewall"], json!([{ "ports": "22", "sources": [own] }, between]));
-    c.has(1);
+    c.assert_machine_count(1);
     assert_eq!(
         c.cli("host upgrade")["numbers"]["hosts"],
         0,
         "the host key that Mainstay has kept is the machine's"
     );
 
-    refused(
-        c.say(&format!("provider set cloud {}", c.credentials("other_account_token"))),
+    assert_refused(
+        c.try_cli(&format!("provider set cloud {}", c.credentials("other_account_token"))),
         &["another account"],
     );
-    refused(c.say("provider remove cloud --yes"), &["has 1 machine"]);
-    refused(c.say("provider destroy-machine db2 --yes"), &["host remove db2 --destroy"]);
+    assert_refused(c.try_cli("provider remove cloud --yes"), &["has 1 machine"]);
+    assert_refused(c.try_cli("provider destroy-machine db2 --yes"), &["host remove db2 --destroy"]);
     let key = c.cli("host ssh-key")["public_key"].clone();
     let has_key = || {
         c.control("authorized_keys", json!({ "address": host["address"] }))["lines"]
@@ -95,14 +95,14 @@ fn a_host_comes_and_goes(kind: &'static str) {
             .contains(&key)
     };
     assert!(has_key());
-    let removed = c.say("host remove db2 --yes");
+    let removed = c.try_cli("host remove db2 --yes");
     assert!(removed.err.contains(&cost), "{removed:?}");
     assert!(removed.json()["ssh_key_left"].is_null(), "{removed:?}");
     assert!(!has_key(), "{removed:?}");
     assert_eq!(c.cli("provider machines")[0]["status"], "no_host");
     c.control("faults", json!({ "pending_events": 2 }));
     c.cli("provider destroy-machine db2 --yes");
-    c.has(0);
+    c.assert_machine_count(0);
     nothing_is_left(&c);
     c.cli("provider remove cloud --yes");
     assert!(!c.m.log().contains(c.fact("token")));
@@ -116,7 +116,7 @@ fn a_host_comes_and_goes(kind: &'static str) {
 
 /// Of the only machine, and of the plan for a second one.
 fn check_order_details(c: &Cloud, kind: &str) {
-    let machine = c.running().remove(0);
+    let machine = c.running_machines().remove(0);
     if kind == "ec2" {
         assert_eq!(
             (&machine["is_encrypted"], &machine["cpu_credits"]),
@@ -127,7 +127,7 @@ fn check_order_details(c: &Cloud, kind: &str) {
         assert!(keys.len() == 1, "{machine}");
         assert!(keys[0] != c.cli("host ssh-key")["public_key"], "{machine}");
     }
-    let plan = c.cli(&format!("host add db3 {} --dry-run", c.order()));
+    let plan = c.cli(&format!("host add db3 {} --dry-run", c.machine_flags()));
     let (field, text) = match kind {
         "hetzner" => ("summary", "different physical servers"),
         "ec2" => ("summary", "different availability zones"),
@@ -170,21 +170,24 @@ fn own_refusals(kind: &str) -> Vec<(Value, &'static str)> {
 
 fn refusals_leave_no_machine(kind: &'static str) {
     let flags =
-        ["--host-address", FIRST, "--machine-timeout=6s", "--task-period=unknown_machines=2s"];
+        ["--host-address", FIRST_HOST, "--machine-timeout=6s", "--task-period=unknown_machines=2s"];
     let Some(c) = Cloud::start(kind, true, &flags) else { return };
-    let add = || c.say(&format!("host add db2 {}", c.order()));
-    refused(c.add_provider("wrong"), &["rejected the credentials", "nothing was saved"]);
+    let add = || c.try_cli(&format!("host add db2 {}", c.machine_flags()));
+    assert_refused(c.add_provider("wrong"), &["rejected the credentials", "nothing was saved"]);
     assert_eq!(c.add_provider("read_only_token").code, 0);
-    refused(add(), &["write access"]);
+    assert_refused(add(), &["write access"]);
     c.cli(&format!("provider set cloud {} --max-machines 0", c.credentials("token")));
-    refused(add(), &["--max-machines 1"]);
+    assert_refused(add(), &["--max-machines 1"]);
     c.cli("provider set cloud --max-machines 5");
-    refused(c.say("host add db2 --provider cloud --region nowhere --plan x"), &["the regions are"]);
+    assert_refused(
+        c.try_cli("host add db2 --provider cloud --region nowhere --plan x"),
+        &["the regions are"],
+    );
     for plan in
         [c.fact("sold_out_plan"), c.fact("arm_plan")].into_iter().filter(|plan| !plan.is_empty())
     {
-        refused(
-            c.say(&format!(
+        assert_refused(
+            c.try_cli(&format!(
                 "host add db2 --provider cloud --region {} --plan {plan}",
                 c.fact("region")
             )),
@@ -199,21 +202,24 @@ fn refusals_leave_no_machine(kind: &'static str) {
         ("wrong_host_key", "host key"),
     ] {
         c.control("faults", json!({ fault: true }));
-        refused(add(), &[text]);
-        c.has(0);
+        assert_refused(add(), &[text]);
+        c.assert_machine_count(0);
     }
     for (faults, text) in own_refusals(kind) {
         c.control("faults", faults);
-        refused(add(), &[text]);
-        c.has(0);
+        assert_refused(add(), &[text]);
+        c.assert_machine_count(0);
         nothing_is_left(&c);
     }
 
     c.control("faults", json!({}));
     assert_eq!(add().code, 0);
-    let machine = c.running().remove(0);
+    let machine = c.running_machines().remove(0);
     c.control("unlabel", json!({ "id": machine["id"] }));
-    refused(c.say("host remove db2 --destroy --yes"), &["does not have Mainstay's labels"]);
+    assert_refused(
+        c.try_cli("host remove db2 --destroy --yes"),
+        &["does not have Mainstay's labels"],
+    );
     c.control("plant", json!({ "installation": machine["labels"]["mainstay-installation"] }));
     let alert = until("it is told", || {
         c.cli("alert list")
@@ -237,11 +243,11 @@ fn refusals_leave_no_machine(kind: &'static str) {
         .find(|machine| machine["status"] == "foreign")
         .cloned()
         .unwrap();
-    refused(
-        c.say(&format!("provider destroy-machine {} --yes", foreign["id"].as_str().unwrap())),
+    assert_refused(
+        c.try_cli(&format!("provider destroy-machine {} --yes", foreign["id"].as_str().unwrap())),
         &["no record of"],
     );
-    assert_eq!((c.running().len(), &c.state()["touched_bystanders"]), (1, &json!([])));
+    assert_eq!((c.running_machines().len(), &c.state()["touched_bystanders"]), (1, &json!([])));
 }
 
 /// Kills Mainstay once in each step that it sees running, and returns those steps and the end.
@@ -277,7 +283,8 @@ fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
 
 fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     let Some(mut c) = Cloud::with_provider(kind, &["--machine-timeout=15s"]) else { return };
-    let begin = |c: &Cloud, name: &str| c.cli(&format!("host add {name} {} --no-wait", c.order()));
+    let begin =
+        |c: &Cloud, name: &str| c.cli(&format!("host add {name} {} --no-wait", c.machine_flags()));
     let operation = begin(&c, "killed");
     let (steps, end) = kill_in_each_step(&mut c, &operation);
     println!("killed in {steps:?}");
@@ -288,21 +295,21 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
             .all(|step| steps.contains(&format!("running {step}"))),
         "{steps:?}"
     );
-    c.has(1);
+    c.assert_machine_count(1);
 
     // The machine exists, its reply is lost, it is not listed yet, and Mainstay is killed.
     c.control("faults", json!({ "drop_reply": { "create": 1, "firewall": 1 }, "list_late": 5 }));
     let operation = begin(&c, "unanswered");
-    until("the machine exists", || c.running().len() == 2);
+    until("the machine exists", || c.running_machines().len() == 2);
     c.m.kill();
     c.m.up();
     c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
     c.control("faults", json!({ "drop_request": { "create": 1 } }));
-    c.cli(&format!("host add unheard {}", c.order()));
-    c.has(3);
+    c.cli(&format!("host add unheard {}", c.machine_flags()));
+    c.assert_machine_count(3);
     assert_eq!(c.state()["created"], 3);
     let placements: BTreeSet<String> = c
-        .running()
+        .running_machines()
         .iter()
         .filter_map(|machine| machine["placement"].as_str().map(String::from))
         .collect();
@@ -317,7 +324,7 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     let (steps, end) = kill_in_each_step(&mut c, &operation);
     assert!(end["status"] == "failed", "{steps:?} {end}");
     assert!(steps.contains(&"undoing create".into()), "{steps:?} {end}");
-    c.has(3);
+    c.assert_machine_count(3);
 
     for (left, name, faults) in
         [(2, "killed", json!({})), (1, "unanswered", json!({ "drop_reply": { "destroy": 1 } }))]
@@ -328,19 +335,19 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
         c.m.kill();
         c.m.up();
         c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
-        c.has(left);
+        c.assert_machine_count(left);
     }
     c.control("faults", json!({ "drop_request": { "destroy": 1 } }));
     c.cli("host remove unheard --destroy --yes");
-    c.has(0);
+    c.assert_machine_count(0);
     assert_eq!(c.state()["created"], 4);
 }
 
 #[test]
 fn a_full_security_group_still_closes_removed_addresses() {
-    let Some(c) = Cloud::with_provider("ec2", &["--endpoint-address", FIRST]) else { return };
+    let Some(c) = Cloud::with_provider("ec2", &["--endpoint-address", FIRST_HOST]) else { return };
     c.cli("cluster create shop --engine postgres --allow 198.51.100.1");
-    c.cli(&format!("host add db2 {} --no-etcd", c.order()));
+    c.cli(&format!("host add db2 {} --no-etcd", c.machine_flags()));
     let sources = || -> Vec<Value> {
         c.state()["firewall"]
             .as_array()
@@ -366,22 +373,24 @@ fn a_full_security_group_still_closes_removed_addresses() {
     });
     assert!(alert["sentence"].as_str().unwrap().contains("Service Quotas"), "{alert}");
     assert!(!is_open(2), "{alert}");
-    c.has(1);
+    c.assert_machine_count(1);
 }
 
 #[test]
 fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     let dir = tempfile::tempdir().unwrap();
     let file = bundle(dir.path(), "postgres@18");
-    let Some(c) = Cloud::with_provider("hetzner", &["--endpoint-address", FIRST]) else { return };
-    refused(
-        c.say(&format!("cluster create shop --engine clickhouse {}", c.order())),
+    let Some(c) = Cloud::with_provider("hetzner", &["--endpoint-address", FIRST_HOST]) else {
+        return;
+    };
+    assert_refused(
+        c.try_cli(&format!("cluster create shop --engine clickhouse {}", c.machine_flags())),
         &["need a build"],
     );
     c.cli(&format!("engine install --from {}", file.display()));
     let operation = c.cli(&format!(
         "cluster create shop --engine postgres --replicas 1 {} --no-wait",
-        c.order()
+        c.machine_flags()
     ));
     let waiting = c.cli("cluster show shop");
     assert_eq!(
@@ -390,13 +399,13 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     );
     c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
     c.m.psql("shop", "create table t as select generate_series(1, 100) i");
-    c.cli(&format!("node add shop {}", c.order()));
-    c.has(3);
+    c.cli(&format!("node add shop {}", c.machine_flags()));
+    c.assert_machine_count(3);
     assert!(c.state()["placement_groups"].as_array().unwrap().len() == 1);
-    assert!(c.running().iter().all(|m| m["placement"].is_string()));
-    until("it survives a host", || survives(&c.m, "shop"));
+    assert!(c.running_machines().iter().all(|m| m["placement"].is_string()));
+    until("it survives a host", || survives_host_loss(&c.m, "shop"));
 
-    let address = c.running()[0]["address"].as_str().unwrap().to_string();
+    let address = c.running_machines()[0]["address"].as_str().unwrap().to_string();
     let login = crate::support::Credentials { host: address, ..c.m.credentials("shop") };
     let to = format!("{}:{}", login.host, login.port).parse().unwrap();
     let is_open =
@@ -405,17 +414,17 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     assert!(
         c.cli("cluster show shop")["warnings"].to_string().contains("firewall lets no client in")
     );
-    let allowed = c.say(&format!("cluster allow shop --set {FIRST} --yes"));
+    let allowed = c.try_cli(&format!("cluster allow shop --set {FIRST_HOST} --yes"));
     assert!(allowed.code == 0, "{allowed:?}");
     assert!(!allowed.err.contains("your own IP address"), "{allowed:?}");
     until("the firewall is open", is_open);
     assert_eq!(login.psql("select count(*) from t").out.trim(), "100");
 
     c.cli("node remove shop shop-3 --destroy --yes");
-    c.has(2);
-    assert!(c.say("node remove shop shop-2 --yes").err.contains("per month"));
-    assert!(c.say("cluster delete shop --yes --skip-final-backup").err.contains("per month"));
-    c.has(2);
+    c.assert_machine_count(2);
+    assert!(c.try_cli("node remove shop shop-2 --yes").err.contains("per month"));
+    assert!(c.try_cli("cluster delete shop --yes --skip-final-backup").err.contains("per month"));
+    c.assert_machine_count(2);
     assert!(
         c.cli("provider machines")
             .as_array()
@@ -435,17 +444,17 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     assert!(line.contains("per month"), "{plan}");
     assert!(plan["warnings"].to_string().contains(&shared), "{plan}");
     c.cli("cluster protect blog on");
-    refused(c.say("cluster delete blog --destroy --yes"), &["protect"]);
+    assert_refused(c.try_cli("cluster delete blog --destroy --yes"), &["protect"]);
     c.cli("cluster protect blog off --yes");
-    let deleted = c.say("cluster delete blog --destroy --yes");
+    let deleted = c.try_cli("cluster delete blog --destroy --yes");
     assert!(deleted.code == 0, "{deleted:?}");
     assert!(
         deleted.err.contains(&format!("still paid for: machine {shared} stays")),
         "{deleted:?}"
     );
-    c.has(1);
+    c.assert_machine_count(1);
     c.cli("cluster delete wiki --destroy --skip-final-backup --yes");
-    c.has(0);
+    c.assert_machine_count(0);
     nothing_is_left(&c);
     c.cli("cluster undelete blog");
     assert_eq!(c.m.psql("blog", "select count(*) from t"), "1");

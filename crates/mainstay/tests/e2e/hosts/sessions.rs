@@ -2,8 +2,8 @@
 //! and counted.
 
 use crate::{
-    sql::promotions::promote_around,
-    support::{Credentials, Load, Mainstay, Resp, Session, said},
+    sql::promotions::promote_in_turn,
+    support::{Credentials, Load, Mainstay, Resp, Session, decode_output},
 };
 use mainstay_testkit::{eventually, until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,13 +17,13 @@ use std::{
 };
 
 fn promote(m: &Mainstay, cluster: &str, node: &str) -> String {
-    let said = m.say(&["node", "promote", cluster, node, "--yes"]);
-    assert_eq!(said.code, 0, "{}", said.err);
-    let line = said
+    let output = m.try_cli(&["node", "promote", cluster, node, "--yes"]);
+    assert_eq!(output.code, 0, "{}", output.err);
+    let line = output
         .err
         .lines()
         .find_map(|line| Some(line.split_once("open connections: ")?.1.to_string()));
-    line.unwrap_or_else(|| panic!("the connections are not counted: {}", said.err))
+    line.unwrap_or_else(|| panic!("the connections are not counted: {}", output.err))
 }
 
 fn pgbench(c: &Credentials, flags: &str) -> Command {
@@ -54,7 +54,7 @@ impl Bank {
     }
 
     pub fn with(c: &Credentials, modes: &[(&str, &str)]) -> Bank {
-        let made = said(pgbench(c, "-i -q").output().unwrap());
+        let made = decode_output(pgbench(c, "-i -q").output().unwrap());
         assert_eq!(made.code, 0, "{}", made.err);
         let run = |(mode, tls): &(&str, &str)| {
             pgbench(c, &format!("-n -c 2 -R 20 -T 36000 -M {mode}"))
@@ -65,16 +65,22 @@ impl Bank {
         Bank(modes.iter().map(run).collect())
     }
 
-    /// Each transaction that was acknowledged is there once, and none failed.
+    /// Stops `pgbench`, and asserts that no transaction failed and that each acknowledged one is
+    /// stored once.
     pub fn close(mut self, c: &Credentials) {
         let mut done = 0;
         for child in self.0.drain(..) {
             // Its own timer's signal.
             let _ = kill_process(Pid::from_child(&child), Signal::ALARM);
-            let said = said(child.wait_with_output().unwrap());
-            assert!(said.code == 0, "{} {}", said.out, said.err);
-            assert!(said.out.contains("failed transactions: 0 "), "{} {}", said.out, said.err);
-            done += said
+            let output = decode_output(child.wait_with_output().unwrap());
+            assert!(output.code == 0, "{} {}", output.out, output.err);
+            assert!(
+                output.out.contains("failed transactions: 0 "),
+                "{} {}",
+                output.out,
+                output.err
+            );
+            done += output
                 .out
                 .lines()
                 .find_map(|line| line.split_once("actually processed: ")?.1.parse::<u64>().ok())
@@ -106,7 +112,7 @@ fn postgres_sessions_keep_their_state() {
     let c = m.credentials("shop");
     let with = |statement: &str| {
         let mut session = c.session();
-        assert!(session.ask(statement).is_some(), "{statement}");
+        assert!(session.query(statement).is_some(), "{statement}");
         session
     };
     let mut kept = with(SET_UP);
@@ -119,9 +125,9 @@ fn postgres_sessions_keep_their_state() {
     .map(with);
     let closed = "4 closed (LISTEN: 1, advisory locks: 1, temporary tables: 1, unfinished transaction or statement: 1)";
     assert_eq!(promote(&m, "shop", "shop-2"), format!("1 kept, {closed}"));
-    assert_eq!(bound.map(|mut session| session.ask("select 1")), [None, None, None, None]);
+    assert_eq!(bound.map(|mut session| session.query("select 1")), [None, None, None, None]);
     assert_eq!(
-        kept.ask(LOOK).unwrap(),
+        kept.query(LOOK).unwrap(),
         "7MB|10|by a function|nowhere, public|LATIN1|reader|shop-2"
     );
     assert_eq!(promote(&m, "shop", "shop-1"), "1 kept, 0 closed");
@@ -131,10 +137,10 @@ fn postgres_sessions_keep_their_state() {
         m.psql("shop", "select count(*) from pg_stat_activity where application_name = 'pgbench'")
             == "6"
     });
-    let last = promote_around(&m, "shop");
+    let last = promote_in_turn(&m, "shop");
     bank.close(&c);
-    assert!(kept.ask(LOOK).unwrap().ends_with(&format!("|reader|{last}")));
-    assert_eq!(kept.ask("execute twice(21)").unwrap(), "42");
+    assert!(kept.query(LOOK).unwrap().ends_with(&format!("|reader|{last}")));
+    assert_eq!(kept.query("execute twice(21)").unwrap(), "42");
     is_cancelled(&m, kept);
 }
 
@@ -297,7 +303,7 @@ async fn postgres_sessions_are_the_same_or_closed() {
 fn is_cancelled(m: &Mainstay, mut session: Session) {
     let client = session.pid();
     let sleeping = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'";
-    let asked = std::thread::spawn(move || session.ask("select pg_sleep(3600)"));
+    let asked = std::thread::spawn(move || session.query("select pg_sleep(3600)"));
     until("it sleeps", || m.psql("shop", sleeping) == "1");
     kill_process(client, Signal::INT).unwrap();
     until("it was cancelled", || m.psql("shop", sleeping) == "0");
@@ -329,9 +335,9 @@ pub fn counter(c: &Credentials) -> (Load, Arc<AtomicU64>) {
 #[test]
 fn redis_sessions_keep_their_state() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--replicas", "1"]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine(), "--replicas", "1"]);
     let c = m.credentials("memo");
-    let silent = Resp::unknown(&c).unwrap();
+    let silent = Resp::connect_anonymously(&c).unwrap();
     let mut subscriber = Resp::connect(&c).unwrap();
     let mut worker = Resp::connect(&c).unwrap();
     assert_eq!(subscriber.call(&["SUBSCRIBE", "news"]).unwrap(), "*3");
@@ -383,10 +389,10 @@ fn redis_sessions_keep_their_state() {
         std::io::Write::write_all(&mut input, b"INCR piped\r\n*2\r\n$4\r\nINCR\r\n$5\r\npiped\r\n")
             .is_ok()
     });
-    promote_around(&m, "memo");
+    promote_in_turn(&m, "memo");
     let sent = 2 * pipeline.end().len();
     let counted = load.end().len();
-    let piped = said(pipelining.wait_with_output().unwrap());
+    let piped = decode_output(pipelining.wait_with_output().unwrap());
     assert!(
         piped.out.contains(&format!("errors: 0, replies: {sent}")),
         "{} {}",

@@ -1,11 +1,11 @@
 //! Hosts that are added and upgraded over SSH.
 
 use crate::{
-    hosts::voting::survives,
+    hosts::voting::survives_host_loss,
     support::{
         binary,
-        cloud::{Cloud, FIRST, refused},
-        said,
+        cloud::{Cloud, FIRST_HOST, assert_refused},
+        decode_output,
     },
 };
 use mainstay_testkit::until;
@@ -37,7 +37,7 @@ fn login(user: &str, host: &Value) -> String {
 
 #[track_caller]
 fn run_on(host: &Value, script: &str) -> String {
-    let ran = said(
+    let ran = decode_output(
         Command::new("nsenter")
             .args(["--target", &host["pid"].to_string(), "--net", "--mount", "sh", "-ec", script])
             .output()
@@ -49,47 +49,53 @@ fn run_on(host: &Value, script: &str) -> String {
 
 #[test]
 fn what_cannot_become_a_host_is_refused_and_stays_as_it_is() {
-    let Some(c) = Cloud::start("hetzner", false, &["--host-address", FIRST]) else { return };
+    let Some(c) = Cloud::start("hetzner", false, &["--host-address", FIRST_HOST]) else { return };
     let key = usual_key(&c);
     let stranger = c.control("host", json!({}));
     let other = c.control("host", json!({ "authorized_key": key }));
     let address = other["address"].as_str().unwrap();
     let fingerprint = other["fingerprint"].as_str().unwrap();
-    refused(
-        c.say(&format!("host add db2 --ssh root@{address} --yes")),
+    assert_refused(
+        c.try_cli(&format!("host add db2 --ssh root@{address} --yes")),
         &[&format!("--fingerprint {fingerprint}")],
     );
-    refused(
-        c.say(&format!(
+    assert_refused(
+        c.try_cli(&format!(
             "host add db2 --ssh {address} --fingerprint {}",
             stranger["fingerprint"].as_str().unwrap()
         )),
         &["man-in-the-middle"],
     );
-    refused(
-        c.say(&format!("host add db2 {}", login("root", &stranger))),
+    assert_refused(
+        c.try_cli(&format!("host add db2 {}", login("root", &stranger))),
         &[c.cli("host ssh-key")["public_key"].as_str().unwrap(), "--key-file"],
     );
-    refused(
-        c.say(&format!("host add db2 --ssh {address}:23 --fingerprint {fingerprint}")),
+    assert_refused(
+        c.try_cli(&format!("host add db2 --ssh {address}:23 --fingerprint {fingerprint}")),
         &["no SSH connection"],
     );
     let plain = c.control("host", json!({ "user": "ada", "authorized_key": key }));
-    refused(c.say(&format!("host add db2 {}", login("ada", &plain))), &["sudo without a password"]);
+    assert_refused(
+        c.try_cli(&format!("host add db2 {}", login("ada", &plain))),
+        &["sudo without a password"],
+    );
     let arm = c.control("host", json!({ "authorized_key": key, "architecture": "aarch64" }));
-    refused(c.say(&format!("host add db2 {}", login("root", &arm))), &["aarch64", "host token"]);
+    assert_refused(
+        c.try_cli(&format!("host add db2 {}", login("root", &arm))),
+        &["aarch64", "host token"],
+    );
     for (distribution, why) in [("ubuntu-22.04", "3.3.25+dfsg"), ("rocky", "neither etcd nor apt")]
     {
         let host =
             c.control("host", json!({ "authorized_key": key, "distribution": distribution }));
-        refused(
-            c.say(&format!("host add db2 {}", login("root", &host))),
+        assert_refused(
+            c.try_cli(&format!("host add db2 {}", login("root", &host))),
             &[why, "engine install --from", "--no-etcd"],
         );
     }
     let file = c.m.dir.join(".ssh/id_ed25519.pub");
-    refused(
-        c.say(&format!("host add db2 {} --key-file {}", login("root", &other), file.display())),
+    assert_refused(
+        c.try_cli(&format!("host add db2 {} --key-file {}", login("root", &other), file.display())),
         &["private key"],
     );
 
@@ -119,7 +125,7 @@ fn what_cannot_become_a_host_is_refused_and_stays_as_it_is() {
 
 #[test]
 fn a_removed_host_refuses_the_key() {
-    let Some(c) = Cloud::start("hetzner", true, &["--host-address", FIRST]) else { return };
+    let Some(c) = Cloud::start("hetzner", true, &["--host-address", FIRST_HOST]) else { return };
     let key = usual_key(&c);
     let own = c.cli("host ssh-key")["public_key"].as_str().unwrap().to_string();
     let [b, d] = [(); 2]
@@ -138,13 +144,13 @@ fn a_removed_host_refuses_the_key() {
     assert!(shown() != before, "{}", shown());
     assert!(shown() == before.replace(&format!("restrict {own}\n"), ""), "{}", shown());
     fs::remove_file(c.m.dir.join(".ssh/id_ed25519")).unwrap();
-    refused(
-        c.say(&format!("host add again {}", login("ada", &b))),
+    assert_refused(
+        c.try_cli(&format!("host add again {}", login("ada", &b))),
         &["does not accept Mainstay's key"],
     );
 
     c.control("power", json!({ "address": d["address"], "on": false }));
-    let removed = c.say("host remove d --yes");
+    let removed = c.try_cli("host remove d --yes");
     assert!(removed.code == 0, "{removed:?}");
     assert!(removed.err.contains("may still accept"), "{removed:?}");
     assert!(removed.err.contains(&own), "{removed:?}");
@@ -153,9 +159,11 @@ fn a_removed_host_refuses_the_key() {
 
 #[test]
 fn hosts_behind_nat_fail_over() {
-    let Some(c) =
-        Cloud::start("hetzner", true, &["--host-address", FIRST, "--endpoint-address", FIRST])
-    else {
+    let Some(c) = Cloud::start(
+        "hetzner",
+        true,
+        &["--host-address", FIRST_HOST, "--endpoint-address", FIRST_HOST],
+    ) else {
         return;
     };
     let password = c.m.dir.join("password");
@@ -168,14 +176,17 @@ fn hosts_behind_nat_fail_over() {
         c.cli(&format!("host add b {} --password-file {}", login("ada", &b), password.display()));
     assert!(added["address"] == b["address"], "{added}");
     assert!(added["listen_address"].as_str().unwrap().starts_with("10.99."), "{added}");
-    refused(c.say(&format!("host add again {}", login("ada", &b))), &["already the host b"]);
+    assert_refused(
+        c.try_cli(&format!("host add again {}", login("ada", &b))),
+        &["already the host b"],
+    );
     c.cli(&format!(
         "host add c {}",
         login("root", &c.control("host", json!({ "nat": true, "authorized_key": usual_key(&c) })))
     ));
     let first = c.cli("host list")[0]["name"].as_str().unwrap().to_string();
     c.cli(&format!("cluster create shop --engine postgres --replicas 2 --host b,c,{first}"));
-    until("it survives a host", || survives(&c.m, "shop"));
+    until("it survives a host", || survives_host_loss(&c.m, "shop"));
     let through_b = crate::support::Credentials {
         host: b["address"].as_str().unwrap().into(),
         ..c.m.credentials("shop")
@@ -193,8 +204,8 @@ fn the_program_is_uploaded_upgraded_and_rolled_back() {
     let Some(mut c) = Cloud::start("hetzner", false, &["--machine-timeout=15s"]) else { return };
     let key = usual_key(&c);
     let [b, d] = [(); 2].map(|()| c.control("host", json!({ "authorized_key": key })));
-    refused(
-        c.say(&format!("host add b {} --address 203.0.113.200", login("root", &b))),
+    assert_refused(
+        c.try_cli(&format!("host add b {} --address 203.0.113.200", login("root", &b))),
         &["does not answer at 203.0.113.200"],
     );
     assert_eq!(
@@ -206,7 +217,7 @@ fn the_program_is_uploaded_upgraded_and_rolled_back() {
     for (name, host) in [("b", &b), ("d", &d)] {
         assert_eq!(c.cli(&format!("host add {name} {}", login("root", host)))["status"], "ready");
     }
-    assert_eq!(c.cli("host list")[0]["address"], FIRST);
+    assert_eq!(c.cli("host list")[0]["address"], FIRST_HOST);
 
     c.m.program = c.m.dir.join("next").to_str().unwrap().into();
     fs::copy(binary(), &c.m.program).unwrap();
@@ -222,8 +233,8 @@ fn the_program_is_uploaded_upgraded_and_rolled_back() {
 
     // Its agent does not start with this option, in any version.
     run_on(&b, "echo 'MAINSTAY_OPTIONS=--bogus' >/etc/default/mainstay");
-    refused(
-        c.say("host upgrade"),
+    assert_refused(
+        c.try_cli("host upgrade"),
         &["host b and those after it", "previous version again", "--bogus"],
     );
     assert_eq!([is_new(&b), is_new(&d)], [false, false]);
@@ -232,12 +243,12 @@ fn the_program_is_uploaded_upgraded_and_rolled_back() {
     let change = "cd /etc/ssh; rm ssh_host_ed25519_key*; ssh-keygen -qN '' -t ed25519 -f ssh_host_ed25519_key";
     let fingerprint =
         run_on(&d, &format!("{change}; ssh-keygen -lf ssh_host_ed25519_key.pub | cut -d ' ' -f 2"));
-    refused(c.say("host upgrade"), &["man-in-the-middle", "host set d --ssh"]);
-    refused(
-        c.say(&format!("host set d --ssh {}", d["address"].as_str().unwrap())),
+    assert_refused(c.try_cli("host upgrade"), &["man-in-the-middle", "host set d --ssh"]);
+    assert_refused(
+        c.try_cli(&format!("host set d --ssh {}", d["address"].as_str().unwrap())),
         &["man-in-the-middle", "--fingerprint"],
     );
-    refused(c.say(&format!("host set d {}", login("root", &b))), &["is not host d"]);
+    assert_refused(c.try_cli(&format!("host set d {}", login("root", &b))), &["is not host d"]);
     c.cli(&format!(
         "host set d {}",
         login("root", &json!({ "address": d["address"], "fingerprint": fingerprint }))

@@ -1,10 +1,9 @@
 //! The control plane with its database in PostgreSQL, and a standby that takes over.
 
 use crate::support::{
-    Mainstay,
-    durability::{Checked, is_ready, open},
-    fleet::{FIRST, Fleet, Machine},
-    said,
+    Mainstay, decode_output,
+    durability::{CheckedLoad, start_fleet, wait_for_candidates},
+    fleet::{FIRST_HOST, Fleet, Machine},
 };
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -12,7 +11,7 @@ use serde_json::Value;
 /// A Mainstay of its own runs the PostgreSQL for the other one's database. It lasts through a power
 /// cut of the first host.
 fn database() -> (Mainstay, String) {
-    let other = Mainstay::start_with(&["--endpoint-address", FIRST]);
+    let other = Mainstay::start_with(&["--endpoint-address", FIRST_HOST]);
     other.cli(&["cluster", "create", "store", "--engine", "postgres"]);
     let file = other.dir.join("store.url");
     std::fs::write(
@@ -25,9 +24,10 @@ fn database() -> (Mainstay, String) {
 
 /// `null` unless that host leads.
 fn on(host: &Machine, args: &[&str]) -> Value {
-    let said = said(host.mainstay().args(args).args(["--output", "json"]).output().unwrap());
-    eprint!("{}", if said.code == 0 { "" } else { &said.err });
-    if said.code == 0 { said.json() } else { Value::Null }
+    let output =
+        decode_output(host.mainstay().args(args).args(["--output", "json"]).output().unwrap());
+    eprint!("{}", if output.code == 0 { "" } else { &output.err });
+    if output.code == 0 { output.json() } else { Value::Null }
 }
 
 fn hosts(list: &Value) -> String {
@@ -46,20 +46,20 @@ fn hosts(list: &Value) -> String {
 
 #[test]
 fn a_standby_takes_over_with_backups_and_operations() {
-    let Some(mut fleet) = open(&["postgres"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
     let (_other, file) = database();
     let vault = fleet.m.dir.join("vault");
     fleet.m.cli(&["storage", "add", "vault", "--kind", "local", "--path", vault.to_str().unwrap()]);
     fleet.m.cli(&["schedule", "set", "postgres", "--storage", "vault"]);
-    assert!(fleet.m.say(&["host", "set", "c", "--standby", "on"]).err.contains("--store-file"));
+    assert!(fleet.m.try_cli(&["host", "set", "c", "--standby", "on"]).err.contains("--store-file"));
     fleet.m.kill();
     fleet.m.flags.extend(["--store-file".into(), file]);
     fleet.m.up();
-    is_ready(&fleet.m, "postgres", 2);
-    let checked = Checked::start(&fleet, "postgres", false);
+    wait_for_candidates(&fleet.m, "postgres", 2);
+    let checked = CheckedLoad::start(&fleet, "postgres", false);
     let Fleet { m, b, c, .. } = &mut fleet;
     m.cli(&["host", "set", "c", "--standby", "on"]);
-    until("the standby watches", || c.shown(m)["status_reason"].is_null());
+    until("the standby watches", || c.show(m)["status_reason"].is_null());
     let before = m.cli(&["backup", "create", "postgres", "--storage", "vault"]);
 
     checked.load.note_fault("the first host loses power");
@@ -88,9 +88,9 @@ fn a_standby_takes_over_with_backups_and_operations() {
     c.kill_agent();
     until("a leads again", || m.is_ready());
     c.start(m);
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
     assert_eq!(hosts(&m.cli(&["host", "list"])), "a* ready, b ready, c ready");
-    checked.pass();
+    checked.assert_passes();
     is_recovered_from_its_own_backup(m, &vault);
 }
 
@@ -107,7 +107,7 @@ fn is_recovered_from_its_own_backup(m: &Mainstay, vault: &std::path::Path) {
         .arg(&key)
         .arg("--data-dir")
         .arg(&dir);
-    let said = said(recover.output().unwrap());
-    assert!(said.code == 0, "{} {}", said.out, said.err);
-    assert!(dir.join("mainstay.db").exists(), "{} {}", said.out, said.err);
+    let output = decode_output(recover.output().unwrap());
+    assert!(output.code == 0, "{} {}", output.out, output.err);
+    assert!(dir.join("mainstay.db").exists(), "{} {}", output.out, output.err);
 }

@@ -2,8 +2,8 @@
 
 use crate::support::{
     Credentials, Load, Mainstay,
-    clients::{Client, Kind, change, restore, runs},
-    fleet::{FIRST, Fleet, placed},
+    clients::{Client, Kind, restore, run_when_unlocked, wait_until_running},
+    fleet::{FIRST_HOST, Fleet, placement},
     unpacked_dir,
 };
 use mainstay_testkit::{assert_fast, until};
@@ -19,10 +19,13 @@ use std::{
 pub fn fleet_with(engines: &[&str]) -> Option<Fleet> {
     let flag = |engine: &&str| Some(format!("--engine-dir={}", unpacked_dir(engine)?.display()));
     let flags: Vec<String> = engines.iter().map(flag).collect::<Option<_>>()?;
-    Fleet::with(&Vec::from_iter(flags.iter().map(String::as_str)), &["--endpoint-address", FIRST])
+    Fleet::start_with(
+        &Vec::from_iter(flags.iter().map(String::as_str)),
+        &["--endpoint-address", FIRST_HOST],
+    )
 }
 
-pub fn survives(m: &Mainstay, cluster: &str) -> bool {
+pub fn survives_host_loss(m: &Mainstay, cluster: &str) -> bool {
     m.cli(&["cluster", "show", cluster])["survives_host_loss"] == true
 }
 
@@ -36,7 +39,7 @@ fn next_write(client: &Client, first: u64) -> (u64, Duration) {
         let acknowledge = acknowledge.clone();
         // Kafka's client would first ask the controller for the topic, which a producer does not.
         let write = move || {
-            if client.kind == Kind::Log {
+            if client.kind == Kind::Kafka {
                 client.kafka(&[&format!("publish numbers {n}")]).is_some()
             } else {
                 client.write(n)
@@ -53,7 +56,7 @@ fn load(client: &Client, first: u64) -> Load {
     let load = Load::start(move |n| {
         (client.write(first + n), std::thread::sleep(Duration::from_millis(300))).0
     });
-    load.more(2);
+    load.wait_for_writes(2);
     load
 }
 
@@ -77,30 +80,34 @@ fn keeps_its_writes(engine: &str, election: u64) {
     let Some(mut fleet) = fleet_with(&[engine]) else { return };
     let [_, _, of_c] = fleet.namespaces();
     let Fleet { m, b, c, .. } = &mut fleet;
-    let is_whole =
-        |m: &Mainstay| (runs(m, "shop", 3), until("it would survive", || survives(m, "shop")));
+    let is_whole = |m: &Mainstay| {
+        (
+            wait_until_running(m, "shop", 3),
+            until("it would survive", || survives_host_loss(m, "shop")),
+        )
+    };
     m.cli(&[
         "cluster", "create", "shop", "--engine", engine, "--mode", "cluster", "--hosts", "b,c,c",
     ]);
-    let client = Client::of(m, "shop");
+    let client = Client::for_cluster(m, "shop");
     let mut written = BTreeSet::from([0]);
     // So that no write gets by without the lost node.
     assert!(
-        client.kind != Kind::Search
+        client.kind != Kind::OpenSearch
             || client.http("PUT", "/numbers", r#"{"settings":{"number_of_replicas":2}}"#).is_some()
     );
     until("it serves", || client.write(0));
-    assert!(!survives(m, "shop"));
-    change(m, &["node", "move", "shop", "shop-3", "--host", "a", "--yes"]);
-    assert_eq!(placed(m, "shop").replace('*', ""), "shop-1@b shop-2@c shop-4@a");
+    assert!(!survives_host_loss(m, "shop"));
+    run_when_unlocked(m, &["node", "move", "shop", "shop-3", "--host", "a", "--yes"]);
+    assert_eq!(placement(m, "shop").replace('*', ""), "shop-1@b shop-2@c shop-4@a");
     is_whole(m);
     assert!(
-        client.kind != Kind::Broker
+        client.kind != Kind::RabbitMq
             || client.amqp(&["declare events stream", "publish events first"]).is_some()
     );
     assert!(
-        client.kind != Kind::Broker
-            || m.say(&["node", "move", "shop", "shop-1", "--host", "a", "--dry-run"])
+        client.kind != Kind::RabbitMq
+            || m.try_cli(&["node", "move", "shop", "shop-1", "--host", "a", "--dry-run"])
                 .err
                 .contains("events")
     );
@@ -108,7 +115,7 @@ fn keeps_its_writes(engine: &str, election: u64) {
     assert!(written.insert(1));
 
     let writer = load(&client, 1000);
-    b.plug(false);
+    b.set_link_up(false);
     b.cut_power();
     let (n, took) = next_write(&client, 2000);
     assert_fast(
@@ -117,22 +124,24 @@ fn keeps_its_writes(engine: &str, election: u64) {
         Duration::from_secs(election),
     );
     until("it is told", || {
-        !survives(m, "shop") && m.cli(&["cluster", "show", "shop"])["status"] == "degraded"
+        !survives_host_loss(m, "shop")
+            && m.cli(&["cluster", "show", "shop"])["status"] == "degraded"
     });
-    b.plug(true);
+    b.set_link_up(true);
     b.start(m);
     // MySQL needs 5 s to notice that it does not hear a node that has just joined. Until then, it
     // survives no second failure.
     until("it stays whole", || {
-        (0..10).all(|_| (std::thread::sleep(Duration::from_secs(1)), survives(m, "shop")).1)
+        (0..10)
+            .all(|_| (std::thread::sleep(Duration::from_secs(1)), survives_host_loss(m, "shop")).1)
     });
 
-    c.plug(false);
+    c.set_link_up(false);
     assert!(!writes_on_c(&of_c, &client, 2), "a minority has acknowledged a write");
     written.extend([n, next_write(&client, 3000).0]);
-    c.plug(true);
+    c.set_link_up(true);
     is_whole(m);
-    writer.more(2);
+    writer.wait_for_writes(2);
 
     let ending = std::thread::spawn(|| writer.end());
     [&mut *b, &mut *c].into_iter().for_each(|host| host.cut_power());
@@ -141,20 +150,21 @@ fn keeps_its_writes(engine: &str, election: u64) {
     [&mut *b, &mut *c].into_iter().for_each(|host| host.start(m));
     is_whole(m);
     written.extend(ending.join().unwrap().iter().map(|n| 1000 + n));
-    client.has(&written);
+    client.assert_contains(&written);
     assert!(
-        client.kind != Kind::Broker || client.amqp(&["first events"]).as_deref() == Some("first")
+        client.kind != Kind::RabbitMq || client.amqp(&["first events"]).as_deref() == Some("first")
     );
 
     let backup = until("the start has ended", || {
-        Some(m.say(&["backup", "create", "shop"])).filter(|said| !said.err.contains("is locked by"))
+        Some(m.try_cli(&["backup", "create", "shop"]))
+            .filter(|output| !output.err.contains("is locked by"))
     })
     .json();
     client.delete_all();
     restore(m, &backup, "--to", "shop");
     is_whole(m);
     // Its backups of running nodes have the queue, but no messages.
-    client.has(&if client.kind == Kind::Broker { BTreeSet::new() } else { written });
+    client.assert_contains(&if client.kind == Kind::RabbitMq { BTreeSet::new() } else { written });
     until("it serves", || client.write(3));
 }
 
@@ -182,19 +192,19 @@ fn a_cluster_on_one_host_is_spread_and_a_host_is_drained() {
     let Some(fleet) = fleet_with(&["etcd"]) else { return };
     let m = &fleet.m;
     m.cli(&["cluster", "create", "shop", "--engine", "etcd", "--replicas", "2", "--host", "b"]);
-    let client = Client::of(m, "shop");
+    let client = Client::for_cluster(m, "shop");
     let shown = m.cli(&["cluster", "show", "shop"]);
     assert!(shown["mode"] == "multi-primary", "{shown}");
     assert!(shown["mode_label"] == "cluster", "{shown}");
     assert!(shown["survives_host_loss"] == false, "{shown}");
     let writer = load(&client, 0);
-    change(m, &["node", "move", "shop", "shop-2", "--yes"]);
-    change(m, &["node", "move", "shop", "shop-3", "--yes"]);
-    until("it would survive", || survives(m, "shop"));
+    run_when_unlocked(m, &["node", "move", "shop", "shop-2", "--yes"]);
+    run_when_unlocked(m, &["node", "move", "shop", "shop-3", "--yes"]);
+    until("it would survive", || survives_host_loss(m, "shop"));
     let spare = fleet.add("d", 4);
-    change(m, &["host", "drain", "b", "--yes"]);
-    until("it would survive", || survives(m, "shop"));
+    run_when_unlocked(m, &["host", "drain", "b", "--yes"]);
+    until("it would survive", || survives_host_loss(m, "shop"));
     assert_eq!((fleet.b.node_directories(), spare.node_directories()), (0, 1));
-    writer.more(2);
-    client.has(&writer.end().into_iter().collect());
+    writer.wait_for_writes(2);
+    client.assert_contains(&writer.end().into_iter().collect());
 }

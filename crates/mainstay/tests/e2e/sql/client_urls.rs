@@ -1,9 +1,9 @@
 //! The printed URL of MySQL and MariaDB, with the real SQLAlchemy, mysql2 and Knex.
 
 use crate::support::{
-    Mainstay, Said,
-    clients::{self, project},
-    said,
+    CommandOutput, Mainstay,
+    clients::{self, repository_root},
+    decode_output,
 };
 use mainstay_testkit::{missing, until};
 use serde_json::Value;
@@ -36,19 +36,19 @@ struct Application {
 
 impl Application {
     fn create(engine: &'static str, flags: &[&str]) -> Option<Application> {
-        let libraries = project().join(".deps/app-clients/opt/clients");
+        let libraries = repository_root().join(".deps/app-clients/opt/clients");
         if !libraries.join("python/sqlalchemy").exists() {
             missing("SQLAlchemy is not installed; scripts/setup.sh test app-clients installs it");
             return None;
         }
-        let m = clients::with(engine)?;
+        let m = clients::start_with_engine(engine)?;
         let create: &[&str] = &["cluster", "create", "shop", "--engine", engine, "--replicas", "1"];
         m.cli(&[create, flags].concat());
         std::fs::copy(m.data().join("tls/ca.pem"), m.dir.join("ca.pem")).unwrap();
         Some(Application { m, libraries })
     }
 
-    fn run(&self, program: &str, url: &str, query: &str) -> Said {
+    fn run(&self, program: &str, url: &str, query: &str) -> CommandOutput {
         let (interpreter, flag) =
             if program == SQLALCHEMY { ("python3", "-c") } else { ("node", "-e") };
         let mut command = Command::new("timeout");
@@ -56,7 +56,7 @@ impl Application {
         command.env("NODE_PATH", self.libraries.join("node_modules"));
         command.env("PYTHONPATH", self.libraries.join("python"));
         command.env("DATABASE_URL", url).env("QUERY", query);
-        said(command.stdin(Stdio::null()).output().unwrap())
+        decode_output(command.stdin(Stdio::null()).output().unwrap())
     }
 
     /// SQLAlchemy is last, because its login over TLS would fill the server's cache for the others.

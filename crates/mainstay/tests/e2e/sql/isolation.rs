@@ -2,7 +2,7 @@
 
 use crate::{
     basics::doctor,
-    support::{Mainstay, binary, said},
+    support::{Mainstay, binary, decode_output},
 };
 use mainstay_testkit::{skipped, until};
 use std::{
@@ -38,7 +38,10 @@ fn owner(path: &Path) -> u32 {
 }
 
 fn user_name(uid: u32) -> String {
-    said(Command::new("id").args(["-nu", &uid.to_string()]).output().unwrap()).out.trim().into()
+    decode_output(Command::new("id").args(["-nu", &uid.to_string()]).output().unwrap())
+        .out
+        .trim()
+        .into()
 }
 
 fn can_read(uid: u32, file: &Path) -> bool {
@@ -102,7 +105,7 @@ fn links_are_not_followed(engine: &str, flags: &[&str]) {
 
     // With links among its data, an engine or Mainstay may refuse the work.
     assert!(plant(&m.data(), &outside, &|_| true) >= 12);
-    work.iter().for_each(|args| drop(m.say(args)));
+    work.iter().for_each(|args| drop(m.try_cli(args)));
     assert_eq!(state(), before);
 }
 
@@ -160,7 +163,7 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
     m.cli(&["node", "add", "shop"]);
     m.cli(&["node", "restart", "shop", "shop-2", "--yes"]);
     assert_eq!(users(), ["postgres", "postgres"]);
-    let is_due = || doctor::open(&m, "restart_after_upgrade").is_some();
+    let is_due = || doctor::open_finding(&m, "restart_after_upgrade").is_some();
     until("doctor asks for a restart", is_due);
 
     m.cli(&["cluster", "restart", "shop", "--yes"]);
@@ -170,7 +173,8 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
     m.psql("shop", "insert into t values (2)");
     let now = jiff::Timestamp::now().to_string();
     until("the archive goes on", || {
-        m.say(&["restore", "run", "--from-cluster", "shop", "--until", &now, "--new", "copy"]).code
+        m.try_cli(&["restore", "run", "--from-cluster", "shop", "--until", &now, "--new", "copy"])
+            .code
             == 0
     });
     assert_eq!(m.psql("copy", "select sum(n) from t"), "3");
@@ -183,7 +187,7 @@ fn no_cluster_gets_a_shared_user_because_useradd_fails() {
     }
     let broken = r#"mount --bind /bin/false /usr/sbin/useradd && exec "$0" "$@""#;
     let mut m = Mainstay::start_through(&["unshare", "--mount", "sh", "-c", broken], binary(), &[]);
-    let refused = m.say(&["cluster", "create", "shop", "--engine", "postgres"]);
+    let refused = m.try_cli(&["cluster", "create", "shop", "--engine", "postgres"]);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("useradd"), "{refused:?}");
     assert!(refused.err.contains("--engine-user"), "{refused:?}");
@@ -196,7 +200,7 @@ fn no_cluster_gets_a_shared_user_because_useradd_fails() {
     m.flags.pop();
     m.up();
     let started = m.psql("blog", "select pg_postmaster_start_time()");
-    let refused = m.say(&["cluster", "restart", "blog", "--yes"]);
+    let refused = m.try_cli(&["cluster", "restart", "blog", "--yes"]);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("useradd"), "{refused:?}");
     assert_eq!(

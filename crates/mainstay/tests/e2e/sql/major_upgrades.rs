@@ -1,12 +1,12 @@
 //! PostgreSQL from 15 to 17 and back, with a replica; and a copy for tests that a script has
 //! changed.
 
-use crate::{storage::pitr::seventeen, support::Mainstay};
+use crate::{storage::pitr::start_with_postgres17, support::Mainstay};
 use mainstay_testkit::{tripwire, until};
 
 /// A cluster with version 15, a table with an index of text, an extension, and a backup.
 fn fifteen(replicas: &str) -> Option<Mainstay> {
-    let m = seventeen()?;
+    let m = start_with_postgres17()?;
     let engines = m.cli(&["engine", "list"]);
     let postgres = engines.as_array().unwrap().iter().find(|e| e["name"] == "postgres").unwrap();
     if !postgres["versions"]
@@ -79,7 +79,7 @@ fn to_another_major_version_and_back() {
 
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     has(&m, "15", "2000");
-    let refused = m.say(&[
+    let refused = m.try_cli(&[
         "restore",
         "extract",
         &backup_of(&m, "17"),
@@ -163,8 +163,8 @@ fn a_copy_for_tests_is_masked_before_anybody_connects() {
 
     std::fs::write(&script, "update customers set mail = 'x';\nselect no_such_function();\n")
         .unwrap();
-    let said = m.say(&["cluster", "copy", "shop", "--new", "unmasked", "--run", run]);
-    assert!(said.err.contains("no_such_function"), "{}", said.err);
+    let output = m.try_cli(&["cluster", "copy", "shop", "--new", "unmasked", "--run", run]);
+    assert!(output.err.contains("no_such_function"), "{}", output.err);
     let all = m.cli(&["cluster", "list"]);
     assert!(!all.to_string().contains("unmasked"), "{all}");
 }
@@ -186,13 +186,13 @@ fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
     let upgrade = ["cluster", "upgrade", "shop", "--to", "17", "--yes"];
     let plan = m.cli(&[&upgrade[..], &["--dry-run"]].concat());
     assert!(plan["warnings"].to_string().contains("role deputy is a member of shop"), "{plan}");
-    let failed = m.say(&upgrade);
+    let failed = m.try_cli(&upgrade);
     assert!(failed.err.contains("function unaccent(text) does not exist"), "{}", failed.err);
     assert!(failed.err.contains("plain_names"), "{}", failed.err);
 
     m.psql("shop", "alter function plain set search_path = public");
     m.cli(&["backup", "create", "shop"]);
-    let upgraded = m.say(&upgrade);
+    let upgraded = m.try_cli(&upgrade);
     assert!(upgraded.code == 0, "{}", upgraded.err);
     assert!(
         upgraded.err.contains("cannot refresh the materialized view public.totals"),

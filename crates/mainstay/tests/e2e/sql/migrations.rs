@@ -1,6 +1,6 @@
 //! A database moves to a new cluster: from a running server, and from a dump on standard input.
 
-use crate::support::{Credentials, Load, Mainstay, redis_load, said, sql_load};
+use crate::support::{Credentials, Load, Mainstay, decode_output, redis_load, sql_load};
 use mainstay_testkit::until;
 use std::process::{Command, Stdio};
 
@@ -49,7 +49,7 @@ fn a_database_moves_with_every_acknowledged_row() {
     assert!(refused.err.contains("read-only"), "{}", refused.err);
 
     // The cluster has data now, and keeps it.
-    let again = m.say(&[&["migration", "start", "new", "--yes"][..], &access].concat());
+    let again = m.try_cli(&[&["migration", "start", "new", "--yes"][..], &access].concat());
     assert!(again.code == 1, "{}", again.err);
     assert!(m.psql("new", "SELECT count(*) FROM t") == "101", "{}", again.err);
     assert!(!m.log().contains(&old.password), "a password in the log");
@@ -66,8 +66,8 @@ fn a_dump_is_read_from_standard_input() {
     let rows: String = (0..200_000).map(|n| format!("{n}\n")).collect();
     let dump = format!("CREATE TABLE t (n int);\nCOPY t (n) FROM stdin;\n{rows}\\.\n");
     std::io::Write::write_all(&mut child.stdin.take().unwrap(), dump.as_bytes()).unwrap();
-    let said = said(child.wait_with_output().unwrap());
-    assert_eq!(said.code, 0, "{}", said.err);
+    let output = decode_output(child.wait_with_output().unwrap());
+    assert_eq!(output.code, 0, "{}", output.err);
     assert_eq!(m.psql("shop", "SELECT count(*) FROM t"), "200000");
     assert!(!m.data().join("agent/dumps").exists(), "the dump is gone");
 }
@@ -108,7 +108,7 @@ fn keys_move_under_a_writer_although_mainstay_is_killed() {
         host: "127.0.0.1".into(),
         port,
     };
-    m.cli(&["cluster", "create", "new", "--engine", m.kv(), "--replicas", "1"]);
+    m.cli(&["cluster", "create", "new", "--engine", m.redis_engine(), "--replicas", "1"]);
     let load = redis_load(old.clone());
     let from = format!("redis://127.0.0.1:{port}");
     let password = m.dir.join("pw");
@@ -124,12 +124,12 @@ fn keys_move_under_a_writer_although_mainstay_is_killed() {
     until("it follows again", || m.cli(&show)["step"] == "wait_for_cutover");
     m.kill();
     m.up();
-    load.more(10);
+    load.wait_for_writes(10);
     let done = m.cli(&["migration", "cutover", "new", "--yes"]);
     let acked = load.end();
     assert!(done["paused_seconds"].is_number(), "{done}");
     let keys = m.redis("new", &["keys", "w:*"]);
-    crate::faults::nodes::none_lost(
+    crate::faults::nodes::assert_none_lost(
         &acked,
         &keys.lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect(),
     );

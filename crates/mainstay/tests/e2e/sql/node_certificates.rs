@@ -1,6 +1,6 @@
 //! Certificates of nodes that speak TLS themselves, with MariaDB's own client as the judge.
 
-use crate::support::{Credentials, Mainstay, Said, files, said, unpacked_dir};
+use crate::support::{CommandOutput, Credentials, Mainstay, decode_output, files, unpacked_dir};
 use mainstay_testkit::until;
 use std::{
     io::Read,
@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-fn ask(dir: &Path, login: &Credentials, options: &[&str], sql: &str) -> Said {
+fn ask(dir: &Path, login: &Credentials, options: &[&str], sql: &str) -> CommandOutput {
     let mut client = Command::new(dir.join("usr/bin/mariadb"));
     client.args([
         "--no-defaults",
@@ -24,7 +24,7 @@ fn ask(dir: &Path, login: &Credentials, options: &[&str], sql: &str) -> Said {
         sql,
     ]);
     client.arg(format!("--port={}", login.port)).args(options);
-    said(client.env("MYSQL_PWD", &login.password).stdin(Stdio::null()).output().unwrap())
+    decode_output(client.env("MYSQL_PWD", &login.password).stdin(Stdio::null()).output().unwrap())
 }
 
 fn certificate_file(m: &Mainstay) -> PathBuf {
@@ -101,7 +101,7 @@ fn refused_as_api(m: &Mainstay, address: &str, ca: &Path) {
             }
         }
     });
-    let refused = said(
+    let refused = decode_output(
         m.command(&["cluster", "list"])
             .env("MAINSTAY_SERVER", url)
             .env("MAINSTAY_SERVER_CA", ca)

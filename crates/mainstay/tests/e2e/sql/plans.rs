@@ -18,7 +18,7 @@ fn a_plan_sets_memory_and_connections_and_stays() {
     assert_eq!(m.psql("pg-one", "show max_connections"), "50");
 
     std::fs::write(&file, "[tiny]\ncpus = 1\nmemory = 2GB\n").unwrap();
-    let listed = m.say(&["plan", "list"]);
+    let listed = m.try_cli(&["plan", "list"]);
     assert!(listed.err.contains("plans.toml is not used: line 3: "), "{}", listed.err);
     assert_eq!(listed.json()[1]["price_per_month"], 2.5);
     // What the machine as a whole would suggest is no advice for a cluster with a plan.

@@ -31,7 +31,9 @@ fn clients_share_connections_through_a_promotion() {
             .is_null()
     );
     assert!(
-        m.say(&["cluster", "pooling", "shop", "on", "--size", "0"]).err.contains("between 1 and")
+        m.try_cli(&["cluster", "pooling", "shop", "on", "--size", "0"])
+            .err
+            .contains("between 1 and")
     );
     let shown = m.cli(&["cluster", "pooling", "shop", "on", "--size", "2"])["pooling"].clone();
     assert!(shown["mode"] == "transaction", "{shown}");

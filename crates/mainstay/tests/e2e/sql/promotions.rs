@@ -3,12 +3,14 @@
 //! each engine, or a hundred with `make soak`.
 
 use crate::{
-    faults::nodes::{none_lost, promoted},
+    faults::nodes::{assert_none_lost, assert_promoted},
     storage::pitr::{
-        Canary, exactly, from_bases_of_changed_pieces, reaches, seventeen, text, window,
+        Canary, assert_rows_as_of, check_incremental_bases, format_micros, start_with_postgres17,
+        wait_until_restorable, window,
     },
     support::{
-        Credentials, Mainstay, Session, redis_load, said, storage_servers::SshHost, unpacked_dir,
+        Credentials, Mainstay, Session, decode_output, redis_load, storage_servers::SshHost,
+        unpacked_dir,
     },
 };
 use mainstay_testkit::until;
@@ -25,8 +27,8 @@ fn soaks() -> bool {
     mainstay_testkit::soaks()
 }
 
-/// One node after the other becomes the primary. Returns the last one.
-pub fn promote_around(m: &Mainstay, cluster: &str) -> String {
+/// Promotes one node after the other, and returns the last primary.
+pub fn promote_in_turn(m: &Mainstay, cluster: &str) -> String {
     promote_with(m, cluster, || {})
 }
 
@@ -37,14 +39,14 @@ pub fn promote_with(m: &Mainstay, cluster: &str, before_each: impl Fn()) -> Stri
     for n in 1..=count {
         node = format!("{cluster}-{}", n % nodes + 1);
         before_each();
-        let said = m.say(&["node", "promote", cluster, &node, "--yes"]);
-        assert_eq!(said.code, 0, "promotion {n}, of {node}: {}", said.err);
+        let output = m.try_cli(&["node", "promote", cluster, &node, "--yes"]);
+        assert_eq!(output.code, 0, "promotion {n}, of {node}: {}", output.err);
         assert!(
-            said.err.contains("clients had to wait for"),
+            output.err.contains("clients had to wait for"),
             "the gap is not printed: {}",
-            said.err
+            output.err
         );
-        promoted(m, cluster, &node);
+        assert_promoted(m, cluster, &node);
         if n % 10 == 0 {
             // Past the capture, as a sign of life.
             let _ = writeln!(std::io::stderr(), "{cluster}: {n} promotions");
@@ -56,32 +58,35 @@ pub fn promote_with(m: &Mainstay, cluster: &str, before_each: impl Fn()) -> Stri
 #[test]
 fn redis_family() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--replicas", "2"]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine(), "--replicas", "2"]);
     let load = redis_load(m.credentials("memo"));
     std::thread::sleep(Duration::from_millis(500));
-    promote_around(&m, "memo");
+    promote_in_turn(&m, "memo");
     std::thread::sleep(Duration::from_millis(300));
     let acked = load.end();
     assert!(acked.len() > 100, "the load did nothing: {}", acked.len());
     let keys = m.redis("memo", &["keys", "w:*"]);
-    none_lost(&acked, &keys.lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect());
+    assert_none_lost(
+        &acked,
+        &keys.lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect(),
+    );
 }
 
 #[test]
 fn postgres() {
-    over_and_over(&Mainstay::start(), "postgres", None);
+    check_repeated_promotions(&Mainstay::start(), "postgres", None);
 }
 
 #[test]
 fn mariadb() {
     let Some((m, client)) = unpacked("mariadb") else { return };
-    over_and_over(&m, "mariadb", Some(client));
+    check_repeated_promotions(&m, "mariadb", Some(client));
 }
 
 #[test]
 fn mysql() {
     let Some((m, client)) = unpacked("mysql") else { return };
-    over_and_over(&m, "mysql", Some(client));
+    check_repeated_promotions(&m, "mysql", Some(client));
 }
 
 /// With the engine's unpacked packages and its client, or `None` where they are not here.
@@ -121,11 +126,12 @@ impl Database {
         command
     }
 
-    fn ask(&self, sql: &str) -> String {
+    fn query(&self, sql: &str) -> String {
         let flag = if self.client.is_some() { "-e" } else { "-c" };
-        let said = said(self.command().args([flag, sql]).stdin(Stdio::null()).output().unwrap());
-        assert_eq!(said.code, 0, "{sql}: {}", said.err);
-        said.out.trim().to_string()
+        let output =
+            decode_output(self.command().args([flag, sql]).stdin(Stdio::null()).output().unwrap());
+        assert_eq!(output.code, 0, "{sql}: {}", output.err);
+        output.out.trim().to_string()
     }
 
     /// When a new client first gets an answer. One begins four times a second, as each may wait for
@@ -138,7 +144,7 @@ impl Database {
             client.try_wait().unwrap().is_some_and(|end| end.success())
         }) {
             assert!(
-                began.elapsed() < crate::support::durability::TAKES_AT_MOST,
+                began.elapsed() < crate::support::durability::FAILOVER_TIMEOUT,
                 "no replica takes over"
             );
             clients.push(
@@ -158,7 +164,7 @@ impl Database {
     }
 
     fn rows(&self) -> String {
-        self.ask("select concat(n, '|', micros) from canary order by n")
+        self.query("select concat(n, '|', micros) from canary order by n")
     }
 
     /// The time is that of the statement's begin, which a log notes.
@@ -179,8 +185,8 @@ impl Database {
         // MySQL replays some hundred transactions a second, and a hundred promotions take many
         // minutes.
         Canary::every(Duration::from_millis(if soaks() { 40 } else { 5 }), move |n| {
-            let s = session.get_or_insert_with(|| Session::of(database.command()));
-            let at = s.ask(&database.insert(n)).and_then(|line| line.parse().ok());
+            let s = session.get_or_insert_with(|| Session::spawn(database.command()));
+            let at = s.query(&database.insert(n)).and_then(|line| line.parse().ok());
             if at.is_none() {
                 session = None;
             }
@@ -189,31 +195,37 @@ impl Database {
     }
 }
 
-pub fn over_and_over(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
+/// Promotes repeatedly under a write load, and checks that no write is lost and that earlier
+/// moments can be restored.
+pub fn check_repeated_promotions(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
     let replicas = if client.is_some() { "1" } else { "2" };
     m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", replicas]);
-    let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
-    of("shop").ask("create table canary(n bigint primary key, micros bigint not null)");
+    let database_of =
+        |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
+    database_of("shop").query("create table canary(n bigint primary key, micros bigint not null)");
     m.cli(&["cluster", "pitr", "on", "shop"]);
     until("the first base", || window(m, "shop")["from"].is_string());
-    let canary = of("shop").canary();
+    let canary = database_of("shop").canary();
     std::thread::sleep(Duration::from_secs(2));
     let before = whole_second(canary.moment());
-    let last = promote_around(m, "shop");
+    let last = promote_in_turn(m, "shop");
     std::thread::sleep(Duration::from_secs(1));
     let after = whole_second(canary.moment());
     let written = canary.end();
     let acked: Vec<u64> = written.iter().map(|(n, _)| *n).collect();
     assert!(acked.len() > 50, "the load did nothing: {}", acked.len());
-    let present: HashSet<u64> =
-        of("shop").rows().lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
-    none_lost(&acked, &present);
+    let present: HashSet<u64> = database_of("shop")
+        .rows()
+        .lines()
+        .map(|l| l.split('|').next().unwrap().parse().unwrap())
+        .collect();
+    assert_none_lost(&acked, &present);
     assert_eq!(
-        m.say(&["node", "promote", "shop", &last, "--yes"]).code,
+        m.try_cli(&["node", "promote", "shop", &last, "--yes"]).code,
         4,
         "it is the primary already"
     );
-    moments_come_back(m, &of, &written, (before, after));
+    moments_come_back(m, &database_of, &written, (before, after));
 }
 
 /// The archive of `shop`, whose primary is on `b`, goes on without a gap when that host is lost for
@@ -225,23 +237,24 @@ pub fn archive_outlives_host(
 ) {
     let crate::support::fleet::Fleet { m, b, .. } = fleet;
     m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", "2", "--host", "b,c,a"]);
-    let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
-    of("shop").ask("create table canary(n bigint primary key, micros bigint not null)");
+    let database_of =
+        |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
+    database_of("shop").query("create table canary(n bigint primary key, micros bigint not null)");
     m.cli(&["cluster", "pitr", "on", "shop"]);
     until("the first base", || window(m, "shop")["from"].is_string());
-    crate::support::durability::is_ready(m, "shop", 2);
-    let canary = of("shop").canary();
-    reaches(m, "shop", canary.moment());
+    crate::support::durability::wait_for_candidates(m, "shop", 2);
+    let canary = database_of("shop").canary();
+    wait_until_restorable(m, "shop", canary.moment());
     if client.is_none() {
         // The replicas would recycle these segments if they did not hold them.
-        of("shop").ask("create table bulk as select g, repeat(md5(g::text), 8) t from generate_series(1, 200000) g");
+        database_of("shop").query("create table bulk as select g, repeat(md5(g::text), 8) t from generate_series(1, 200000) g");
     }
     std::thread::sleep(Duration::from_secs(1));
     let before = whole_second(canary.moment());
     std::thread::sleep(Duration::from_secs(1));
-    let shop = of("shop");
+    let shop = database_of("shop");
     // The cable first, so that the end of its processes tells nobody anything.
-    b.plug(false);
+    b.set_link_up(false);
     let lost_at = std::time::Instant::now();
     b.cut_power();
     let took = shop.first_answer() - lost_at;
@@ -256,28 +269,28 @@ pub fn archive_outlives_host(
     let mut written = canary.end();
     if client.is_some() {
         // Its replication is asynchronous.
-        let kept = of("shop").rows();
+        let kept = database_of("shop").rows();
         let kept: HashSet<u64> =
             kept.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
         written.retain(|(n, at)| *at <= before || kept.contains(n));
     }
-    moments_come_back(m, &of, &written, (before, after));
+    moments_come_back(m, &database_of, &written, (before, after));
 }
 
 fn moments_come_back(
     m: &Mainstay,
-    of: &dyn Fn(&str) -> Database,
+    database_of: &dyn Fn(&str) -> Database,
     written: &[(u64, i64)],
     (before, after): (i64, i64),
 ) {
-    reaches(m, "shop", after);
+    wait_until_restorable(m, "shop", after);
     let show = window(m, "shop");
     assert_eq!((&show["gaps"], &show["breaks"]), (&json!([]), &json!([])), "{show}");
     // From the backup that was there before the first promotion, over all of them.
     let backups = m.cli(&["backup", "list", "shop"]);
     let first = backups.as_array().unwrap().last().unwrap()["id"].as_str().unwrap().to_string();
-    m.cli(&["restore", "run", &first, "--until", &text(after), "--new", "shop-after"]);
-    exactly(&of("shop-after").rows(), written, after);
+    m.cli(&["restore", "run", &first, "--until", &format_micros(after), "--new", "shop-after"]);
+    assert_rows_as_of(&database_of("shop-after").rows(), written, after);
     let more = if soaks() { 20 } else { 0 };
     for n in 0..more {
         let name = format!("shop-at-{n}");
@@ -288,16 +301,16 @@ fn moments_come_back(
             "--from-cluster",
             "shop",
             "--until",
-            &text(moment),
+            &format_micros(moment),
             "--new",
             &name,
         ]);
-        exactly(&of(&name).rows(), written, moment);
+        assert_rows_as_of(&database_of(&name).rows(), written, moment);
         m.cli(&["cluster", "delete", &name, "--skip-final-backup", "--yes"]);
-        let _ = writeln!(std::io::stderr(), "{name}: {} came back", text(moment));
+        let _ = writeln!(std::io::stderr(), "{name}: {} came back", format_micros(moment));
     }
-    m.cli(&["restore", "run", "--until", &text(before), "--to", "shop", "--yes"]);
-    exactly(&of("shop").rows(), written, before);
+    m.cli(&["restore", "run", "--until", &format_micros(before), "--to", "shop", "--yes"]);
+    assert_rows_as_of(&database_of("shop").rows(), written, before);
 }
 
 /// In every run moments come back from both, and such bases from a bucket: see
@@ -305,19 +318,19 @@ fn moments_come_back(
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn bases_of_changed_pieces_behind_sftp() {
-    let Some(m) = seventeen() else { return };
+    let Some(m) = start_with_postgres17() else { return };
     let Some(host) = SshHost::start() else { return };
-    from_bases_of_changed_pieces(&m, &host.sftp_flags(), true);
+    check_incremental_bases(&m, &host.sftp_flags(), true);
 }
 
 /// Borg keeps whole streams: it reads all and finds what it has.
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn bases_in_borg_repositories() {
-    let Some(m) = seventeen() else { return };
+    let Some(m) = start_with_postgres17() else { return };
     let vault = m.dir.join("vault");
     let flags = ["--kind", "borg", "--repository", vault.to_str().unwrap()].map(String::from);
-    from_bases_of_changed_pieces(&m, &flags, false);
+    check_incremental_bases(&m, &flags, false);
 }
 
 /// Some logs note no more than the second.

@@ -1,6 +1,6 @@
 //! A masked database for each pull request, made with a limited token.
 
-use crate::support::{Credentials, Mainstay, Said, said};
+use crate::support::{CommandOutput, Credentials, Mainstay, decode_output};
 use mainstay_testkit::until;
 
 const COPY: &str = "cluster copy shop --new shop-pr-1 --expires 2d --plan small";
@@ -23,9 +23,9 @@ fn create_token(m: &Mainstay, name: &str, sql: &str) -> String {
     created["token"].as_str().unwrap().into()
 }
 
-fn run(m: &Mainstay, token: &str, line: &str, code: i32) -> Said {
+fn run(m: &Mainstay, token: &str, line: &str, code: i32) -> CommandOutput {
     let words: Vec<&str> = line.split(' ').chain(["--output", "json"]).collect();
-    let answer = said(m.command(&words).env("MAINSTAY_TOKEN", token).output().unwrap());
+    let answer = decode_output(m.command(&words).env("MAINSTAY_TOKEN", token).output().unwrap());
     assert_eq!(answer.code, code, "{line}: {answer:?}");
     assert!(!format!("{answer:?}").contains("ada@"), "{line}: {answer:?}");
     assert!(!format!("{answer:?}").contains("payroll"), "{line}: {answer:?}");
@@ -110,7 +110,7 @@ fn a_limited_token_gets_a_masked_copy_that_expires() {
         run(&m, &ci, line, code);
     }
     assert_eq!(
-        m.say(&["cluster", "refresh", "shop"]).code,
+        m.try_cli(&["cluster", "refresh", "shop"]).code,
         4,
         "the refusal comes before the confirmation"
     );
@@ -120,7 +120,7 @@ fn a_limited_token_gets_a_masked_copy_that_expires() {
     m.cli(&["cluster", "expire", "shop-pr-1", "3s"]);
     m.kill();
     m.up();
-    until("the copy has expired", || m.say(&["cluster", "show", "shop-pr-1"]).code == 3);
+    until("the copy has expired", || m.try_cli(&["cluster", "show", "shop-pr-1"]).code == 3);
     assert_eq!(std::fs::read_dir(m.data().join("nodes")).unwrap().count(), 1);
     assert_eq!(m.psql("shop", EMAILS), "ada@example.com");
 }

@@ -1,9 +1,9 @@
 //! Clusters that require TLS, and the addresses of clients, with the engines' own clients.
 
 use crate::support::{
-    Credentials, Mainstay, Resp, Said, Session,
-    clients::{self, project},
-    said,
+    CommandOutput, Credentials, Mainstay, Resp, Session,
+    clients::{self, repository_root},
+    decode_output,
 };
 use mainstay_testkit::until;
 use rustix::process::{Signal, kill_process};
@@ -55,7 +55,7 @@ fn psql(login: &Credentials, has_tls: bool) -> Command {
 }
 
 fn mariadb(login: &Credentials, has_tls: bool) -> Command {
-    let mut client = Command::new(project().join(".deps/mariadb/usr/bin/mariadb"));
+    let mut client = Command::new(repository_root().join(".deps/mariadb/usr/bin/mariadb"));
     client.args([
         "--no-defaults",
         "-N",
@@ -76,8 +76,8 @@ fn mariadb(login: &Credentials, has_tls: bool) -> Command {
     client
 }
 
-fn run(mut client: Command, args: [&str; 2]) -> Said {
-    said(client.args(args).stdin(Stdio::null()).output().unwrap())
+fn run(mut client: Command, args: [&str; 2]) -> CommandOutput {
+    decode_output(client.args(args).stdin(Stdio::null()).output().unwrap())
 }
 
 /// The address and TLS of each session in *Activity*, in order.
@@ -95,14 +95,15 @@ fn sessions(m: &Mainstay) -> Vec<String> {
 fn switch_with_open_sessions(m: &Mainstay, client: fn(&Credentials, bool) -> Command) {
     let runtime = Runtime::new().unwrap();
     let login = from_client_address(&runtime, m.credentials("shop"));
-    let [mut plain, mut secure] = [false, true].map(|has_tls| Session::of(client(&login, has_tls)));
+    let [mut plain, mut secure] =
+        [false, true].map(|has_tls| Session::spawn(client(&login, has_tls)));
     assert_eq!(
-        [plain.ask("select 1"), secure.ask("select 1")],
+        [plain.query("select 1"), secure.query("select 1")],
         [Some("1".to_string()), Some("1".to_string())]
     );
     assert_eq!(sessions(m), [format!("{CLIENT} false"), format!("{CLIENT} true")]);
 
-    let unconfirmed = m.say(&["cluster", "tls", "shop", "require"]);
+    let unconfirmed = m.try_cli(&["cluster", "tls", "shop", "require"]);
     assert!(unconfirmed.code == 2, "{unconfirmed:?}");
     assert!(
         unconfirmed.err.contains(&format!("{CLIENT} has 1 open connection without TLS")),
@@ -112,9 +113,9 @@ fn switch_with_open_sessions(m: &Mainstay, client: fn(&Credentials, bool) -> Com
         m.cli(&["cluster", "tls", "shop", "require", "--dry-run"])["numbers"]["connections_cut"],
         1
     );
-    assert_eq!(plain.ask("select 2").as_deref(), Some("2"), "nothing was changed yet");
+    assert_eq!(plain.query("select 2").as_deref(), Some("2"), "nothing was changed yet");
     assert_eq!(m.cli(&["cluster", "tls", "shop", "require", "--yes"])["enforced"], true);
-    assert_eq!([plain.ask("select 3"), secure.ask("select 3")], [None, Some("3".to_string())]);
+    assert_eq!([plain.query("select 3"), secure.query("select 3")], [None, Some("3".to_string())]);
 }
 
 /// The endpoints that the log has refusals of plain text for.
@@ -178,7 +179,7 @@ fn postgres() {
         activity().iter().any(|session| session["query"] == "select pg_sleep(60)")
     });
     kill_process(rustix::process::Pid::from_child(&sleeper), Signal::INT).unwrap();
-    let cancelled = said(sleeper.wait_with_output().unwrap());
+    let cancelled = decode_output(sleeper.wait_with_output().unwrap());
     assert!(cancelled.err.contains("canceling statement"), "{cancelled:?}");
 
     let backup = m.cli(&["backup", "create", "shop"]);
@@ -190,7 +191,7 @@ fn postgres() {
 
 #[test]
 fn mariadb_speaks_tls_itself() {
-    let Some(m) = clients::with("mariadb") else { return };
+    let Some(m) = clients::start_with_engine("mariadb") else { return };
     let shop = m.cli(&[
         "cluster",
         "create",
@@ -225,7 +226,7 @@ fn shards_that_require_tls_from_the_start() {
         "create",
         "shop",
         "--engine",
-        m.kv(),
+        m.redis_engine(),
         "--shards",
         "2",
         "--replicas",

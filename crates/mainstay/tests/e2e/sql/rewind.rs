@@ -1,11 +1,11 @@
 //! A former primary rejoins without a full copy. The engine's own tools judge its files.
 
 use crate::{
-    faults::nodes::{family, signal},
+    faults::nodes::{node_processes, signal},
     support::{
-        Mainstay, Said,
-        clients::{self, project},
-        files, said,
+        CommandOutput, Mainstay,
+        clients::{self, repository_root},
+        decode_output, files,
     },
 };
 use mainstay_testkit::{Disk, saw, until};
@@ -46,11 +46,11 @@ fn force_promotion(m: &Mainstay) {
 }
 
 fn lose_primary(m: &Mainstay) {
-    signal(&family(m, &m.nodes("shop")[0]), Signal::STOP);
+    signal(&node_processes(m, &m.nodes("shop")[0]), Signal::STOP);
     force_promotion(m);
 }
 
-/// The result of the newest rebuild of a node, when that has succeeded.
+/// Waits until the newest rebuild of a node has succeeded, and returns its result.
 pub fn last_rebuild(m: &Mainstay) -> Value {
     let newest = || {
         let all = m.cli(&["operation", "list"]);
@@ -71,7 +71,7 @@ fn resync(m: &Mainstay, method: &str) -> Value {
     result
 }
 
-/// The file keeps its size and its time.
+/// Overwrites bytes of a file, which keeps its size and its modification time.
 pub fn damage(path: &Path, offset: u64, bytes: &[u8]) {
     let file = File::options().write(true).open(path).unwrap();
     let before = file.metadata().unwrap();
@@ -104,7 +104,7 @@ impl<'a> Server<'a> {
         server
     }
 
-    fn run(&self, tool: &str, args: &[&str]) -> Said {
+    fn run(&self, tool: &str, args: &[&str]) -> CommandOutput {
         let owner = fs::metadata(&self.data).unwrap();
         let mut command = Command::new(self.bin.join(tool));
         command.uid(owner.uid()).gid(owner.gid()).current_dir("/").args(args);
@@ -113,13 +113,13 @@ impl<'a> Server<'a> {
             .env("PGHOST", self.scratch.path())
             .env("PGUSER", "mainstay")
             .env("PGDATABASE", "shop");
-        said(command.output().unwrap())
+        decode_output(command.output().unwrap())
     }
 
     pub fn output(&self, tool: &str, args: &[&str]) -> String {
-        let said = self.run(tool, args);
-        assert_eq!(said.code, 0, "{tool}: {said:?}");
-        said.out.trim().into()
+        let outcome = self.run(tool, args);
+        assert_eq!(outcome.code, 0, "{tool}: {outcome:?}");
+        outcome.out.trim().into()
     }
 
     /// It lacks the lines with the random key of `\restrict`.
@@ -191,9 +191,9 @@ fn postgres_is_rewound_and_verified_afterwards() {
     damage(&table.with_file_name("pg_filenode.map"), 40, b"damage");
     assert_eq!(resync(&m, "rewind")["kept_in"], Value::Null);
     assert_eq!(m.nodes("shop")[0]["verifying"], true);
-    let listed = said(m.command(&["node", "list", "shop"]).output().unwrap());
+    let listed = decode_output(m.command(&["node", "list", "shop"]).output().unwrap());
     assert!(listed.out.contains("verifying: "), "{listed:?}");
-    let refused = m.say(&["node", "promote", "shop", "shop-1", "--yes"]);
+    let refused = m.try_cli(&["node", "promote", "shop", "shop-1", "--yes"]);
     assert!(refused.err.contains("still being verified"), "{refused:?}");
     // The node writes these changes to its files while the primary has them only in memory.
     m.psql("shop", "update hot set t = 'newer' where n < 200");
@@ -258,7 +258,7 @@ fn keeps_lost_writes(m: &Mainstay, version: &str, bin: &Path, has_reflinks: bool
     m.cli(&["cluster", "resync", "shop", "--yes"]);
     assert_eq!(last_rebuild(m)["method"], "copy");
     let mut open = m.credentials("shop").session();
-    open.ask("begin; insert into early values (-1, 'written before the fork') returning n")
+    open.query("begin; insert into early values (-1, 'written before the fork') returning n")
         .unwrap();
     m.psql("shop", "insert into hot values (-1, 'on both nodes')");
     m.cli(&["cluster", "resync", "shop", "--yes"]);
@@ -267,12 +267,15 @@ fn keeps_lost_writes(m: &Mainstay, version: &str, bin: &Path, has_reflinks: bool
         fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))
             .is_ok_and(|title| title.contains("walsender"))
     };
-    signal(&family(m, &node).into_iter().filter(is_sender).collect::<Vec<_>>(), Signal::STOP);
-    open.ask("commit; select 1").unwrap();
+    signal(
+        &node_processes(m, &node).into_iter().filter(is_sender).collect::<Vec<_>>(),
+        Signal::STOP,
+    );
+    open.query("commit; select 1").unwrap();
     m.psql("shop", "insert into hot values (-2, 'lost'); create table late as select 7 n");
     // The WAL is out of reach during the promotion, as on a lost host.
     let old = root(m, 0);
-    signal(&family(m, &node), Signal::STOP);
+    signal(&node_processes(m, &node), Signal::STOP);
     fs::rename(old.join("data/pg_wal"), old.join("away")).unwrap();
     force_promotion(m);
     fs::rename(old.join("away"), old.join("data/pg_wal")).unwrap();
@@ -301,10 +304,12 @@ fn postgres_keeps_all_old_data_with_reflinks() {
 
 #[test]
 fn postgres_17_keeps_the_tables_with_lost_writes() {
-    let Some(m) = clients::with("postgresql17") else { return };
+    let Some(m) = clients::start_with_engine("postgresql17") else { return };
     let [original, copy] = [(); 2].map(|()| tempfile::tempfile_in(m.data()).unwrap());
-    let bin =
-        project().join(".deps/postgresql17/usr/lib/postgresql/17/bin").canonicalize().unwrap();
+    let bin = repository_root()
+        .join(".deps/postgresql17/usr/lib/postgresql/17/bin")
+        .canonicalize()
+        .unwrap();
     keeps_lost_writes(&m, "17", &bin, rustix::fs::ioctl_ficlone(copy, original).is_ok());
 }
 
@@ -382,7 +387,7 @@ fn postgres_keeps_wal_for_a_fenced_node_until_it_is_removed() {
     );
     m.cli(&["node", "remove", "shop", "shop-1", "--yes"]);
     assert_eq!(m.psql("shop", bounded_slots), "0|0");
-    assert!(m.say(&["cluster", "resync", "shop"]).err.contains("no replica to rebuild"));
+    assert!(m.try_cli(&["cluster", "resync", "shop"]).err.contains("no replica to rebuild"));
 }
 
 /// A cluster of MariaDB or MySQL.
@@ -393,7 +398,7 @@ struct Pair {
 
 impl Pair {
     fn create(engine: &'static str) -> Option<Pair> {
-        let pair = Pair { m: clients::with(engine)?, engine };
+        let pair = Pair { m: clients::start_with_engine(engine)?, engine };
         create(&pair.m, &["--engine", engine]);
         pair.sql("create table t (n int primary key, v longtext); insert into t values (1, repeat('long value', 20000))");
         pair.sql("create table u (n int primary key, v longtext)");
@@ -405,8 +410,9 @@ impl Pair {
 
     fn client(&self, program: &str, args: &[&str]) -> String {
         let login = self.m.credentials("shop");
-        let mut client =
-            Command::new(project().join(format!(".deps/{}/usr/bin/{program}", self.engine)));
+        let mut client = Command::new(
+            repository_root().join(format!(".deps/{}/usr/bin/{program}", self.engine)),
+        );
         client.args([
             "--no-defaults",
             "-u",
@@ -416,7 +422,7 @@ impl Pair {
             "-P",
             &login.port.to_string(),
         ]);
-        let said = said(
+        let outcome = decode_output(
             client
                 .args(args)
                 .arg(&login.database)
@@ -424,8 +430,8 @@ impl Pair {
                 .output()
                 .unwrap(),
         );
-        assert_eq!(said.code, 0, "{said:?}");
-        said.out
+        assert_eq!(outcome.code, 0, "{outcome:?}");
+        outcome.out
     }
 
     fn sql(&self, sql: &str) {
@@ -476,7 +482,8 @@ fn is_copied_if_damaged(engine: &'static str) {
 
 fn is_copied_if_diverged(engine: &'static str) {
     let Some(pair) = Pair::create(engine) else { return };
-    let [primary, replica] = [0, 1].map(|node| family(&pair.m, &pair.m.nodes("shop")[node]));
+    let [primary, replica] =
+        [0, 1].map(|node| node_processes(&pair.m, &pair.m.nodes("shop")[node]));
     signal(&replica, Signal::STOP);
     // This is more than the sockets hold.
     pair.sql("insert into u values (3, repeat('x', 12000000)), (4, repeat('x', 12000000)); insert into u values (5, 'only here')");

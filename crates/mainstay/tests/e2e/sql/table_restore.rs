@@ -2,8 +2,8 @@
 //! equals that of a full restore.
 
 use crate::{
-    storage::pitr::{reaches, seventeen, text},
-    support::{Credentials, Load, Mainstay, files, said},
+    storage::pitr::{format_micros, start_with_postgres17, wait_until_restorable},
+    support::{Credentials, Load, Mainstay, decode_output, files},
 };
 use mainstay_testkit::{Disk, missing, until};
 use serde_json::Value;
@@ -73,7 +73,7 @@ fn dump(c: &Credentials) -> String {
         "--no-privileges",
         &c.database,
     ]);
-    let dump = said(command.env("PGPASSWORD", &c.password).output().unwrap());
+    let dump = decode_output(command.env("PGPASSWORD", &c.password).output().unwrap());
     assert_eq!(dump.code, 0, "{}", dump.err);
     // These lines have a random key.
     dump.out
@@ -102,8 +102,8 @@ fn assert_amcheck_passes(m: &Mainstay) {
 
 fn archived_moment(m: &Mainstay) -> String {
     let now = jiff::Timestamp::now().as_microsecond();
-    reaches(m, "shop", now);
-    text(now)
+    wait_until_restorable(m, "shop", now);
+    format_micros(now)
 }
 
 /// Returns the number of rows in the file.
@@ -209,7 +209,7 @@ fn a_backup_of_a_replica_under_load() {
         );
         c.psql(&write).code == 0 && c.psql("vacuum full customers, pg_index").code == 0
     });
-    load.more(3);
+    load.wait_for_writes(3);
     let backup = m.cli(&["backup", "create", "shop"]);
     load.end();
     m.cli(&["restore", "run", id(&backup), "--new", "whole"]);
@@ -241,10 +241,18 @@ fn tables_that_need_other_tables() {
         "{odd}"
     );
     assert!(odd["rows"] == 1, "{odd}");
-    let mistyped =
-        m.say(&["restore", "extract", id(&backup), "--table", "ordres", "--to", "shop", "--yes"]);
+    let mistyped = m.try_cli(&[
+        "restore",
+        "extract",
+        id(&backup),
+        "--table",
+        "ordres",
+        "--to",
+        "shop",
+        "--yes",
+    ]);
     assert!(mistyped.err.contains("did you mean public.orders"), "{mistyped:?}");
-    let latest = m.say(&[
+    let latest = m.try_cli(&[
         "restore",
         "extract",
         "latest",
@@ -304,7 +312,7 @@ fn a_power_cut_while_placeholders_exist() {
 
 #[test]
 fn a_hypertable() {
-    let Some(m) = seventeen() else { return };
+    let Some(m) = start_with_postgres17() else { return };
     if !m
         .cli(&["engine", "list"])
         .as_array()

@@ -6,7 +6,7 @@ mod database;
 mod generator;
 
 use crate::{
-    storage::pitr::{reaches, text, window},
+    storage::pitr::{format_micros, wait_until_restorable, window},
     support::{Mainstay, unpacked_dir},
 };
 use database::{Database, Engine, Server};
@@ -95,7 +95,7 @@ impl World {
         );
         old.run(&self.sql.writes());
         until("the cluster follows", || {
-            let shown = self.m.say(&["migration", "show", "new"]).json();
+            let shown = self.m.try_cli(&["migration", "show", "new"]).json();
             assert!(shown["error"].is_null(), "{}", shown["error"]);
             shown["step"] == "wait_for_cutover"
         });
@@ -154,7 +154,7 @@ fn a_backup_its_restore_and_the_undo_name_memory_tables() {
             format!("rows of MEMORY tables: {}.carts", shop.login.database)
         );
         shop.run("CREATE TABLE later (n int) ENGINE = MEMORY");
-        let restored = w.m.say(&["restore", "run", &backup, "--to", "shop", "--yes"]);
+        let restored = w.m.try_cli(&["restore", "run", &backup, "--to", "shop", "--yes"]);
         assert!(restored.code == 0, "{restored:?}");
         assert!(restored.err.contains("MEMORY tables are empty afterwards"), "{restored:?}");
         assert_eq!(shop.run("SELECT count(*) FROM carts").trim(), "0");
@@ -178,12 +178,12 @@ fn point_in_time(mut w: World) {
     let floats = shop.floats();
     until("that second is over", || jiff::Timestamp::now().as_microsecond() > moment + 1_000_000);
     shop.run(&w.sql.changes());
-    reaches(&w.m, "shop", moment);
+    wait_until_restorable(&w.m, "shop", moment);
     w.m.cli(&[
         "restore",
         "run",
         "--until",
-        &text(moment),
+        &format_micros(moment),
         "--from-cluster",
         "shop",
         "--new",
@@ -215,7 +215,7 @@ fn refused_cutover(mut w: World) {
         }
         _ => "SET sql_log_bin = 0; UPDATE witness SET value = 'Value' WHERE id = 1",
     });
-    let refused = w.m.say(&["migration", "cutover", "new", "--yes"]);
+    let refused = w.m.try_cli(&["migration", "cutover", "new", "--yes"]);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("witness"), "{refused:?}");
     server.database.run(&w.sql.writes());
@@ -226,7 +226,7 @@ fn ddl_at_a_postgres_source_stops_the_cutover_and_no_write() {
     let mut w = World::start(Engine::Postgres).unwrap();
     let server = w.followed();
     server.database.run(&w.sql.changes());
-    let refused = w.m.say(&["migration", "cutover", "new", "--yes"]);
+    let refused = w.m.try_cli(&["migration", "cutover", "new", "--yes"]);
     assert!(refused.code != 0, "{refused:?}");
     server.database.run(&w.sql.writes());
 }

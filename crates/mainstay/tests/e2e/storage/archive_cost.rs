@@ -3,8 +3,8 @@
 //! same happens in two minutes.
 
 use crate::{
-    storage::pitr::{Canary, exactly, text, window},
-    support::{Mainstay, said, unpacked_dir},
+    storage::pitr::{Canary, assert_rows_as_of, format_micros, window},
+    support::{Mainstay, decode_output, unpacked_dir},
 };
 use mainstay_testkit::{reserve_port, soaks, until};
 use serde_json::Value;
@@ -161,13 +161,13 @@ impl CountedBucket {
             ["--kind", "s3", "--endpoint", &endpoint, "--bucket", "backups", "--path-style", "on"];
         let login = ["--access-key", ACCESS_KEY, "--secret-key-file", secret.to_str().unwrap()];
         until("MinIO serves the bucket", || {
-            m.say(&[&["storage", "add", "far"][..], &place, &login].concat()).code == 0
+            m.try_cli(&[&["storage", "add", "far"][..], &place, &login].concat()).code == 0
         });
         Some(bucket)
     }
 
     /// Runs stock restic on the repository of `shop`, past the proxy.
-    fn restic(&self, m: &Mainstay, args: &[&str]) -> crate::support::Said {
+    fn restic(&self, m: &Mainstay, args: &[&str]) -> crate::support::CommandOutput {
         let key = m.dir.join("recovery.key");
         if !key.exists() {
             m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
@@ -186,7 +186,7 @@ impl CountedBucket {
         restic
             .envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)])
             .env("HOME", &m.dir);
-        said(restic.args(args).current_dir(&m.dir).stdin(Stdio::null()).output().unwrap())
+        decode_output(restic.args(args).current_dir(&m.dir).stdin(Stdio::null()).output().unwrap())
     }
 }
 
@@ -306,10 +306,12 @@ impl<'a> Run<'a> {
         };
         let has_expired = || self.old_wal.iter().any(|snapshot| was_requested("DELETE ", snapshot));
         thread::scope(|scope| {
-            let backup = scope.spawn(|| m.say(&["backup", "create", "shop", "--storage", "far"]));
+            let backup =
+                scope.spawn(|| m.try_cli(&["backup", "create", "shop", "--storage", "far"]));
             sleep(shortest / 5);
-            let delete = scope.spawn(|| m.say(&["backup", "delete", &self.old_backup, "--yes"]));
-            let verify = scope.spawn(|| m.say(&["backup", "verify", &self.base]));
+            let delete =
+                scope.spawn(|| m.try_cli(&["backup", "delete", &self.old_backup, "--yes"]));
+            let verify = scope.spawn(|| m.try_cli(&["backup", "verify", &self.base]));
             sleep_until(begun + shortest);
             while !has_expired() && begun.elapsed() < longest {
                 sleep(Duration::from_secs(1));
@@ -322,8 +324,9 @@ impl<'a> Run<'a> {
             report(&format!("the backup was throttled for {:.0?}", begun.elapsed()));
             m.cli(&["storage", "set", "far", "--bandwidth", "none"]);
             let ended = [backup, delete, verify].map(|command| command.join().unwrap());
-            faults
-                .extend(ended.iter().filter(|said| said.code != 0).map(|said| format!("{said:?}")));
+            faults.extend(
+                ended.iter().filter(|output| output.code != 0).map(|output| format!("{output:?}")),
+            );
             faults
         })
     }
@@ -387,7 +390,7 @@ fn start_writer(m: &Mainstay) -> Canary {
         let insert = format!(
             "insert into canary values ({n}, (extract(epoch from clock_timestamp()) * 1000000)::bigint) returning micros"
         );
-        Some((n, session.ask(&insert)?.parse().ok()?))
+        Some((n, session.query(&insert)?.parse().ok()?))
     })
 }
 
@@ -423,14 +426,14 @@ fn under_a_steady_writer_it_stays_cheap_and_current() {
             "restore",
             "run",
             "--until",
-            &text(moment),
+            &format_micros(moment),
             "--from-cluster",
             "shop",
             "--new",
             name,
         ]);
         let rows = m.psql(name, "select n, micros from canary order by n");
-        exactly(&rows, &written, moment);
+        assert_rows_as_of(&rows, &written, moment);
         assert_eq!(rows.lines().count(), row + 1);
     }
     m.cli(&["cluster", "pitr", "off", "shop"]);

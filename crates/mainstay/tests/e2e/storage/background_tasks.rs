@@ -1,13 +1,13 @@
 //! The background work that all other tests turn off, and the flags that do it.
 
-use crate::support::{Mainstay, binary, said};
+use crate::support::{Mainstay, binary, decode_output};
 use mainstay_testkit::until;
 use std::process::Command;
 
 #[test]
 fn automatic_backups_run_unless_they_are_disabled() {
     let mut m = Mainstay::start();
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     // Some seconds ahead, so that the minute has not begun when the schedule is saved.
     let due =
         jiff::Timestamp::from_second((jiff::Timestamp::now().as_second() + 70) / 60 * 60).unwrap();
@@ -46,7 +46,7 @@ fn wrong_flags_are_refused() {
     ] {
         let mut m = Mainstay::start();
         m.kill();
-        let refused = said(
+        let refused = decode_output(
             Command::new(binary())
                 .args(["up", "--listen=127.0.0.1:0", flag, "--data-dir"])
                 .arg(m.data())

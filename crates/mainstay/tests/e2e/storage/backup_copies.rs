@@ -77,10 +77,10 @@ fn a_storage_that_breaks_in_the_middle_costs_one_copy_and_gets_it_later() {
     });
     std::fs::rename(&second, &aside).unwrap();
     std::fs::write(&second, "not a directory").unwrap();
-    let said = crate::support::said(making.wait_with_output().unwrap());
-    assert_eq!(said.code, 1, "{} {}", said.out, said.err);
-    assert!(said.err.contains("second"), "the sentence names the storage: {}", said.err);
-    let partial = said.json();
+    let output = crate::support::decode_output(making.wait_with_output().unwrap());
+    assert_eq!(output.code, 1, "{} {}", output.out, output.err);
+    assert!(output.err.contains("second"), "the sentence names the storage: {}", output.err);
+    let partial = output.json();
     assert_eq!(
         (&partial["status"], &copy(&partial, "local")["status"]),
         (&"partial".into(), &"completed".into()),
@@ -108,8 +108,8 @@ fn a_storage_that_breaks_in_the_middle_costs_one_copy_and_gets_it_later() {
         (&partial["position"], &partial["created_at"])
     );
     assert_eq!(
-        m.say(&["backup", "copy", id, "--storage", "second"]).code,
-        m.say(&["backup", "copy", id, "--storage", "local"]).code
+        m.try_cli(&["backup", "copy", id, "--storage", "second"]).code,
+        m.try_cli(&["backup", "copy", id, "--storage", "local"]).code
     );
     for (name, storage) in [("one", "local"), ("two", "second"), ("three", "third")] {
         let name = format!("shop-{name}");
@@ -124,8 +124,8 @@ fn a_storage_that_breaks_in_the_middle_costs_one_copy_and_gets_it_later() {
     assert!(sentence.contains("Add off-site storage"), "{sentence}");
     is_missed_until_it_is_back(&m, &second, &aside, id);
     assert_eq!(
-        m.say(&["backup", "create", "shop", "--dual-region"]).code,
-        m.say(&["backup", "create", "shop", "--retention-days", "0"]).code
+        m.try_cli(&["backup", "create", "shop", "--dual-region"]).code,
+        m.try_cli(&["backup", "create", "shop", "--retention-days", "0"]).code
     );
 }
 
@@ -136,18 +136,25 @@ fn is_missed_until_it_is_back(m: &Mainstay, second: &Path, aside: &Path, backup:
     for verb in
         [&["backup", "create", "shop", "--storage", "second"][..], &["storage", "check", "second"]]
     {
-        let said = m.say(verb);
-        assert!(said.code != 0, "{verb:?}");
-        assert!((said.err + &said.out).contains("Mount its disk again"), "{verb:?}");
+        let output = m.try_cli(verb);
+        assert!(output.code != 0, "{verb:?}");
+        assert!((output.err + &output.out).contains("Mount its disk again"), "{verb:?}");
     }
-    m.say(&["backup", "verify", backup]);
+    m.try_cli(&["backup", "verify", backup]);
     assert_eq!(copy(&m.cli(&["backup", "show", backup]), "second")["status"], "completed");
     assert!(!second.exists());
     std::fs::rename(aside, second).unwrap();
     assert_eq!(m.cli(&["backup", "create", "shop", "--storage", "second"])["status"], "completed");
     m.cli(&["backup", "verify", backup]);
-    let twice =
-        m.say(&["storage", "add", "other", "--kind", "local", "--path", second.to_str().unwrap()]);
+    let twice = m.try_cli(&[
+        "storage",
+        "add",
+        "other",
+        "--kind",
+        "local",
+        "--path",
+        second.to_str().unwrap(),
+    ]);
     assert!(twice.code == 4, "{} {}", twice.code, twice.err);
     assert!(
         twice.err.contains("storage second already uses this location"),
@@ -163,7 +170,7 @@ fn a_copy_goes_from_one_format_to_the_other_and_back() {
     let vault = m.dir.join("vault");
     std::fs::DirBuilder::new().mode(0o700).create(&vault).unwrap();
     m.cli(&["storage", "add", "vault", "--kind", "borg", "--repository", vault.to_str().unwrap()]);
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     let load: Vec<String> =
         (0..500).flat_map(|n| [format!("key{n}"), "some value ".repeat(n)]).collect();
     let load: Vec<&str> = std::iter::once("mset").chain(load.iter().map(String::as_str)).collect();
@@ -201,7 +208,7 @@ fn an_append_only_vault_keeps_what_is_given_up() {
     let vault = m.dir.join("vault");
     std::fs::DirBuilder::new().mode(0o700).create(&vault).unwrap();
     m.cli(&["storage", "add", "vault", "--kind", "borg", "--repository", vault.to_str().unwrap()]);
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     m.redis("memo", &["set", "a", "1"]);
     let made: Vec<Value> =
         (0..2).map(|_| m.cli(&["backup", "create", "memo", "--storage", "vault"])).collect();
@@ -216,8 +223,8 @@ fn an_append_only_vault_keeps_what_is_given_up() {
     let left = m.cli(&["backup", "list", "memo"]).as_array().unwrap().clone();
     assert_eq!(left.iter().map(|b| &b["id"]).collect::<Vec<_>>(), [&made[1]["id"]]);
     let rows = m.cli(&["storage", "check", "vault"])["rows"].as_array().unwrap().clone();
-    let said = rows.iter().find(|r| r["name"] == "left_behind").unwrap();
-    assert!(said["detail"].as_str().unwrap().contains("1 snapshot"), "{said}");
-    assert!(said["detail"].as_str().unwrap().contains("append-only"), "{said}");
+    let output = rows.iter().find(|r| r["name"] == "left_behind").unwrap();
+    assert!(output["detail"].as_str().unwrap().contains("1 snapshot"), "{output}");
+    assert!(output["detail"].as_str().unwrap().contains("append-only"), "{output}");
     m.cli(&["backup", "verify", made[1]["id"].as_str().unwrap()]);
 }

@@ -2,7 +2,7 @@
 //! present data.
 
 use crate::{
-    faults::killed_during_operations::ended,
+    faults::killed_during_operations::wait_for_operation,
     sql::rewind::{DEBIAN_BIN, Server, damage},
     support::{Mainstay, binary, clients::Client, files, fleet::Fleet, unpacked_dir},
 };
@@ -56,7 +56,7 @@ fn cold_file(m: &Mainstay) -> PathBuf {
 fn shared_bytes(m: &Mainstay, line: &str) -> u64 {
     let words: Vec<&str> =
         ["cluster"].into_iter().chain(line.split(' ')).chain(["--yes", "--no-wait"]).collect();
-    let operation = ended(m, m.cli(&words)["id"].as_str().unwrap());
+    let operation = wait_for_operation(m, m.cli(&words)["id"].as_str().unwrap());
     assert_eq!(operation["status"], "succeeded", "{operation}");
     operation["output"]["delta"]["kept_bytes"].as_u64().unwrap_or(0)
 }
@@ -146,12 +146,12 @@ fn the_present_data_is_masked_without_reflinks_and_without_a_backup() {
     let script = m.dir.join("mask.sql");
     std::fs::write(&script, "update hot set t = upper(t);").unwrap();
     assert_eq!(
-        m.say(&["cluster", "copy", "shop", "--new", "masked", "--latest", "--dry-run"]).code,
+        m.try_cli(&["cluster", "copy", "shop", "--new", "masked", "--latest", "--dry-run"]).code,
         0
     );
-    assert_eq!(m.say(&["cluster", "copy", "shop", "--new", "shop", "--latest"]).code, 4);
+    assert_eq!(m.try_cli(&["cluster", "copy", "shop", "--new", "shop", "--latest"]).code, 4);
     assert_eq!(
-        m.say(&["cluster", "copy", "shop", "--new", "masked"]).code,
+        m.try_cli(&["cluster", "copy", "shop", "--new", "masked"]).code,
         4,
         "neither has made a backup"
     );
@@ -167,7 +167,7 @@ fn the_present_data_is_masked_without_reflinks_and_without_a_backup() {
         plan["steps"].as_array().unwrap().iter().all(|step| step["name"] != "safety_backup"),
         "{plan}"
     );
-    let refreshed = m.say(&["cluster", "refresh", "masked", "--yes"]);
+    let refreshed = m.try_cli(&["cluster", "refresh", "masked", "--yes"]);
     assert!(refreshed.code == 0, "{refreshed:?}");
     assert!(refreshed.err.contains("public.carts"), "{refreshed:?}");
     assert_eq!([m.psql("masked", HOT), m.psql("shop", HOT)], ["A,B", "a,b"]);
@@ -190,13 +190,13 @@ fn damage_without_a_sound_backup_gives_no_copy() {
 
     damage(&live, PAGE - 50, b"damage");
     // A reflink snapshot has no hashes to compare with, so this copy is made from a new backup.
-    let said = m.say(&["cluster", "copy", "shop", "--new", "never", "--latest"]);
-    assert!(said.code != 0, "{said:?}");
-    assert!(format!("{said:?}").contains("table shop.public.cold"), "{said:?}");
+    let output = m.try_cli(&["cluster", "copy", "shop", "--new", "never", "--latest"]);
+    assert!(output.code != 0, "{output:?}");
+    assert!(format!("{output:?}").contains("table shop.public.cold"), "{output:?}");
     damage(&kept, PAGE, &[0; PAGE as usize]);
-    let said = m.say(&["cluster", "copy", "shop", "--new", "never"]);
-    assert_eq!(said.code, 8, "{said:?}");
-    assert_eq!(m.say(&["cluster", "show", "never"]).code, 3);
+    let output = m.try_cli(&["cluster", "copy", "shop", "--new", "never"]);
+    assert_eq!(output.code, 8, "{output:?}");
+    assert_eq!(m.try_cli(&["cluster", "show", "never"]).code, 3);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn a_clone_is_verified_whatever_has_happened_to_it() {
     // The comparison of files that have changed needs the WAL summaries of this version.
     let Some(dir) = unpacked_dir("postgresql17") else { return };
     let flags = [NO_VERIFICATION, "--engine-dir", dir.to_str().unwrap()];
-    let mut m = Mainstay::begin(&disk.path(), &flags);
+    let mut m = Mainstay::start_in_with(&disk.path(), &flags);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "17"]);
     fill_shop(&m, 300);
     let [zeroed, stale, _] = ["zeroed", "stale", "cut"].map(|table| {
@@ -247,7 +247,7 @@ fn a_clone_is_verified_whatever_has_happened_to_it() {
     m.kill();
     m.flags.retain(|flag| flag != NO_VERIFICATION);
     m.up();
-    assert_eq!(ended(&m, backup)["status"], "succeeded");
+    assert_eq!(wait_for_operation(&m, backup)["status"], "succeeded");
     assert_eq!(verification(&m, "sound"), Value::Null);
     assert!(!unverified(&m, "sound").exists());
     let bad = until_verification_ends(&m, "bad");
@@ -260,9 +260,9 @@ fn a_clone_is_verified_whatever_has_happened_to_it() {
         |cluster: &str| m.cli(&["alert", "list", cluster]).to_string().contains("data_damaged");
     assert_eq!(["shop", "bad", "sound"].map(has_alert), [true, true, false]);
     for verb in [["backup", "create", "bad"], ["node", "add", "bad"]] {
-        let said = m.say(&verb);
-        assert_ne!(said.code, 0, "{said:?}");
-        assert!(format!("{said:?}").contains("its data is damaged"), "{said:?}");
+        let output = m.try_cli(&verb);
+        assert_ne!(output.code, 0, "{output:?}");
+        assert!(format!("{output:?}").contains("its data is damaged"), "{output:?}");
     }
     m.cli(&["cluster", "delete", "bad", "--skip-final-backup", "--yes"]);
     assert!(has_alert("shop"), "the alert of the source outlives the copy");
@@ -271,7 +271,7 @@ fn a_clone_is_verified_whatever_has_happened_to_it() {
 #[test]
 fn an_unverified_clone_of_a_replica_is_refreshed_or_deleted() {
     let Some(disk) = Disk::mount("xfs", 4096) else { return };
-    let m = Mainstay::begin(&disk.path(), &[NO_VERIFICATION]);
+    let m = Mainstay::start_in_with(&disk.path(), &[NO_VERIFICATION]);
     create_shop(&m, 10, &["--replicas", "1"]);
     m.cli(&["backup", "create", "shop"]);
     m.psql("shop", "insert into hot values ('b')");
@@ -294,7 +294,7 @@ fn an_unverified_clone_of_a_replica_is_refreshed_or_deleted() {
 #[test]
 fn a_copy_is_placed_next_to_its_source() {
     let Some(disk) = Disk::mount("xfs", 4096) else { return };
-    let Some(fleet) = Fleet::of_program(binary(), &[], &[], Some(disk.path())) else { return };
+    let Some(fleet) = Fleet::start_program(binary(), &[], &[], Some(disk.path())) else { return };
     let m = &fleet.m;
     create_shop(m, 10, &["--host", "b"]);
     assert!(shared_bytes(m, "copy shop --new near --latest") > 0);
@@ -305,12 +305,13 @@ fn a_copy_is_placed_next_to_its_source() {
 /// Returns how many bytes the copy shares on XFS.
 fn copy_and_refresh(engine: &str) -> Option<u64> {
     let disk = Disk::mount("xfs", 4096)?;
-    let m = Mainstay::begin(&disk.path(), &["--engine-dir", unpacked_dir(engine)?.to_str()?]);
+    let m =
+        Mainstay::start_in_with(&disk.path(), &["--engine-dir", unpacked_dir(engine)?.to_str()?]);
     m.cli(&["cluster", "create", "shop", "--engine", engine]);
-    let shop = Client::of(&m, "shop");
+    let shop = Client::for_cluster(&m, "shop");
     assert!(shop.write(1));
     let shared = shared_bytes(&m, "copy shop --new other --latest");
-    let copy = Client::of(&m, "other");
+    let copy = Client::for_cluster(&m, "other");
     assert_eq!(copy.numbers(), Some([1].into()));
     assert!(shop.write(2));
     assert!(copy.write(3));
@@ -332,7 +333,17 @@ fn etcd_gets_the_present_data() {
 #[test]
 fn shards_get_the_present_data() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "shop", "--engine", m.kv(), "--shards", "2", "--replicas", "0"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        m.redis_engine(),
+        "--shards",
+        "2",
+        "--replicas",
+        "0",
+    ]);
     for (value, line) in [("old", "copy shop --new other --latest"), ("new", "refresh other")] {
         // These keys are in different shards.
         let keys = ["a", "b"];

@@ -2,8 +2,8 @@
 
 use crate::{
     basics::doctor,
-    storage::recover::{Kept, copied},
-    support::{Mainstay, Said, binary, files, lose, said, unpacked_dir},
+    storage::recover::{RecoveryStorage, back_up_control_plane},
+    support::{CommandOutput, Mainstay, binary, decode_output, files, lose_data_dir, unpacked_dir},
 };
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -13,8 +13,9 @@ use std::{
 };
 
 /// The storage `second`, and the recovery key of the project.
-fn with_storage(m: &Mainstay) -> Kept {
-    let kept = Kept { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
+fn with_storage(m: &Mainstay) -> RecoveryStorage {
+    let kept =
+        RecoveryStorage { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
     m.cli(&[
         "storage",
         "add",
@@ -42,12 +43,12 @@ fn is_reminded(m: &Mainstay) -> bool {
         .any(|alert| alert["kind"] == "control_plane_key_unsaved")
 }
 
-fn recover(kept: &Kept, key: &Path, data: &Path) -> Said {
-    said(kept.recover_with(key, data, &["--control-plane"]).output().unwrap())
+fn recover(kept: &RecoveryStorage, key: &Path, data: &Path) -> CommandOutput {
+    decode_output(kept.recover_with(key, data, &["--control-plane"]).output().unwrap())
 }
 
 /// The storage has no other repository.
-fn restic_opens(kept: &Kept, password: &str) -> bool {
+fn restic_opens(kept: &RecoveryStorage, password: &str) -> bool {
     let config = files(&kept.storage).into_iter().find(|file| file.ends_with("config")).unwrap();
     let mut restic = Command::new("restic");
     restic
@@ -66,13 +67,14 @@ fn key_in(kit: &Path) -> String {
 fn no_key_of_an_owner_opens_mainstays_own_backups() {
     let m = Mainstay::start();
     let kept = with_storage(&m);
-    copied(&m);
+    back_up_control_plane(&m);
     let token = m.cli(&["token", "create", "owner", "--role", "owner"])["token"]
         .as_str()
         .unwrap()
         .to_string();
-    let as_owner =
-        |args: &[&str]| said(m.command(args).env("MAINSTAY_TOKEN", &token).output().unwrap()).code;
+    let as_owner = |args: &[&str]| {
+        decode_output(m.command(args).env("MAINSTAY_TOKEN", &token).output().unwrap()).code
+    };
     let [added, kit, denied] =
         ["added.key", "owner.kit", "denied.kit"].map(|name| m.dir.join(name));
     assert_eq!(
@@ -99,7 +101,7 @@ fn no_key_of_an_owner_opens_mainstays_own_backups() {
         0
     );
     assert_eq!(as_owner(&["backup", "control-plane", "--save-kit", denied.to_str().unwrap()]), 5);
-    copied(&m);
+    back_up_control_plane(&m);
 
     for key in [&kept.key, &added, &kit] {
         let refused = recover(&kept, key, &m.dir.join("taken"));
@@ -117,7 +119,7 @@ fn a_new_backup_opens_with_the_kit_although_its_repository_lacked_the_key() {
     let m = Mainstay::start();
     let kept = with_storage(&m);
     let key = key_in(&save_kit(&m, "control-plane.kit", &[]));
-    copied(&m);
+    back_up_control_plane(&m);
     let key_files: Vec<PathBuf> = files(&kept.storage)
         .into_iter()
         .filter(|file| file.parent().unwrap().ends_with("keys"))
@@ -126,7 +128,7 @@ fn a_new_backup_opens_with_the_kit_although_its_repository_lacked_the_key() {
     for file in key_files {
         std::fs::remove_file(file).unwrap();
     }
-    copied(&m);
+    back_up_control_plane(&m);
     assert!(restic_opens(&kept, &key));
 }
 
@@ -135,17 +137,17 @@ fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
     let mut m = Mainstay::start();
     let kept = with_storage(&m);
     m.cli(&["project", "create", "lab"]);
-    copied(&m);
+    back_up_control_plane(&m);
     until("the administrator is told", || is_reminded(&m));
     assert_ne!(
-        m.say(&["backup", "control-plane", "--save-kit", "/nowhere/control-plane.kit"]).code,
+        m.try_cli(&["backup", "control-plane", "--save-kit", "/nowhere/control-plane.kit"]).code,
         0
     );
     assert!(is_reminded(&m), "a kit that was not written is not saved");
     let old = save_kit(&m, "old.kit", &[]);
     until("the alert ends", || !is_reminded(&m));
     let new = save_kit(&m, "new.kit", &["--rotate-key", "--project", "lab"]);
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let refused = recover(&kept, &old, &m.data());
     assert!(refused.code == 3, "{refused:?}");
@@ -156,7 +158,7 @@ fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
     m.up();
     assert_eq!(m.cli(&["project", "show", "lab"])["name"], "lab");
     assert!(
-        !m.say(&["backup", "control-plane"]).err.contains("--save-kit"),
+        !m.try_cli(&["backup", "control-plane"]).err.contains("--save-kit"),
         "the key that has recovered it counts as saved"
     );
     assert_eq!(
@@ -173,22 +175,22 @@ fn an_earlier_key_recovers_only_what_its_release_stored() {
     let mut m =
         Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
     let kept = with_storage(&m);
-    copied(&m);
+    back_up_control_plane(&m);
     m.kill();
     m.program = binary().into();
     m.up();
     until("the administrator is told", || is_reminded(&m));
     m.cli(&["project", "create", "later"]);
     let kit = save_kit(&m, "control-plane.kit", &[]);
-    copied(&m);
+    back_up_control_plane(&m);
 
     for (key, is_earlier) in [(&kit, false), (&kept.key, true)] {
-        lose(&mut m);
+        lose_data_dir(&mut m);
         let back = recover(&kept, key, &m.data());
         assert!(back.code == 0, "{back:?}");
         assert!(back.err.contains("also has backups of a newer version") == is_earlier, "{back:?}");
         m.up();
-        assert_eq!(m.say(&["project", "show", "later"]).code != 0, is_earlier);
+        assert_eq!(m.try_cli(&["project", "show", "later"]).code != 0, is_earlier);
     }
 }
 
@@ -200,13 +202,13 @@ fn an_earlier_backup_is_a_finding_until_it_is_deleted() {
     let mut m =
         Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
     with_storage(&m);
-    copied(&m);
+    back_up_control_plane(&m);
     m.kill();
     m.program = binary().into();
     m.up();
     // The first remedy saves the kit, and the second one deletes the backups.
     doctor::run_remedy(&m, CODE);
-    copied(&m);
+    back_up_control_plane(&m);
     doctor::run_remedy(&m, CODE);
-    assert_eq!(doctor::open(&m, CODE), None);
+    assert_eq!(doctor::open_finding(&m, CODE), None);
 }

@@ -20,7 +20,7 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
         .unwrap();
     flip(&pack, 2000);
 
-    let verify = m.say(&["backup", "verify", &id]);
+    let verify = m.try_cli(&["backup", "verify", &id]);
     assert_eq!(verify.code, 8, "{}", verify.err);
     let shown = m.cli(&["backup", "show", &id]);
     assert_eq!(shown["status"], "failed", "{shown}");
@@ -35,11 +35,15 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
         &["restore", "extract", &id, "--table", "t", "--file", &file],
         &["backup", "download", &id, "--file", &file],
     ] {
-        let refused = m.say(verb);
+        let refused = m.try_cli(verb);
         assert!(refused.code == 8, "{verb:?}: {refused:?}");
         assert!(refused.err.contains("cannot be restored"), "{verb:?}: {refused:?}");
     }
-    assert_eq!(m.say(&["cluster", "show", "pg-two"]).code, 3, "nothing is left of the new cluster");
+    assert_eq!(
+        m.try_cli(&["cluster", "show", "pg-two"]).code,
+        3,
+        "nothing is left of the new cluster"
+    );
     assert_eq!(m.psql("pg-one", "select count(*) from t"), "20000");
     // The next backup stores what was lost again, and is good.
     let next = m.cli(&["backup", "create", "pg-one"]);
@@ -54,18 +58,18 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
     m.psql("pg-one", "create table t as select g i, md5(g::text) v from generate_series(1, 20000) g; create table live (i int)");
     m.psql("pg-one", "vacuum freeze t");
     let backup =
-        || m.say(&["backup", "create", "pg-one"]).json()["id"].as_str().unwrap().to_string();
+        || m.try_cli(&["backup", "create", "pg-one"]).json()["id"].as_str().unwrap().to_string();
     let refused = |id: &str, why: &str, rows: &str| {
         m.psql("pg-one", "insert into live values (1)");
         let started = m.psql("pg-one", "select pg_postmaster_start_time()");
         // Mainstay makes a backup by itself after it has found damage.
         let restore = || {
-            Some(m.say(&["restore", "run", id, "--to", "pg-one", "--yes"]))
-                .filter(|said| !said.err.contains("is locked by"))
+            Some(m.try_cli(&["restore", "run", id, "--to", "pg-one", "--yes"]))
+                .filter(|output| !output.err.contains("is locked by"))
         };
-        let said = mainstay_testkit::until("the restore begins", restore);
-        assert!(said.code != 0, "{}", said.err);
-        assert!(said.err.contains(why), "{}", said.err);
+        let output = mainstay_testkit::until("the restore begins", restore);
+        assert!(output.code != 0, "{}", output.err);
+        assert!(output.err.contains(why), "{}", output.err);
         assert_eq!(
             m.psql("pg-one", "select count(*), pg_postmaster_start_time() from live"),
             format!("{rows}|{started}")
@@ -88,7 +92,7 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
     refused(&good, "is damaged", "2");
     let failed = m.cli(&["restore", "list"])[0].clone();
     let safety = failed["safety_backup"].as_str().unwrap_or_else(|| panic!("{failed}"));
-    let undo = m.say(&["restore", "undo", failed["id"].as_str().unwrap(), "--yes"]);
+    let undo = m.try_cli(&["restore", "undo", failed["id"].as_str().unwrap(), "--yes"]);
     assert!(undo.code != 0, "{}", undo.err);
     assert!(undo.err.contains(&format!("it failed; backup {safety}")), "{}", undo.err);
 }
@@ -119,11 +123,12 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     {
         flip(pack, 3 << 20);
     }
-    assert_eq!(m.say(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
-    let refused = m.say(&["restore", "run", &id, "--new", "copy"]);
+    assert_eq!(m.try_cli(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
+    let refused = m.try_cli(&["restore", "run", &id, "--new", "copy"]);
     assert!(refused.code == 8, "{refused:?}");
     assert!(refused.err.contains("--storage"), "{refused:?}");
-    let shown = crate::support::said(m.command(&["backup", "show", &id]).output().unwrap());
+    let shown =
+        crate::support::decode_output(m.command(&["backup", "show", &id]).output().unwrap());
     assert!(shown.out.contains("failed at"), "{shown:?}");
     assert!(!shown.out.contains("failed in"), "{shown:?}");
     m.cli(&["restore", "run", &id, "--new", "copy", "--storage", "local"]);
@@ -137,7 +142,10 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     assert!(copy_in("local")["status"] == "completed", "{shown}");
     assert!(copy_in("second")["status"] == "failed", "{shown}");
     assert!(copy_in("second")["error"].as_str().unwrap().contains("damaged"), "{shown}");
-    assert_eq!(m.say(&["restore", "plan", &id, "--new", "other", "--storage", "second"]).code, 8);
+    assert_eq!(
+        m.try_cli(&["restore", "plan", &id, "--new", "other", "--storage", "second"]).code,
+        8
+    );
     assert_eq!(m.psql("copy", "select count(*) from t"), "800000");
     until("no backup runs", || {
         m.cli(&["backup", "list", "pg-one"])
@@ -177,13 +185,13 @@ fn a_source_that_dies_half_way_fails_the_backup() {
             let _ = std::process::Command::new("kill").args(["-9", &pid.to_string()]).status();
         }
     }
-    let said = crate::support::said(child.wait_with_output().unwrap());
+    let output = crate::support::decode_output(child.wait_with_output().unwrap());
     let backups = m.cli(&["backup", "list", "pg-one"]);
-    if said.code == 0 {
+    if output.code == 0 {
         // The capture was over before the engine died: then it must be whole.
         m.cli(&["backup", "drill", backups[0]["id"].as_str().unwrap()]);
     } else {
-        assert_eq!(said.code, 1, "{}", said.err);
+        assert_eq!(output.code, 1, "{}", output.err);
         assert_eq!(backups[0]["status"], "failed", "{backups}");
         assert!(backups[0]["error"].as_str().is_some_and(|e| e.len() > 10), "{backups}");
         assert!(m.cli(&["cluster", "show", "pg-one"])["recoverability"]["to"].is_null());

@@ -1,10 +1,10 @@
 //! A backup from another host sends only the chunks that its storages lack.
 
 use crate::{
-    faults::killed_during_operations::ended,
+    faults::killed_during_operations::wait_for_operation,
     sql::rewind::{DEBIAN_BIN, Server, damage},
-    storage::pitr::{reaches, text, window},
-    support::{Mainstay, files, fleet::Fleet, said, unpacked_dir},
+    storage::pitr::{format_micros, wait_until_restorable, window},
+    support::{Mainstay, decode_output, files, fleet::Fleet, unpacked_dir},
 };
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -72,7 +72,7 @@ fn dump(m: &Mainstay, cluster: &str) -> Vec<String> {
         "--no-acl",
         &login.database,
     ]);
-    let dumped = said(command.env("PGPASSWORD", &login.password).output().unwrap());
+    let dumped = decode_output(command.env("PGPASSWORD", &login.password).output().unwrap());
     assert_eq!(dumped.code, 0, "{}", dumped.err);
     // The lines with a backslash have a random key.
     dumped.out.lines().filter(|line| !line.starts_with('\\')).map(String::from).collect()
@@ -149,7 +149,7 @@ fn a_damaged_pack_is_sent_again() {
         .filter(|file| file.to_string_lossy().contains("/data/"));
     let pack = packs.max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
     damage(&pack, 8 << 20, b"damaged");
-    assert_eq!(m.say(&["backup", "verify", id(&first)]).code, 8);
+    assert_eq!(m.try_cli(&["backup", "verify", id(&first)]).code, 8);
     let next = back_up(fleet, "second");
     assert!(added_bytes(&next) > 8 << 20, "{next}");
     assert_restores(fleet, &next, "second");
@@ -165,8 +165,8 @@ fn a_damaged_live_file_is_noticed_and_spoils_no_stored_chunk() {
     damage(&file, 100 * 8192 + 4000, b"damaged");
     // A change of another page makes the next backup read the file.
     m.psql("shop", "delete from big where n = 1");
-    let next = m.say(&["backup", "create", "shop"]).json();
-    let refused = m.say(&["restore", "run", id(&next), "--new", "bad"]);
+    let next = m.try_cli(&["backup", "create", "shop"]).json();
+    let refused = m.try_cli(&["restore", "run", id(&next), "--new", "bad"]);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("damaged pages"), "{refused:?}");
     m.cli(&["restore", "run", id(&first), "--new", "copy"]);
@@ -187,9 +187,9 @@ fn a_backup_goes_on_after_its_link_was_lost() {
     });
     until("its calls have ended", || m.log().contains("a backup from another host ended early"));
     nft("delete table inet cut");
-    let end = ended(m, id(&begun));
+    let end = wait_for_operation(m, id(&begun));
     assert_eq!(end["status"], "succeeded", "{end}");
-    until("the host is back", || b.shown(m)["status"] == "ready");
+    until("the host is back", || b.show(m)["status"] == "ready");
     assert_restores(fleet, &m.cli(&["backup", "list", "shop"])[0], "second");
 }
 
@@ -202,7 +202,7 @@ fn the_wal_archive_restores() {
         m.psql("shop", CHANGE);
         let moment = jiff::Timestamp::now().as_microsecond();
         m.psql("shop", "create table later(); drop table later");
-        reaches(m, "shop", moment);
+        wait_until_restorable(m, "shop", moment);
         moment
     };
     change();
@@ -212,7 +212,7 @@ fn the_wal_archive_restores() {
         "--from-cluster",
         "shop",
         "--until",
-        &text(change()),
+        &format_micros(change()),
         "--new",
         "copy",
     ]);
@@ -226,7 +226,7 @@ fn mariadb_is_cut_by_content() {
     let m = &fleet.m;
     m.cli(&["cluster", "create", "shop", "--engine", "mariadb", "--host", "b"]);
     let run = |cluster: &str, sql: &str| {
-        let ran = crate::engines::terminal::script(m, &[cluster], sql);
+        let ran = crate::engines::terminal::run_script(m, &[cluster], sql);
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.out
     };

@@ -1,7 +1,7 @@
 //! Somebody with the storage's own key deletes or overwrites everything in a bucket with object
 //! lock.
 
-use crate::support::{Mainstay, Said, binary, lose, minio::Minio, said};
+use crate::support::{CommandOutput, Mainstay, binary, decode_output, lose_data_dir, minio::Minio};
 use mainstay_testkit::until;
 use serde_json::Value;
 use std::process::{Command, Stdio};
@@ -41,7 +41,7 @@ fn shop(flags: &[String]) -> (Mainstay, String) {
 }
 
 /// On a machine without Mainstay.
-fn recover(m: &Mainstay, args: &str) -> Said {
+fn recover(m: &Mainstay, args: &str) -> CommandOutput {
     let kit = if args.contains("--control-plane") { "control-plane.kit" } else { "kit" };
     let mut command = Command::new(binary());
     command
@@ -54,7 +54,7 @@ fn recover(m: &Mainstay, args: &str) -> Said {
         .env_remove("MAINSTAY_SERVER")
         .env_remove("MAINSTAY_TOKEN")
         .stdin(Stdio::null());
-    said(command.output().unwrap())
+    decode_output(command.output().unwrap())
 }
 
 fn suggested(text: &str) -> &str {
@@ -109,7 +109,7 @@ fn the_rows_come_back_on_an_empty_machine() {
         bucket.versions().len() > bucket.keys().len(),
         "Mainstay's own deletions raise no alarm"
     );
-    lose(&mut m);
+    lose_data_dir(&mut m);
     assert!(!recover(&m, "").err.contains("--as-of"));
 
     bucket.keys().iter().for_each(|key| bucket.delete(key));
@@ -132,7 +132,7 @@ fn the_rows_come_back_on_an_empty_machine() {
     m.cli(&["restore", "run", &base, "--until", &moment, "--new", "later"]);
     assert_eq!(m.psql("later", ROWS), latest);
 
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let back = recover(&m, &format!("--control-plane --as-of {time}"));
     assert!(back.code == 0, "{} {}", back.out, back.err);
     assert!(back.json()["lost_copies"] == 0, "{} {}", back.out, back.err);
@@ -140,7 +140,9 @@ fn the_rows_come_back_on_an_empty_machine() {
     m.cli(&["restore", "run", "--until", &moment, "--from-cluster", "shop", "--new", "again"]);
     assert_eq!(m.psql("again", ROWS), latest);
     assert!(
-        m.say(&words("backup create again --storage vault")).err.contains("storage undelete vault")
+        m.try_cli(&words("backup create again --storage vault"))
+            .err
+            .contains("storage undelete vault")
     );
     assert_eq!(bucket.versions(), versions, "nothing was written");
 
@@ -160,7 +162,7 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
     bucket.keys().iter().for_each(|key| {
         if key.contains("/index/") { bucket.delete(key) } else { bucket.overwrite(key) }
     });
-    let alarm = m.say(&words("storage check vault"));
+    let alarm = m.try_cli(&words("storage check vault"));
     assert!(alarm.code == 1, "{}", alarm.err);
     assert!(alarm.err.contains("overwritten"), "{}", alarm.err);
     let time = suggested(&alarm.err);
@@ -204,8 +206,8 @@ fn the_rows_come_back_from_locked_versions_alone() {
     let key = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
     let locked = bucket.keys().into_iter().find(|key| key.contains("/index/")).unwrap();
-    lose(&mut m);
-    let rebuilt = said(
+    lose_data_dir(&mut m);
+    let rebuilt = decode_output(
         bucket
             .restic(&locked)
             .args(["rebuild-index", "--read-all-packs", "--password-file"])

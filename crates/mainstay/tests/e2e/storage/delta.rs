@@ -1,14 +1,14 @@
 //! Restores in place that fetch only what differs: by reflinks, and with `--delta`.
 
 use crate::{
-    faults::killed_during_operations::ended,
+    faults::killed_during_operations::wait_for_operation,
     storage::pitr,
     support::{
         Mainstay,
         clients::{self, Client},
-        files,
+        decode_output, files,
         fleet::Fleet,
-        said, sql_load,
+        sql_load,
     },
 };
 use mainstay_testkit::{Disk, until};
@@ -61,7 +61,7 @@ fn dump(m: &Mainstay, cluster: &str) -> String {
         &login.user,
         &login.database,
     ]);
-    let dumped = said(command.env("PGPASSWORD", &login.password).output().unwrap());
+    let dumped = decode_output(command.env("PGPASSWORD", &login.password).output().unwrap());
     assert_eq!(dumped.code, 0, "{}", dumped.err);
     dumped.out.lines().filter(|line| !line.contains("restrict ")).collect()
 }
@@ -75,7 +75,7 @@ fn full_restore(m: &Mainstay, backup: &Value) -> String {
 fn assert_sound(m: &Mainstay, wanted: &str) {
     assert!(dump(m, "shop") == wanted, "the dumps differ");
     // An automatic start follows an abandoned restore.
-    clients::change(m, &["backup", "create", "shop"]);
+    clients::run_when_unlocked(m, &["backup", "create", "shop"]);
     let backup = m.cli(&["backup", "list", "shop"])[0].clone();
     let test = m.cli(&["backup", "test", id(&backup)]);
     let checks = test["checks"].as_array().unwrap_or_else(|| panic!("{test}"));
@@ -102,7 +102,7 @@ fn begin(m: &Mainstay, what: &str, flags: &[&str]) -> String {
 }
 
 fn output(m: &Mainstay, operation: &str) -> Value {
-    let operation = ended(m, operation);
+    let operation = wait_for_operation(m, operation);
     assert_eq!(operation["status"], "succeeded", "{operation}");
     operation["output"].clone()
 }
@@ -141,9 +141,10 @@ fn settle(changed: Instant) {
 }
 
 fn refused(m: &Mainstay, backup: &Value, flags: &[&str], words: &str) {
-    let said = m.say(&[&["restore", "run", id(backup), "--to", "shop", "--yes"], flags].concat());
-    assert!(said.code != 0, "{said:?}");
-    assert!(said.err.contains(words), "{said:?}");
+    let outcome =
+        m.try_cli(&[&["restore", "run", id(backup), "--to", "shop", "--yes"], flags].concat());
+    assert!(outcome.code != 0, "{outcome:?}");
+    assert!(outcome.err.contains(words), "{outcome:?}");
 }
 
 fn with_reflinks(kind: &str, flags: &[&str]) {
@@ -180,7 +181,7 @@ fn an_undo_has_every_acknowledged_write() {
     let backup = shop(&m, COLD_ROWS, &[]);
     change(&m);
     let load = sql_load(m.credentials("shop"));
-    load.more(20);
+    load.wait_for_writes(20);
     let restored = restore(&m, id(&backup), &["--delta"]);
     let acknowledged = load.end();
     assert_small(&restored, "/delta");
@@ -222,7 +223,7 @@ fn silent_damage_is_repaired_on_every_node() {
     m.cli(&["cluster", "stop", "shop", "--yes"]);
     refused(&m, &backup, &["--delta"], "no safety backup can be made");
     let restored = restore(&m, id(&backup), &["--delta", "--skip-safety-backup"]);
-    let no_undo = m.say(&["restore", "undo", restored["restore"].as_str().unwrap(), "--yes"]);
+    let no_undo = m.try_cli(&["restore", "undo", restored["restore"].as_str().unwrap(), "--yes"]);
     assert!(no_undo.err.contains("without a safety backup"), "{no_undo:?}");
     let (replica, _) = restored["replica_deltas"]
         .as_object()
@@ -271,13 +272,14 @@ fn a_point_in_time_is_restored_twice() {
     m.cli(&["cluster", "pitr", "on", "shop"]);
     let now = || jiff::Timestamp::now().as_microsecond();
     for round in 0..2 {
-        pitr::reaches(&m, "shop", now());
+        pitr::wait_until_restorable(&m, "shop", now());
         m.psql("shop", &format!("insert into w values ({round})"));
         let wanted = dump(&m, "shop");
         let moment = now();
         change(&m);
-        pitr::reaches(&m, "shop", moment);
-        let restored = restore(&m, &format!("--until={}", pitr::text(moment)), &["--delta"]);
+        pitr::wait_until_restorable(&m, "shop", moment);
+        let restored =
+            restore(&m, &format!("--until={}", pitr::format_micros(moment)), &["--delta"]);
         assert_small(&restored, "/replica_deltas/shop-2");
         assert!(dump(&m, "shop") == wanted, "the dumps differ in round {round}");
     }
@@ -346,7 +348,7 @@ fn a_disk_without_room_for_a_second_copy() {
 }
 
 fn is_stuck(m: &Mainstay, operation: &str) -> bool {
-    let shown = m.say(&["operation", "show", operation]);
+    let shown = m.try_cli(&["operation", "show", operation]);
     shown.code == 0 && shown.json()["status"] == "stuck"
 }
 
@@ -377,7 +379,7 @@ fn the_safety_backup_is_the_way_out_of_a_damaged_backup() {
     m.up();
     until("the restore is stuck", || is_stuck(&m, &operation));
     m.cli(&["operation", "abandon", &operation, "--yes"]);
-    assert_ne!(m.say(&["cluster", "start", "shop"]).code, 0, "half-changed files were started");
+    assert_ne!(m.try_cli(&["cluster", "start", "shop"]).code, 0, "half-changed files were started");
     let failed = m.cli(&["restore", "list", "shop"]);
     assert_small(
         &restore(
@@ -429,13 +431,13 @@ fn on_other_hosts() {
 }
 
 fn of_the_mysql_family(engine: &str, dumper: &str) -> Option<Value> {
-    let m = clients::with(engine)?;
+    let m = clients::start_with_engine(engine)?;
     m.cli(&["cluster", "create", "shop", "--engine", engine]);
-    let client = Client::of(&m, "shop");
+    let client = Client::for_cluster(&m, "shop");
     let dump = || {
         let login = &client.login;
         let mut command = Command::new(
-            clients::project().join(".deps").join(engine).join("usr/bin").join(dumper),
+            clients::repository_root().join(".deps").join(engine).join("usr/bin").join(dumper),
         );
         command.args([
             "--no-defaults",
@@ -449,7 +451,7 @@ fn of_the_mysql_family(engine: &str, dumper: &str) -> Option<Value> {
             &login.user,
         ]);
         command.args((engine == "mysql").then_some("--set-gtid-purged=OFF")).arg(&login.database);
-        let dumped = said(command.env("MYSQL_PWD", &login.password).output().unwrap());
+        let dumped = decode_output(command.env("MYSQL_PWD", &login.password).output().unwrap());
         assert_eq!(dumped.code, 0, "{}", dumped.err);
         dumped.out
     };
@@ -485,9 +487,9 @@ fn mariadb_replaces_its_files() {
 #[test]
 fn mariadb_without_room_deletes_its_files_first() {
     let Some(disk) = Disk::mount("ext4", 2048) else { return };
-    let Some(m) = clients::with_in(&disk.path(), "mariadb") else { return };
+    let Some(m) = clients::start_with_engine_in(&disk.path(), "mariadb") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "mariadb"]);
-    let client = Client::of(&m, "shop");
+    let client = Client::for_cluster(&m, "shop");
     client.mysql("create table t(n int primary key); insert into t values (1), (2)").unwrap();
     let rows = || client.mysql("select n from t order by n").unwrap();
     let wanted = rows();

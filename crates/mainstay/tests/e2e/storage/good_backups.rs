@@ -2,8 +2,8 @@
 //! older backup unless the user chooses it.
 
 use crate::{
-    storage::recover::Kept,
-    support::{Mainstay, Said, lose},
+    storage::recover::RecoveryStorage,
+    support::{CommandOutput, Mainstay, lose_data_dir},
 };
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -18,7 +18,7 @@ fn id(backup: &Value) -> String {
 }
 
 /// The storage `local` as it is now, where the loss of the machine does not reach it.
-fn put_away(m: &Mainstay, name: &str, key: &Path) -> Kept {
+fn put_away(m: &Mainstay, name: &str, key: &Path) -> RecoveryStorage {
     let storage = m.dir.join(name);
     let copied = Command::new("cp")
         .arg("-a")
@@ -27,7 +27,7 @@ fn put_away(m: &Mainstay, name: &str, key: &Path) -> Kept {
         .status()
         .unwrap();
     assert!(copied.success());
-    Kept { storage, key: key.to_owned() }
+    RecoveryStorage { storage, key: key.to_owned() }
 }
 
 fn key(m: &Mainstay) -> PathBuf {
@@ -103,7 +103,7 @@ fn after_a_restore_in_place_and_a_lost_machine_the_good_rows_are_there() {
     );
     assert_eq!(m.cli(&["cluster", "show", "books"])["recoverability"]["to"], second["data_as_of"]);
     let later = put_away(&m, "later", &key);
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     // The latest one is the safety backup, which is never chosen by default.
     let asked = right_after.recovered(&m.data(), &["--cluster", "books"]);
@@ -132,7 +132,7 @@ fn after_a_restore_in_place_and_a_lost_machine_the_good_rows_are_there() {
 }
 
 /// What a storage says of the newest backup of the one cluster in it.
-fn doubt(kept: &Kept, m: &Mainstay) -> Value {
+fn doubt(kept: &RecoveryStorage, m: &Mainstay) -> Value {
     let found = kept.recovered(&m.dir.join("nowhere"), &[]).json();
     let cluster = found
         .as_array()
@@ -150,7 +150,7 @@ fn doubt(kept: &Kept, m: &Mainstay) -> Value {
 #[test]
 fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     m.cli(&["cluster", "create", "books", "--engine", "postgres"]);
     let tables = |verb: &str| {
         (1..=8)
@@ -174,7 +174,7 @@ fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
     until("the storage knows it", || doubt(&kept, &m).is_null());
     m.cli(&["backup", "verify", &id(&first)]);
     let elsewhere = without_its_engine(&m, &kept);
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     // Whether the engine is here is looked at before anything is read or begun.
     let missing = elsewhere.recovered(&m.data(), &["--cluster", "books"]);
@@ -194,7 +194,7 @@ fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
 }
 
 /// A recovery kit of a cluster whose engine no machine has.
-fn without_its_engine(m: &Mainstay, kept: &Kept) -> Kept {
+fn without_its_engine(m: &Mainstay, kept: &RecoveryStorage) -> RecoveryStorage {
     let kit = m.dir.join("recovery.kit");
     m.cli(&[
         "project",
@@ -208,7 +208,7 @@ fn without_its_engine(m: &Mainstay, kept: &Kept) -> Kept {
     assert_eq!(whole["by_hand"][0]["engine"], "postgres");
     whole["by_hand"][0]["engine_version"] = "99.1".into();
     std::fs::write(&kit, whole.to_string()).unwrap();
-    Kept { storage: kept.storage.clone(), key: kit }
+    RecoveryStorage { storage: kept.storage.clone(), key: kit }
 }
 
 fn check<'a>(backup: &'a Value, name: &str) -> &'a Value {
@@ -274,7 +274,7 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
         "--expect",
         "not empty",
     ]);
-    let open: Said = m.say(&["backup", "drill", &backup]);
+    let open: CommandOutput = m.try_cli(&["backup", "drill", &backup]);
     assert!(open.code == 1, "{} {}", open.code, open.err);
     assert!(
         open.err.contains("was not checked: no damage was found"),
@@ -312,7 +312,7 @@ fn a_backup_whose_restore_is_refused_for_damage_counts_no_more() {
     let node = std::fs::read_dir(m.data().join("nodes")).unwrap().next().unwrap().unwrap().path();
     flip(&node.join("data").join(file), 8192 * 40 + 5000);
     let backup = m.cli(&["backup", "create", "books"]);
-    let refused = m.say(&["restore", "run", &id(&backup), "--new", "copy", "--yes"]);
+    let refused = m.try_cli(&["restore", "run", &id(&backup), "--new", "copy", "--yes"]);
     assert_eq!(refused.code, 8, "{} {}", refused.out, refused.err);
     let shown = m.cli(&["backup", "show", &id(&backup)]);
     assert_eq!((&shown["status"], &shown["proof"]), (&"failed".into(), &"none".into()), "{shown}");
@@ -336,7 +336,7 @@ fn flip(file: &Path, at: u64) {
 #[test]
 fn a_recovered_mainstay_has_the_backups_that_ended_after_its_own_copy() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     m.cli(&["cluster", "create", "books", "--engine", "postgres"]);
     m.cli(&["backup", "create", "books", "--storage", "second"]);
     m.cli(&["storage", "set", "second", "--bandwidth", "2MB/s"]);
@@ -348,11 +348,12 @@ fn a_recovered_mainstay_has_the_backups_that_ended_after_its_own_copy() {
         .unwrap();
     until("it runs", || m.cli(&["backup", "list", "books"])[0]["status"] == "running");
     m.cli(&["backup", "control-plane", "--now"]);
-    let under_way = id(&crate::support::said(under_way.wait_with_output().unwrap()).json());
+    let under_way =
+        id(&crate::support::decode_output(under_way.wait_with_output().unwrap()).json());
     m.cli(&["storage", "set", "second", "--bandwidth", "none"]);
     m.psql("books", "insert into t values (0, 'last')");
     let later = id(&m.cli(&["backup", "create", "books", "--storage", "second"]));
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let back = kept.recovered(&m.data(), &["--control-plane"]);
     assert_eq!(back.code, 0, "{}", back.err);

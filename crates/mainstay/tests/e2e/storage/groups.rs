@@ -5,9 +5,9 @@ use crate::support::{Load, Mainstay, Resp, files};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Two tellers. One takes from `shop` and then gives to `cache`, the other the other way round;
-/// each step is acknowledged before the next. Of both counters of a teller, at every moment, the
-/// second is what the first is, or one less.
+/// Two write loads. One takes money from `shop` and then gives it to `cache`, and the other does
+/// the reverse. Each step is acknowledged before the next, so a load's `given` always equals its
+/// `taken` or is one less.
 pub struct Bank([Load; 2]);
 
 impl Bank {
@@ -24,7 +24,7 @@ impl Bank {
             let mut kv = Resp::connect(&kv).unwrap();
             Load::start(move |_| {
                 let mut shop = |column: &str| {
-                    let step = sql.ask(&format!(
+                    let step = sql.query(&format!(
                         "update bank set {column} = {column} + 1 returning {column}"
                     ));
                     assert!(step.is_some_and(|s| s.parse::<u64>().is_ok()), "shop gave an error");
@@ -46,13 +46,14 @@ impl Bank {
         Bank(tellers)
     }
 
-    /// Rounds each teller went. They had no error.
+    /// Stops both loads, and returns the number of transfers of each.
     pub fn close(self) -> Vec<usize> {
         self.0.into_iter().map(|teller| teller.end().len()).collect()
     }
 }
 
-pub fn balanced(m: &Mainstay, shop: &str, cache: &str) -> [u64; 2] {
+/// Asserts that both clusters are at one consistent point, and returns the `taken` counter of each.
+pub fn assert_balanced(m: &Mainstay, shop: &str, cache: &str) -> [u64; 2] {
     let sql = m.psql(shop, "select taken, given from bank");
     let (shop_taken, shop_given) = sql.split_once('|').unwrap();
     let [shop_taken, shop_given] = [shop_taken, shop_given].map(|n| n.parse::<u64>().unwrap());
@@ -69,7 +70,7 @@ pub fn balanced(m: &Mainstay, shop: &str, cache: &str) -> [u64; 2] {
 
 fn group(m: &Mainstay) {
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     let group = m.cli(&["group", "create", "store", "shop", "cache"]);
     assert_eq!(group["members"], serde_json::json!(["shop", "cache"]));
 }
@@ -93,14 +94,14 @@ fn a_working_bank_comes_back_at_one_point() {
     }
     let rounds = bank.close();
     assert!(rounds.iter().all(|n| *n > 20), "the bank did nothing: {rounds:?}");
-    let end = balanced(&m, "shop", "cache");
+    let end = assert_balanced(&m, "shop", "cache");
 
     let id = made[1]["id"].as_str().unwrap();
     m.cli(&["group", "restore", id, "--new-suffix", "-copy"]);
-    let then = balanced(&m, "shop-copy", "cache-copy");
+    let then = assert_balanced(&m, "shop-copy", "cache-copy");
     assert!(then.iter().zip(end).all(|(then, end)| *then > 0 && *then <= end), "{then:?} {end:?}");
     m.cli(&["group", "restore", id, "--in-place", "--yes"]);
-    assert_eq!(balanced(&m, "shop", "cache"), then, "both ways back lead to the same point");
+    assert_eq!(assert_balanced(&m, "shop", "cache"), then, "both ways back lead to the same point");
 
     m.cli(&["cluster", "stop", "cache", "--yes"]);
     let plan = m.cli(&["group", "restore", id, "--in-place", "--dry-run"]);
@@ -117,7 +118,7 @@ fn a_working_bank_comes_back_at_one_point() {
     let broken = m.cli(&["group", "show", made[2]["id"].as_str().unwrap()]);
     assert_eq!(broken["restorable"], false, "{broken}");
     let refused =
-        m.say(&["group", "restore", made[2]["id"].as_str().unwrap(), "--in-place", "--yes"]);
+        m.try_cli(&["group", "restore", made[2]["id"].as_str().unwrap(), "--in-place", "--yes"]);
     assert_eq!(refused.code, 4, "{}", refused.err);
     m.cli(&["group", "delete", "store", "--yes"]);
     assert_eq!(m.cli(&["group", "list"]), serde_json::json!([]));
@@ -142,13 +143,13 @@ fn new_clusters_come_together_or_not_at_all() {
         std::fs::remove_file(&pack).unwrap();
         std::fs::write(&pack, bytes).unwrap();
     }
-    let refused = m.say(&["group", "restore", &id, "--new-suffix", "-new"]);
+    let refused = m.try_cli(&["group", "restore", &id, "--new-suffix", "-new"]);
     assert!(refused.code != 0, "{} {}", refused.code, refused.err);
     assert!(refused.err.contains("cache"), "{} {}", refused.code, refused.err);
     for name in ["shop-new", "cache-new"] {
-        assert_eq!(m.say(&["cluster", "show", name]).code, 3, "{name} is left over");
+        assert_eq!(m.try_cli(&["cluster", "show", name]).code, 3, "{name} is left over");
     }
-    assert_eq!(m.remnants().iter().filter(|n| n.starts_with("nodes/")).count(), 3);
+    assert_eq!(m.node_and_tmp_entries().iter().filter(|n| n.starts_with("nodes/")).count(), 3);
 }
 
 #[test]
@@ -157,13 +158,13 @@ fn killed_in_the_middle_nothing_stays_held() {
     group(&m);
     let bank = Bank::open(&m);
     for pause in [30, 120, 300, 600] {
-        let started = m.say(&["group", "backup", "store", "--no-wait"]);
+        let started = m.try_cli(&["group", "backup", "store", "--no-wait"]);
         assert_eq!(started.code, 0, "{}", started.err);
         std::thread::sleep(Duration::from_millis(pause));
         m.kill();
         m.up();
         let operation = started.json()["id"].as_str().unwrap().to_string();
-        let ended = m.say(&["operation", "watch", &operation]);
+        let ended = m.try_cli(&["operation", "watch", &operation]);
         assert!(ended.code == 0 || ended.code == 1, "{}", ended.err);
     }
     let last = m.cli(&["group", "backup", "store"]);
@@ -182,6 +183,6 @@ fn killed_in_the_middle_nothing_stays_held() {
             "--new-suffix",
             &format!("-{n}"),
         ]);
-        balanced(&m, &format!("shop-{n}"), &format!("cache-{n}"));
+        assert_balanced(&m, &format!("shop-{n}"), &format!("cache-{n}"));
     }
 }

@@ -6,7 +6,7 @@ mod second_failures;
 mod under_writers;
 mod walk;
 
-use crate::support::{Mainstay, Said, binary, lose, minio::Minio, said};
+use crate::support::{CommandOutput, Mainstay, binary, decode_output, lose_data_dir, minio::Minio};
 use mainstay_model::Time;
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
@@ -63,12 +63,12 @@ fn recover_command(m: &Mainstay, flags: &[&str]) -> Command {
     command
 }
 
-fn recover(m: &Mainstay, flags: &[&str]) -> Said {
-    said(recover_command(m, flags).output().unwrap())
+fn recover(m: &Mainstay, flags: &[&str]) -> CommandOutput {
+    decode_output(recover_command(m, flags).output().unwrap())
 }
 
-/// The cluster's row in a plan or a report.
-fn row(report: &Said, cluster: &str) -> Value {
+/// Returns the cluster's row in a plan or a report.
+fn row(report: &CommandOutput, cluster: &str) -> Value {
     report.json()["clusters"]
         .as_array()
         .unwrap()
@@ -81,7 +81,7 @@ fn row(report: &Said, cluster: &str) -> Value {
 #[test]
 fn two_commands_bring_back_the_newest_data() {
     let mut m = Mainstay::start();
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     m.redis("cache", &["SET", "greeting", "hello"]);
     add_offsite(&m, None);
     assert_eq!(
@@ -104,7 +104,7 @@ fn two_commands_bring_back_the_newest_data() {
             .to_string()
             .contains("newer data is available")
     );
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let asked = recover(&m, &[]);
     assert!(asked.code == 2, "{asked:?}");

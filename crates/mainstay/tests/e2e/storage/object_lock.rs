@@ -25,7 +25,7 @@ fn a_backup_is_locked_until_it_expires() {
         secret.to_str().unwrap(),
     ];
     m.cli(&[&["storage", "add", "vault", "--kind", "s3"][..], &place].concat());
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     m.redis("memo", &["set", "a", "1"]);
     let made = m.cli(&["backup", "create", "memo", "--storage", "vault", "--retention-days", "3"]);
     let id = made["id"].as_str().unwrap();
@@ -40,7 +40,7 @@ fn a_backup_is_locked_until_it_expires() {
         (&Value::Null, Some("Manual external (S3)")),
         "{shown}"
     );
-    let refused = m.say(&["backup", "delete", id, "--yes"]);
+    let refused = m.try_cli(&["backup", "delete", id, "--yes"]);
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
     assert!(refused.err.contains("locked until"), "{} {}", refused.code, refused.err);
     m.cli(&["backup", "verify", id]);

@@ -3,7 +3,7 @@
 //! key, is enough to restore everything, to any point in time.
 
 use crate::support::{
-    Mainstay, Said, binary, lose, said,
+    CommandOutput, Mainstay, binary, decode_output, lose_data_dir,
     storage_servers::{Bucket, SshHost},
 };
 use mainstay_testkit::until;
@@ -66,7 +66,7 @@ struct Day {
 
 impl Day {
     /// `recover`, where no server is known and nothing else is: the address typed, and the key.
-    fn recover(&self, from: &Far, args: &[&str]) -> Said {
+    fn recover(&self, from: &Far, args: &[&str]) -> CommandOutput {
         let key =
             if args.contains(&"--control-plane") { &self.control_plane_kit } else { &self.key };
         self.asked(
@@ -80,7 +80,7 @@ impl Day {
     }
 
     /// With the kit, which knows all of that.
-    fn recover_by_kit(&self, args: &[&str]) -> Said {
+    fn recover_by_kit(&self, args: &[&str]) -> CommandOutput {
         self.asked(
             ["--key", self.control_plane_kit.to_str().unwrap()]
                 .into_iter()
@@ -89,14 +89,14 @@ impl Day {
         )
     }
 
-    fn asked(&self, args: Vec<&str>) -> Said {
+    fn asked(&self, args: Vec<&str>) -> CommandOutput {
         let mut c = Command::new(binary());
         c.arg("recover").arg("--data-dir").arg(self.m.data()).args(args);
         c.args(["--output", "json"])
             .env_remove("MAINSTAY_SERVER")
             .env_remove("MAINSTAY_TOKEN")
             .stdin(Stdio::null());
-        said(c.output().unwrap())
+        decode_output(c.output().unwrap())
     }
 
     /// Two clusters and all that belongs to them, backed up to the far storages alone.
@@ -111,7 +111,7 @@ impl Day {
         }
         let storages: Vec<&str> = far.iter().flat_map(|place| ["--storage", place.name]).collect();
         m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
-        m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+        m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
         m.cli(&["cluster", "allow", "kv-one", "--set", "127.0.0.0/8"]);
         let nightly = "schedule set pg-one --name nightly --days mon,thu --hours 4 --time-zone Europe/Berlin --retention-days 9";
         m.cli(&nightly.split(' ').chain(storages.iter().copied()).collect::<Vec<_>>());
@@ -250,7 +250,7 @@ fn the_kit_is_for_its_owner(day: &Day) {
     );
     assert!(!acts.to_string().contains(kit["key"].as_str().unwrap()));
     assert!(!day.m.log().contains(kit["key"].as_str().unwrap()));
-    let again = day.m.say(&[
+    let again = day.m.try_cli(&[
         "project",
         "recovery-key",
         "default",
@@ -264,7 +264,7 @@ fn the_kit_is_for_its_owner(day: &Day) {
         .command(&["project", "recovery-key", "default", "--file", "/nowhere/x", "--with-storages"])
         .env("MAINSTAY_TOKEN", &day.token)
         .output();
-    assert_eq!(said(robot.unwrap()).code, 5);
+    assert_eq!(decode_output(robot.unwrap()).code, 5);
 }
 
 /// The server's clock, in words that `--until` takes.
@@ -311,20 +311,20 @@ fn back_from(
         day.recover(place, &["--control-plane"])
     };
     assert_eq!(back.code, 0, "{}", back.err);
-    let said = back.json();
+    let output = back.json();
     assert!(
         ["kv-one", "pg-one"]
             .iter()
-            .all(|name| said["clusters"].as_array().unwrap().contains(&json!(name))),
-        "{said}"
+            .all(|name| output["clusters"].as_array().unwrap().contains(&json!(name))),
+        "{output}"
     );
     // A recovered Mainstay backs itself up, so only the first recovery finds WAL that it did not know.
     if at == 0 {
-        assert!(said["log_parts"].as_u64().unwrap() >= 1, "{said}");
+        assert!(output["log_parts"].as_u64().unwrap() >= 1, "{output}");
     }
     if is_last {
-        assert!(said["lost_copies"] == 0, "{said}");
-        assert!(said["unseen"] == json!([]), "{said}");
+        assert!(output["lost_copies"] == 0, "{output}");
+        assert!(output["unseen"] == json!([]), "{output}");
     }
     day.m.up();
     let m = &day.m;
@@ -432,7 +432,7 @@ fn each_far_storage_alone_brings_everything_back(with_borg: bool) {
     day.reaches(&third);
     let wanted = [(first, "1"), (second.clone(), "1,2"), (third, "1,2,3")];
     for (at, (moment, rows)) in wanted.iter().enumerate().take(day.far.len()) {
-        lose(&mut day.m);
+        lose_data_dir(&mut day.m);
         back_from(&mut day, at, &before, moment, rows);
     }
     all_in_place(&day, &kv, (&second, "1,2"));

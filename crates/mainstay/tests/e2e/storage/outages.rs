@@ -3,8 +3,8 @@
 //! the data is restored with `restic` and `borg` alone, without Mainstay.
 
 use crate::support::{
-    Mainstay, Said, files, said,
-    storage_servers::{Bucket, SECRET, SshHost, by_hand},
+    CommandOutput, Mainstay, decode_output, files,
+    storage_servers::{Bucket, SECRET, SshHost, run_in_shell},
 };
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -39,12 +39,12 @@ fn alerts(m: &Mainstay) -> Vec<(String, String)> {
 }
 
 /// Both at once, so that the wait for what does not answer is spent once.
-fn both(m: &Mainstay) -> [Said; 2] {
+fn both(m: &Mainstay) -> [CommandOutput; 2] {
     let begun = ["shop", "memo"].map(|cluster| {
         let mut c = m.command(&back_up(cluster));
         c.args(["--output", "json"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     });
-    begun.map(|child| said(child.wait_with_output().unwrap()))
+    begun.map(|child| decode_output(child.wait_with_output().unwrap()))
 }
 
 /// Everything below, apart from what Mainstay notes beside the data.
@@ -56,7 +56,7 @@ fn tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// What `backup show` prints for a storage, up to where the engine's own steps begin.
 fn printed(m: &Mainstay, backup: &str, storage: &str) -> Vec<String> {
-    let shown = said(m.command(&["backup", "show", backup]).output().unwrap());
+    let shown = decode_output(m.command(&["backup", "show", backup]).output().unwrap());
     assert_eq!(shown.code, 0, "{}", shown.err);
     let title = format!("To restore without Mainstay from storage {storage}:");
     let lines: Vec<&str> = shown
@@ -80,7 +80,7 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     add(&m, "cloud", &bucket.flags());
     add(&m, "vault", &host.borg_flags());
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     m.psql("shop", "create table t as select g i, md5(g::text) || md5((g + 1)::text) b from generate_series(1, 60000) g");
     m.redis("memo", &["mset", "a", "1", "b", "2"]);
     for whole in both(&m).map(|s| s.json()) {
@@ -96,24 +96,24 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     // The bucket is gone for everybody; in the middle of it the other host goes too.
     m.psql("shop", "insert into t select g, md5(g::text) from generate_series(60001, 90000) g");
     let point = m.psql("shop", SUM);
-    bucket.shut();
+    bucket.block();
     let [shop, memo] = both(&m);
-    for said in [&shop, &memo] {
-        assert!(said.code == 1, "{} {}", said.code, said.err);
-        assert!(said.err.contains("cloud"), "{} {}", said.code, said.err);
+    for output in [&shop, &memo] {
+        assert!(output.code == 1, "{} {}", output.code, output.err);
+        assert!(output.err.contains("cloud"), "{} {}", output.code, output.err);
         assert_eq!(
-            copies(&said.json()),
+            copies(&output.json()),
             [("cloud", "failed"), ("local", "completed"), ("vault", "completed")].into(),
             "{}",
-            said.out
+            output.out
         );
-        assert_eq!(said.json()["status"], "partial");
+        assert_eq!(output.json()["status"], "partial");
     }
     // One matter, however many clusters it costs a copy.
     until("it is told", || alerts(&m) == [("backup_partial".to_string(), "cloud".to_string())]);
 
     // By hand for one, by itself for the other.
-    bucket.reopen();
+    bucket.unblock();
     let shop = shop.json()["id"].as_str().unwrap().to_string();
     let memo = memo.json()["id"].as_str().unwrap().to_string();
     let copied = m.cli(&["backup", "copy", &shop, "--storage", "cloud"]);
@@ -128,7 +128,7 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     until("nothing is said any more", || alerts(&m).is_empty());
 
     host.stop();
-    let failed = m.say(&back_up("memo"));
+    let failed = m.try_cli(&back_up("memo"));
     assert_eq!(
         (failed.code, copies(&failed.json())["vault"], copies(&failed.json())["cloud"]),
         (1, "failed", "completed"),
@@ -167,7 +167,7 @@ fn a_person_gets_it_back(m: &Mainstay, host: &SshHost, backup: &str) {
                 .replace("SSH_KEY_FILE", &host.identity("borg"))
         };
         let commands: Vec<String> = printed(m, backup, storage).into_iter().map(fill).collect();
-        let done = by_hand(&m.dir.join("person"), &commands, SECRET);
+        let done = run_in_shell(&m.dir.join("person"), &commands, SECRET);
         assert_eq!(done.code, 0, "{commands:?}\n{}\n{}", done.out, done.err);
         let checked =
             if storage == "vault" { "borg check --verify-data" } else { "check --read-data" };

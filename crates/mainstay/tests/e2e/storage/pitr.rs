@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-/// Writes rows through the endpoint; the server's own clock says when. What is acknowledged is kept
-/// with that time, in microseconds.
+/// A load that writes rows through the endpoint. It records each acknowledged row with the server's
+/// time, in microseconds.
 pub struct Canary {
     load: Load,
     seen: Arc<Mutex<Vec<(u64, i64)>>>,
@@ -26,7 +26,7 @@ impl Canary {
             let insert = format!(
                 "insert into canary values ({n}, clock_timestamp()) returning (extract(epoch from at) * 1000000)::bigint"
             );
-            let at = s.ask(&insert).and_then(|line| line.parse().ok());
+            let at = s.query(&insert).and_then(|line| line.parse().ok());
             if at.is_none() {
                 session = None;
             }
@@ -34,23 +34,25 @@ impl Canary {
         })
     }
 
-    /// `write` tells the row that was acknowledged, and its time.
+    /// Starts the load with a pause before each write. `write` returns the acknowledged row and its
+    /// time.
     pub fn every(
         pause: Duration,
         mut write: impl FnMut(u64) -> Option<(u64, i64)> + Send + 'static,
     ) -> Self {
         let seen: Arc<Mutex<Vec<(u64, i64)>>> = Arc::default();
-        let kept = seen.clone();
+        let recorded = seen.clone();
         let load = Load::start(move |n| {
             std::thread::sleep(pause);
             let row = write(n);
-            kept.lock().unwrap().extend(row);
+            recorded.lock().unwrap().extend(row);
             true
         });
         Canary { load, seen }
     }
 
-    /// The moment right after the newest acknowledged row.
+    /// Returns the current time in microseconds, with a pause before and after so that rows are
+    /// written around it.
     pub fn moment(&self) -> i64 {
         std::thread::sleep(Duration::from_millis(300));
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
@@ -64,7 +66,7 @@ impl Canary {
     }
 }
 
-pub fn text(micros: i64) -> String {
+pub fn format_micros(micros: i64) -> String {
     jiff::Timestamp::from_microsecond(micros).unwrap().to_string()
 }
 
@@ -73,8 +75,8 @@ pub fn window(m: &Mainstay, cluster: &str) -> Value {
 }
 
 /// Waits until this moment can be restored.
-pub fn reaches(m: &Mainstay, cluster: &str, moment: i64) {
-    let wanted: jiff::Timestamp = text(moment).parse().unwrap();
+pub fn wait_until_restorable(m: &Mainstay, cluster: &str, moment: i64) {
+    let wanted: jiff::Timestamp = format_micros(moment).parse().unwrap();
     until("the window reaches the moment", || {
         let to = window(m, cluster)["to"].as_str().and_then(|t| t.parse::<jiff::Timestamp>().ok());
         to.is_some_and(|to| to >= wanted)
@@ -82,7 +84,7 @@ pub fn reaches(m: &Mainstay, cluster: &str, moment: i64) {
 }
 
 fn holds_exactly(m: &Mainstay, cluster: &str, written: &[(u64, i64)], moment: i64) {
-    exactly(
+    assert_rows_as_of(
         &m.psql(
             cluster,
             "select n, (extract(epoch from at) * 1000000)::bigint from canary order by n",
@@ -92,20 +94,24 @@ fn holds_exactly(m: &Mainstay, cluster: &str, written: &[(u64, i64)], moment: i6
     );
 }
 
-/// All rows acknowledged before the moment, and none begun after it. Each is a line with its number
-/// and its time.
-pub fn exactly(rows: &str, written: &[(u64, i64)], moment: i64) {
-    let there: std::collections::BTreeSet<u64> =
+/// Asserts that `rows` has all rows acknowledged before the moment, and none begun after it. Each
+/// row is a line with its number and its time.
+pub fn assert_rows_as_of(rows: &str, written: &[(u64, i64)], moment: i64) {
+    let present: std::collections::BTreeSet<u64> =
         rows.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
     let missing: Vec<_> =
-        written.iter().filter(|(n, at)| *at < moment - 100_000 && !there.contains(n)).collect();
-    assert!(missing.is_empty(), "written before {} and not there: {missing:?}", text(moment));
+        written.iter().filter(|(n, at)| *at < moment - 100_000 && !present.contains(n)).collect();
+    assert!(
+        missing.is_empty(),
+        "written before {} and not there: {missing:?}",
+        format_micros(moment)
+    );
     let after: Vec<&str> = rows
         .lines()
         .filter(|l| l.split('|').nth(1).unwrap().parse::<i64>().unwrap() > moment)
         .collect();
-    assert!(after.is_empty(), "written after {} and there: {after:?}", text(moment));
-    assert!(there.len() >= 3, "there are only {} rows", there.len());
+    assert!(after.is_empty(), "written after {} and there: {after:?}", format_micros(moment));
+    assert!(present.len() >= 3, "there are only {} rows", present.len());
 }
 
 fn start() -> Mainstay {
@@ -121,16 +127,16 @@ fn begin(m: Mainstay) -> Mainstay {
 }
 
 fn code(m: &Mainstay, args: &[&str]) -> String {
-    let said = m.say(args);
-    assert_ne!(said.code, 0, "{args:?} was not refused: {}", said.out);
-    said.err
+    let output = m.try_cli(args);
+    assert_ne!(output.code, 0, "{args:?} was not refused: {}", output.out);
+    output.err
 }
 
 #[test]
 fn archiving_goes_on_after_a_crash_while_a_segment_was_made() {
     let mut m = start();
     let canary = Canary::start(m.credentials("shop"), 0);
-    reaches(&m, "shop", canary.moment());
+    wait_until_restorable(&m, "shop", canary.moment());
     m.kill();
     let (keeper, _) =
         m.processes().into_iter().find(|(_, line)| line.contains("pg_receivewal")).unwrap();
@@ -150,12 +156,12 @@ fn archiving_goes_on_after_a_crash_while_a_segment_was_made() {
     let moment = canary.moment();
     std::thread::sleep(Duration::from_secs(1));
     let written = canary.end();
-    reaches(&m, "shop", moment);
+    wait_until_restorable(&m, "shop", moment);
     m.cli(&[
         "restore",
         "run",
         "--until",
-        &text(moment),
+        &format_micros(moment),
         "--from-cluster",
         "shop",
         "--new",
@@ -190,7 +196,7 @@ fn a_moment_comes_back_to_the_second() {
     let second = canary.moment();
     std::thread::sleep(Duration::from_secs(1));
     let written = canary.end();
-    reaches(&m, "shop", second);
+    wait_until_restorable(&m, "shop", second);
     let keepers = m
         .processes()
         .into_iter()
@@ -204,7 +210,7 @@ fn a_moment_comes_back_to_the_second() {
             "restore",
             "run",
             "--until",
-            &text(moment),
+            &format_micros(moment),
             "--from-cluster",
             "shop",
             "--new",
@@ -217,10 +223,14 @@ fn a_moment_comes_back_to_the_second() {
         .unwrap()
         .parse::<jiff::Timestamp>()
         .unwrap();
-    assert!(sentence >= text(second).parse().unwrap(), "the sentence knows the window: {sentence}");
+    assert!(
+        sentence >= format_micros(second).parse().unwrap(),
+        "the sentence knows the window: {sentence}"
+    );
 
     // In place; then the moment after it, which the window still has, although the data went back.
-    let restored = m.cli(&["restore", "run", "--until", &text(first), "--to", "shop", "--yes"]);
+    let restored =
+        m.cli(&["restore", "run", "--until", &format_micros(first), "--to", "shop", "--yes"]);
     assert_eq!(restored["status"], "completed", "{restored}");
     holds_exactly(&m, "shop", &written, first);
     refusals(&m, first);
@@ -228,7 +238,7 @@ fn a_moment_comes_back_to_the_second() {
         "restore",
         "run",
         "--until",
-        &text(second),
+        &format_micros(second),
         "--from-cluster",
         "shop",
         "--new",
@@ -247,8 +257,8 @@ fn a_moment_comes_back_to_the_second() {
     let mut all: Vec<(u64, i64)> =
         written.iter().filter(|(_, at)| *at < first - 100_000).copied().collect();
     all.extend(again.end());
-    reaches(&m, "shop", third);
-    m.cli(&["restore", "run", "--until", &text(third), "--to", "shop", "--yes"]);
+    wait_until_restorable(&m, "shop", third);
+    m.cli(&["restore", "run", "--until", &format_micros(third), "--to", "shop", "--yes"]);
     holds_exactly(&m, "shop", &all, third);
     m.cli(&["cluster", "pitr", "off", "shop"]);
     until("no keeper is left", || {
@@ -261,7 +271,7 @@ fn a_moment_comes_back_to_the_second() {
 fn the_window_reaches_the_last_write_before_a_restore_in_place() {
     let m = start();
     let canary = Canary::start(m.credentials("shop"), 0);
-    reaches(&m, "shop", canary.moment());
+    wait_until_restorable(&m, "shop", canary.moment());
     let backup = m.cli(&["backup", "create", "shop"]);
     let restored =
         m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
@@ -281,7 +291,7 @@ fn the_window_reaches_the_last_write_before_a_restore_in_place() {
     assert!(
         gap.parse::<jiff::Timestamp>().unwrap().as_microsecond() > at,
         "the gap begins at {gap}, before {}",
-        text(at)
+        format_micros(at)
     );
     m.cli(&["restore", "run", "--until", &gap, "--from-cluster", "shop", "--new", "before"]);
     assert_eq!(m.psql("before", &format!("select count(*) from canary where n = {last}")), "1");
@@ -301,7 +311,8 @@ fn refusals(m: &Mainstay, first: i64) {
     }
     let backups = m.cli(&["backup", "list", "shop"]);
     let newest = backups[0]["id"].as_str().unwrap();
-    let err = code(m, &[&["restore", "run", newest, "--until", &text(first)][..], &to].concat());
+    let err =
+        code(m, &[&["restore", "run", newest, "--until", &format_micros(first)][..], &to].concat());
     assert!(
         err.contains("before the end of backup")
             || err.contains("cannot be used")
@@ -316,7 +327,7 @@ fn a_storage_that_is_away_for_a_while_leaves_no_gap() {
     let canary = Canary::start(m.credentials("shop"), 0);
     std::thread::sleep(Duration::from_secs(2));
     let before = canary.moment();
-    reaches(&m, "shop", before);
+    wait_until_restorable(&m, "shop", before);
     let place = m.data().join("storages/local");
     let gone = m.data().join("storages/away");
     std::fs::rename(&place, &gone).unwrap();
@@ -327,11 +338,11 @@ fn a_storage_that_is_away_for_a_while_leaves_no_gap() {
     let during = canary.moment();
     assert!(
         window(&m, "shop")["to"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap()
-            < text(during).parse().unwrap()
+            < format_micros(during).parse().unwrap()
     );
     std::fs::remove_file(&place).unwrap();
     std::fs::rename(&gone, &place).unwrap();
-    reaches(&m, "shop", during);
+    wait_until_restorable(&m, "shop", during);
     let show = window(&m, "shop");
     assert_eq!(
         (show["gaps"].as_array().map(Vec::len), show["storages"][0]["trouble"].as_str()),
@@ -339,7 +350,7 @@ fn a_storage_that_is_away_for_a_while_leaves_no_gap() {
         "{show}"
     );
     let written = canary.end();
-    m.cli(&["restore", "run", "--until", &text(during), "--to", "shop", "--yes"]);
+    m.cli(&["restore", "run", "--until", &format_micros(during), "--to", "shop", "--yes"]);
     holds_exactly(&m, "shop", &written, during);
 }
 
@@ -351,7 +362,7 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
     let canary = Canary::start(m.credentials("shop"), 0);
     std::thread::sleep(Duration::from_secs(2));
     let before = canary.moment();
-    reaches(&m, "shop", before);
+    wait_until_restorable(&m, "shop", before);
     let place = m.data().join("storages/local");
     let gone = m.data().join("storages/away");
     std::fs::rename(&place, &gone).unwrap();
@@ -377,16 +388,16 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
         window(&m, "shop")["gaps"].as_array().is_some_and(|g| g.len() == 1)
     });
     let after = canary.moment();
-    reaches(&m, "shop", after);
+    wait_until_restorable(&m, "shop", after);
     let written = canary.end();
-    let err = code(&m, &["restore", "plan", "--until", &text(during), "--to", "shop"]);
+    let err = code(&m, &["restore", "plan", "--until", &format_micros(during), "--to", "shop"]);
     assert!(err.contains("gap"), "{err}");
     for (name, moment) in [("shop-before", before), ("shop-after", after)] {
         m.cli(&[
             "restore",
             "run",
             "--until",
-            &text(moment),
+            &format_micros(moment),
             "--from-cluster",
             "shop",
             "--new",
@@ -396,9 +407,9 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
     }
 }
 
-/// With PostgreSQL 17, which says what of a relation changed: its unpacked packages, or `None`
-/// where they are not here.
-pub fn seventeen() -> Option<Mainstay> {
+/// Starts Mainstay with PostgreSQL 17, which tracks changed blocks. Returns `None` if its packages
+/// are not unpacked.
+pub fn start_with_postgres17() -> Option<Mainstay> {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/postgresql17");
     let Ok(dir) = dir.canonicalize() else {
         mainstay_testkit::missing(
@@ -409,9 +420,9 @@ pub fn seventeen() -> Option<Mainstay> {
     Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))
 }
 
-/// Two bases, of which the newer read only what changed where the storage can, and moments after
-/// each.
-pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: bool) {
+/// Takes two base backups, and restores moments after each. With `reuses_base`, the newer one must
+/// read only what changed.
+pub fn check_incremental_bases(m: &Mainstay, flags: &[String], reuses_base: bool) {
     let add: Vec<&str> =
         ["storage", "add", "far"].into_iter().chain(flags.iter().map(String::as_str)).collect();
     m.cli(&add);
@@ -435,7 +446,7 @@ pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: 
         .iter()
         .find(|c| c["name"] == "source_read")
         .unwrap_or_else(|| panic!("{newer}"));
-    assert_eq!(read["detail"].as_str().unwrap().contains("reused"), takes_over, "{read}");
+    assert_eq!(read["detail"].as_str().unwrap().contains("reused"), reuses_base, "{read}");
     let sum = "select count(*), md5(string_agg(t, '' order by g)) from bulk";
     let bulk = m.psql("shop", sum);
     let second = canary.moment();
@@ -444,7 +455,7 @@ pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: 
     let third = canary.moment();
     std::thread::sleep(Duration::from_secs(1));
     let written = canary.end();
-    reaches(m, "shop", third);
+    wait_until_restorable(m, "shop", third);
     let show = window(m, "shop");
     assert_eq!(
         (show["gaps"].as_array().map(Vec::len), show["storages"][0]["trouble"].as_str()),
@@ -457,7 +468,7 @@ pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: 
             "restore",
             "run",
             "--until",
-            &text(moment),
+            &format_micros(moment),
             "--from-cluster",
             "shop",
             "--new",
@@ -468,15 +479,15 @@ pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: 
     assert_eq!(m.psql("shop-second", sum), bulk, "of the newer base and what was replayed on it");
     let newer = newer["id"].as_str().unwrap();
     m.cli(&["backup", "drill", newer]);
-    m.cli(&["restore", "run", newer, "--until", &text(third), "--to", "shop", "--yes"]);
+    m.cli(&["restore", "run", newer, "--until", &format_micros(third), "--to", "shop", "--yes"]);
     holds_exactly(m, "shop", &written, third);
     assert_eq!(m.psql("shop", "select count(*) from bulk"), "60000");
 }
 
 #[test]
 fn seventeen_from_a_bucket() {
-    let Some(m) = seventeen() else { return };
+    let Some(m) = start_with_postgres17() else { return };
     let Some(bucket) = Bucket::start(&m.dir) else { return };
-    from_bases_of_changed_pieces(&m, &bucket.flags(), true);
+    check_incremental_bases(&m, &bucket.flags(), true);
     assert_eq!(bucket.unfinished_uploads(), 0);
 }

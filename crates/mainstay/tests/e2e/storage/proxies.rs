@@ -31,7 +31,7 @@ fn requests_go_to_the_proxy_and_its_password_stays_secret() {
     );
     let secret = m.dir.join("secret");
     std::fs::write(&secret, "a-secret-of-some-length").unwrap();
-    m.say(&["notifier", "add", "ops", "--kind", "webhook", "--url", "https://hook.invalid/in"]);
+    m.try_cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", "https://hook.invalid/in"]);
     let file = secret.display();
     for (host, command) in [
         ("hook", "notifier test ops".to_owned()),
@@ -48,14 +48,14 @@ fn requests_go_to_the_proxy_and_its_password_stays_secret() {
             ),
         ),
     ] {
-        let said = m.say(&command.split(' ').collect::<Vec<_>>());
-        assert!(said.code != 0, "{}", said.err);
-        assert!(!said.err.contains("hunter2"), "{}", said.err);
+        let output = m.try_cli(&command.split(' ').collect::<Vec<_>>());
+        assert!(output.code != 0, "{}", output.err);
+        assert!(!output.err.contains("hunter2"), "{}", output.err);
         let is_tunnel = |head: String| {
             head.starts_with(&format!("CONNECT {host}.invalid:443"))
                 && head.contains("dXNlcjpodW50ZXIy")
         };
-        assert!(requests.try_iter().any(is_tunnel), "{command}: {}", said.err);
+        assert!(requests.try_iter().any(is_tunnel), "{command}: {}", output.err);
     }
     assert!(!m.log().contains("hunter2"));
 }

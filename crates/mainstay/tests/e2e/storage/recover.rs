@@ -1,6 +1,6 @@
 //! Disaster recovery: the machine's data is gone, and only a storage and a recovery key are left.
 
-use crate::support::{Mainstay, Said, binary, lose, said};
+use crate::support::{CommandOutput, Mainstay, binary, decode_output, lose_data_dir};
 use mainstay_testkit::until;
 use std::{
     path::{Path, PathBuf},
@@ -9,15 +9,17 @@ use std::{
 
 const SUM: &str = "select count(*), md5(string_agg(v, ',' order by i)) from t";
 
-/// A storage beside the data directory, and the key to it.
-pub struct Kept {
+/// The storage `second` outside the data directory, and its recovery key. Both survive the loss of
+/// that directory.
+pub struct RecoveryStorage {
     pub storage: PathBuf,
     pub key: PathBuf,
 }
 
-impl Kept {
-    pub fn of(m: &Mainstay) -> Kept {
-        let kept = Kept { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
+impl RecoveryStorage {
+    pub fn create(m: &Mainstay) -> RecoveryStorage {
+        let kept =
+            RecoveryStorage { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
         m.cli(&[
             "storage",
             "add",
@@ -41,7 +43,8 @@ impl Kept {
         self.key.with_file_name("control-plane.kit")
     }
 
-    /// `recover`, where no server is known.
+    /// Returns the `recover` command for this storage, without a server or a token in its
+    /// environment.
     pub fn recover(&self, data: &Path, args: &[&str]) -> Command {
         let key = if args.contains(&"--control-plane") {
             self.control_plane_kit()
@@ -68,13 +71,14 @@ impl Kept {
         c
     }
 
-    pub fn recovered(&self, data: &Path, args: &[&str]) -> Said {
-        said(self.recover(data, args).output().unwrap())
+    /// Runs `recover`, which may fail.
+    pub fn recovered(&self, data: &Path, args: &[&str]) -> CommandOutput {
+        decode_output(self.recover(data, args).output().unwrap())
     }
 }
 
-/// Has the control plane copy itself, and looks that it is said where.
-pub fn copied(m: &Mainstay) {
+/// Backs up the control plane, and asserts that its copy in the storage `second` is current.
+pub fn back_up_control_plane(m: &Mainstay) {
     let all = m.cli(&["backup", "control-plane", "--now"]);
     let second = all
         .as_array()
@@ -90,7 +94,7 @@ pub fn copied(m: &Mainstay) {
 /// Two clusters with data, and a backup of each in the storage that will be left.
 fn filled(m: &Mainstay) -> (String, [String; 2]) {
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1"]);
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     m.psql("pg-one", "create table t(i int primary key, v text); insert into t select g, md5(g::text) from generate_series(1, 5000) g");
     for i in 0..20 {
         m.redis("kv-one", &["set", &format!("k{i}"), &format!("v{i}")]);
@@ -113,10 +117,10 @@ fn filled(m: &Mainstay) -> (String, [String; 2]) {
 #[test]
 fn everything_from_a_storage_and_a_key() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let (before, [pg, kv]) = filled(&m);
-    copied(&m);
-    lose(&mut m);
+    back_up_control_plane(&m);
+    lose_data_dir(&mut m);
 
     let planned = kept.recovered(&m.data(), &["--control-plane", "--dry-run"]);
     assert!(planned.code == 0, "{planned:?}");
@@ -189,22 +193,22 @@ fn everything_from_a_storage_and_a_key() {
 #[test]
 fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    let kept = RecoveryStorage::create(&m);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     m.redis("kv-one", &["set", "a", "1"]);
     let backup = m.cli(&["backup", "create", "kv-one", "--storage", "second"])["id"]
         .as_str()
         .unwrap()
         .to_string();
     m.cli(&["backup", "create", "kv-one"]);
-    copied(&m);
+    back_up_control_plane(&m);
     let kv = m.credentials("kv-one");
     until("the data directory is gone", || std::fs::remove_dir_all(m.data()).is_ok());
-    m.ended();
+    m.wait_for_exit();
 
     let data = m.data();
     let alone = |args: &[&str]| {
-        said(
+        decode_output(
             Command::new(binary())
                 .args(args)
                 .arg("--data-dir")
@@ -233,7 +237,7 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     m.up();
     // Mainstay tries to start it first.
     until("a backup is refused with the way out", || {
-        let empty = m.say(&["backup", "create", "kv-one"]);
+        let empty = m.try_cli(&["backup", "create", "kv-one"]);
         empty.code != 0 && mainstay_testkit::saw(empty.err).contains("--to kv-one")
     });
     m.cli(&["restore", "run", &backup, "--to", "kv-one", "--yes"]);
@@ -249,7 +253,7 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
 
     // The disk of the other storage is lost too.
     std::fs::remove_dir_all(&kept.storage).unwrap();
-    assert!(m.say(&["storage", "check", "second"]).out.contains("storage rekey second"));
+    assert!(m.try_cli(&["storage", "check", "second"]).out.contains("storage rekey second"));
     m.cli(&["storage", "rekey", "second", "--yes"]);
     assert_eq!(
         m.cli(&["backup", "create", "kv-one", "--storage", "second"])["status"],
@@ -260,8 +264,8 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
 #[test]
 fn keys_come_and_go() {
     let m = Mainstay::start();
-    let kept = Kept::of(&m);
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    let kept = RecoveryStorage::create(&m);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     m.cli(&["backup", "create", "kv-one", "--storage", "second"]);
     let safe = m.dir.join("safe.key");
     let first = m.dir.join("first.key");
@@ -304,15 +308,15 @@ fn keys_come_and_go() {
     m.cli(&["project", "recovery-key", "default", "--remove", "safe"]);
     assert!(!opens(&safe));
     assert!(opens(&first));
-    assert_ne!(m.say(&["project", "recovery-key", "default", "--remove", "default"]).code, 0);
+    assert_ne!(m.try_cli(&["project", "recovery-key", "default", "--remove", "default"]).code, 0);
 }
 
 #[test]
 fn one_cluster_without_anybodys_memory() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let (before, [pg, _]) = filled(&m);
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let args = ["--cluster", "pg-one", "--as", "pg-again"];
     let mut half =
@@ -360,7 +364,7 @@ fn one_cluster_without_anybodys_memory() {
 #[test]
 fn a_moment_of_a_cluster_that_nobody_remembers() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
     m.psql("pg-one", "create table t(i int primary key)");
     m.cli(&["cluster", "pitr", "on", "pg-one", "--storage", "second"]);
@@ -376,7 +380,7 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
             .map(|t| t.parse::<jiff::Timestamp>().unwrap());
         to.is_some_and(|to| to > moment + jiff::SignedDuration::from_secs(2))
     });
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let back = kept.recovered(&m.data(), &["--cluster", "pg-one", "--as", "pg-again"]);
     assert_eq!(back.code, 0, "{}", back.err);
     m.up();
@@ -388,7 +392,7 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
     let moment = moment.to_string();
     assert_eq!(m.psql("pg-again", "select count(*) from t"), "2", "the WAL is replayed to its end");
     let verb = ["restore", "run", &base, "--until", &moment, "--new", "pg-then"];
-    let unproven = m.say(&verb);
+    let unproven = m.try_cli(&verb);
     assert!(unproven.code != 0, "{}", unproven.err);
     assert!(unproven.err.contains("cannot be used"), "{}", unproven.err);
     m.cli(&["backup", "verify", &base]);
@@ -397,7 +401,7 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
 }
 
 /// Under `strace`, which kills it right before the `n`th of the calls that make something count.
-fn killed_before(kept: &Kept, data: &Path, calls: &str, n: usize) -> Said {
+fn killed_before(kept: &RecoveryStorage, data: &Path, calls: &str, n: usize) -> CommandOutput {
     let recover = kept.recover(data, &["--control-plane"]);
     let mut traced = Command::new("strace");
     traced.args([
@@ -412,17 +416,17 @@ fn killed_before(kept: &Kept, data: &Path, calls: &str, n: usize) -> Said {
     ]);
     traced.arg(recover.get_program()).args(recover.get_args());
     traced.env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
-    said(traced.output().expect("strace is installed"))
+    decode_output(traced.output().expect("strace is installed"))
 }
 
 #[test]
 fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    let kept = RecoveryStorage::create(&m);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     m.cli(&["backup", "create", "kv-one", "--storage", "second"]);
-    copied(&m);
-    lose(&mut m);
+    back_up_control_plane(&m);
+    lose_data_dir(&mut m);
     let mut fired = 0;
     for calls in ["rename,renameat,renameat2", "fsync,fdatasync", "unlink,unlinkat,rmdir"] {
         for n in 1.. {
@@ -450,7 +454,7 @@ fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
             // An empty directory may be the user's, so it stays.
             let left = std::fs::read_dir(m.data().join("recovering")).into_iter().flatten();
             assert_eq!(left.count(), 0, "{calls} {n}: what was on its way in is left over");
-            lose(&mut m);
+            lose_data_dir(&mut m);
         }
     }
     assert!(fired >= 4, "it was killed {fired} times");
@@ -460,7 +464,7 @@ fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
 fn a_kit_recovers_from_the_default_storage_of_another_data_directory() {
     let old = Mainstay::start();
     let new = Mainstay::start();
-    old.cli(&["cluster", "create", "kv-one", "--engine", old.kv()]);
+    old.cli(&["cluster", "create", "kv-one", "--engine", old.redis_engine()]);
     old.redis("kv-one", &["set", "a", "kept"]);
     old.cli(&["backup", "create", "kv-one"]);
     let kit = old.dir.join("recovery.kit");

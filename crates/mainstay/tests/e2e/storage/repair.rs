@@ -3,10 +3,10 @@
 
 use crate::{
     storage::{
-        pitr::{reaches, text},
-        recover::Kept,
+        pitr::{format_micros, wait_until_restorable},
+        recover::RecoveryStorage,
     },
-    support::{Mainstay, files, lose},
+    support::{Mainstay, files, lose_data_dir},
 };
 use mainstay_testkit::until;
 use std::{
@@ -57,13 +57,13 @@ fn is_healthy(m: &Mainstay) -> bool {
 #[test]
 fn damage_outlasts_a_restart_and_a_recovery() {
     let mut m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let sum = with_cold_table(&m);
     let first = back_up(&m, "second");
     let second = back_up(&m, "second");
     flip(&stored(&m, &kept.storage, "data")[0]);
     let download = |backup: &str| {
-        m.say(&["backup", "download", backup, "--file", m.dir.join("out").to_str().unwrap()])
+        m.try_cli(&["backup", "download", backup, "--file", m.dir.join("out").to_str().unwrap()])
     };
     let broken = download(&first);
     assert!(broken.code != 0, "{broken:?}");
@@ -88,7 +88,7 @@ fn damage_outlasts_a_restart_and_a_recovery() {
     m.kill();
     m.up();
     let new = back_up(&m, "second");
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let recovered = kept.recovered(&m.data(), &["--cluster", "shop", "--as", "again"]);
     assert_eq!(recovered.code, 0, "{new}: {recovered:?}");
     m.up();
@@ -99,7 +99,7 @@ fn damage_outlasts_a_restart_and_a_recovery() {
 #[test]
 fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
     let m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let sum = with_cold_table(&m);
     let twice = back_up(&m, "local,second");
     let shared = stored(&m, &kept.storage, "data").remove(0);
@@ -116,7 +116,7 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
         stored(&m, &kept.storage, "data").into_iter().find(|pack| !older.contains(pack)).unwrap();
     [&shared, &index, &record, &own].into_iter().for_each(|file| flip(file));
 
-    let repair = m.say(&["storage", "repair", "second"]);
+    let repair = m.try_cli(&["storage", "repair", "second"]);
     assert!(repair.code == 8, "{repair:?}");
     assert!(repair.err.contains(&alone), "{repair:?}");
     assert!(!repair.err.contains(&twice), "{repair:?}");
@@ -138,24 +138,24 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
         .arg(&kept.key)
         .arg("-r")
         .arg(shared.ancestors().nth(3).unwrap());
-    let checked = crate::support::said(restic.output().unwrap());
+    let checked = crate::support::decode_output(restic.output().unwrap());
     assert_eq!(checked.code, 0, "{checked:?}");
 }
 
 #[test]
 fn a_damaged_part_of_the_archive_is_taken_from_another_storage() {
     let m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     with_cold_table(&m);
     m.cli(&["cluster", "pitr", "on", "shop", "--storage", "local,second"]);
     let older = stored(&m, &kept.storage, "data");
     m.psql("shop", "insert into t select g, md5(g::text) from generate_series(200000, 300000) g");
     let sum = m.psql("shop", SUM);
     let moment = jiff::Timestamp::now().as_microsecond();
-    reaches(&m, "shop", moment + 2_000_000);
+    wait_until_restorable(&m, "shop", moment + 2_000_000);
     let is_in_both = |place: &serde_json::Value| {
         place["to"].as_str().and_then(|to| to.parse().ok())
-            > text(moment + 2_000_000).parse::<jiff::Timestamp>().ok()
+            > format_micros(moment + 2_000_000).parse::<jiff::Timestamp>().ok()
     };
     until("both storages have it", || {
         m.cli(&["cluster", "pitr", "show", "shop"])["storages"]
@@ -176,18 +176,21 @@ fn a_damaged_part_of_the_archive_is_taken_from_another_storage() {
         .for_each(|pack| fs::remove_file(pack).unwrap());
     m.cli(&["storage", "repair", "local"]);
     let base = m.cli(&["backup", "list", "shop"])[0]["id"].as_str().unwrap().to_string();
-    m.cli(&["restore", "run", &base, "--new", "copy", "--until", &text(moment)]);
+    m.cli(&["restore", "run", &base, "--new", "copy", "--until", &format_micros(moment)]);
     assert_eq!(m.psql("copy", SUM), sum);
 }
 
 #[test]
 fn a_restore_that_fails_on_one_copy_leaves_the_other_in_use() {
     let m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     let sum = with_cold_table(&m);
     let backup = back_up(&m, "local,second");
     flip(&stored(&m, &kept.storage, "data")[0]);
-    assert_eq!(m.say(&["restore", "run", &backup, "--new", "copy", "--storage", "second"]).code, 8);
+    assert_eq!(
+        m.try_cli(&["restore", "run", &backup, "--new", "copy", "--storage", "second"]).code,
+        8
+    );
     until("the damaged copy is blamed", || status(&m, &backup) == "partial");
     m.cli(&["restore", "run", &backup, "--new", "copy"]);
     assert_eq!(m.psql("copy", SUM), sum);
@@ -196,17 +199,17 @@ fn a_restore_that_fails_on_one_copy_leaves_the_other_in_use() {
 #[test]
 fn without_any_good_key_file_no_backup_counts() {
     let m = Mainstay::start();
-    let kept = Kept::of(&m);
+    let kept = RecoveryStorage::create(&m);
     with_cold_table(&m);
     let backups = [back_up(&m, "local,second"), back_up(&m, "local,second")];
     let keys = stored(&m, &kept.storage, "keys");
     let repository = keys[0].ancestors().nth(2).unwrap();
     keys.iter().chain([&repository.join("config")]).for_each(|file| flip(file));
-    assert_eq!(m.say(&["backup", "verify", &backups[0]]).code, 8);
+    assert_eq!(m.try_cli(&["backup", "verify", &backups[0]]).code, 8);
     until("both copies have failed", || {
         backups.iter().all(|backup| status(&m, backup) == "partial")
     });
-    let repair = m.say(&["storage", "repair", "second"]);
+    let repair = m.try_cli(&["storage", "repair", "second"]);
     assert!(repair.code == 8, "{repair:?}");
     assert!(repair.err.contains("move the repository away"), "{repair:?}");
     fs::rename(repository, repository.with_file_name("moved")).unwrap();

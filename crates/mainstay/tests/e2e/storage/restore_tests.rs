@@ -28,7 +28,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
             .chain(more.iter().copied());
         all.map(String::from).collect()
     };
-    let say = |args: Vec<String>| m.say(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    let say = |args: Vec<String>| m.try_cli(&args.iter().map(String::as_str).collect::<Vec<_>>());
     let tried = say(add("--add", &["--try"]));
     assert_eq!(
         (tried.code, tried.json()["checks"][0]["ok"].as_bool()),
@@ -47,7 +47,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     assert!(saved.err.contains("does not pass on the live data"), "{}", saved.err);
     assert_eq!(say(add("--add", &[])).code, 4, "there is one of that name");
     for query in ["selct 1", "delete from pg_class", "select no_such_function()"] {
-        let invalid = m.say(&[
+        let invalid = m.try_cli(&[
             "cluster",
             "assertions",
             "pg-one",
@@ -61,7 +61,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
         assert!(invalid.code == 2, "{query}: {} {}", invalid.code, invalid.err);
         assert!(invalid.err.contains("not saved"), "{query}: {} {}", invalid.code, invalid.err);
     }
-    let bad = m.say(&[
+    let bad = m.try_cli(&[
         "cluster",
         "assertions",
         "pg-one",
@@ -95,7 +95,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
         "--expect",
         "at least 3001",
     ]);
-    let failed = m.say(&["backup", "drill", &id]);
+    let failed = m.try_cli(&["backup", "drill", &id]);
     assert!(failed.code == 8, "{} {}", failed.code, failed.err);
     assert!(failed.err.contains("at least 3001"), "{} {}", failed.code, failed.err);
     let shown = m.cli(&["backup", "show", &id]);

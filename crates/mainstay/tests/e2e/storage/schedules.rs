@@ -6,7 +6,7 @@ use serde_json::json;
 #[test]
 fn set_looked_at_and_removed() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "kv-one", "--engine", m.redis_engine()]);
     let born = m.cli(&["schedule", "list", "kv-one"]);
     assert_eq!(
         (born[0]["name"].as_str(), born[0]["hours"].as_array()),
@@ -77,8 +77,8 @@ fn set_looked_at_and_removed() {
     assert_eq!(m.cli(&["schedule", "show", id])["name"], "office");
     m.cli(&["schedule", "remove", id]);
     assert_eq!(m.cli(&["schedule", "list"]).as_array().map(Vec::len), Some(1));
-    assert_eq!(m.say(&["schedule", "show", id]).code, 3);
-    assert_eq!(m.say(&["schedule", "set", "kv-one", "--time-zone", "Mars/Olympus"]).code, 2);
+    assert_eq!(m.try_cli(&["schedule", "show", id]).code, 3);
+    assert_eq!(m.try_cli(&["schedule", "set", "kv-one", "--time-zone", "Mars/Olympus"]).code, 2);
     assert_eq!(m.cli(&["backup", "drills", "kv-one"]), json!([]));
 }
 
@@ -86,7 +86,7 @@ fn set_looked_at_and_removed() {
 fn of_a_group() {
     let m = Mainstay::start();
     for name in ["kv-one", "kv-two", "kv-three"] {
-        m.cli(&["cluster", "create", name, "--engine", m.kv()]);
+        m.cli(&["cluster", "create", name, "--engine", m.redis_engine()]);
     }
     m.cli(&["group", "create", "store", "kv-one", "kv-two"]);
     let set = m.cli(&[
@@ -109,8 +109,12 @@ fn of_a_group() {
     assert_eq!(m.cli(&["schedule", "list", "--group", "store"]), json!([set]));
     assert_eq!(m.cli(&["schedule", "show", "--group", "store"]), set);
     assert_eq!(m.cli(&["schedule", "list"]).as_array().map(Vec::len), Some(4));
-    assert_eq!(m.say(&["schedule", "set", "kv-one", "--group", "store"]).code, 2, "one of the two");
-    assert_eq!(m.say(&["schedule", "set", "--hours", "2"]).code, 2, "and not none");
+    assert_eq!(
+        m.try_cli(&["schedule", "set", "kv-one", "--group", "store"]).code,
+        2,
+        "one of the two"
+    );
+    assert_eq!(m.try_cli(&["schedule", "set", "--hours", "2"]).code, 2, "and not none");
     assert_eq!(m.cli(&["schedule", "pause", "--group", "store"])["enabled"], false);
     assert_eq!(m.cli(&["schedule", "resume", set["id"].as_str().unwrap()])["enabled"], true);
     let seen = m.cli(&["schedule", "preview", "--group", "store", "--hours", "every"]);
@@ -119,8 +123,8 @@ fn of_a_group() {
     let first = m.cli(&["group", "backup", "store"]);
     let changed = m.cli(&["group", "set", "store", "--add", "kv-three", "--remove", "kv-one"]);
     assert_eq!(changed["members"], json!(["kv-two", "kv-three"]));
-    assert_eq!(m.say(&["group", "set", "store", "--remove", "kv-one"]).code, 3);
-    assert_eq!(m.say(&["group", "set", "store"]).code, 2);
+    assert_eq!(m.try_cli(&["group", "set", "store", "--remove", "kv-one"]).code, 3);
+    assert_eq!(m.try_cli(&["group", "set", "store"]).code, 2);
     let second = m.cli(&["group", "backup", "store"]);
     let members = |b: &serde_json::Value| {
         b["parts"].as_array().unwrap().iter().map(|p| p["cluster"].clone()).collect::<Vec<_>>()

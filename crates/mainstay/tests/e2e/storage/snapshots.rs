@@ -138,7 +138,7 @@ fn as_every_backup(m: &Mainstay) {
     let copied = m.cli(&["backup", "copy", id, "--storage", "local"]);
     assert_eq!(copied["status"], "completed", "{copied}");
     let file = m.dir.join("shop.tar.zst");
-    assert_eq!(m.say(&["backup", "download", id, "--file", file.to_str().unwrap()]).code, 0);
+    assert_eq!(m.try_cli(&["backup", "download", id, "--file", file.to_str().unwrap()]).code, 0);
     assert!(std::fs::metadata(&file).unwrap().len() > 1 << 20);
     // A snapshot of a backup that was made elsewhere.
     let elsewhere = m.cli(&["backup", "create", "shop", "--storage", "local"]);
@@ -158,7 +158,7 @@ fn as_every_backup(m: &Mainstay) {
 }
 
 fn redis_family(m: &Mainstay) {
-    m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     for n in 0..50 {
         m.redis("memo", &["set", &format!("k{n}"), "v"]);
     }

@@ -81,8 +81,8 @@ fn backup_fails(m: &Mainstay, storage: &str, good: &serde_json::Value) {
         "insert into t select g, sha512(g::text::bytea) from generate_series(1001, 100000) g",
     );
     let before = m.cli(&["cluster", "show", "shop"])["recoverability"]["to"].clone();
-    let said = m.say(&["backup", "create", "shop", "--storage", storage]);
-    assert_eq!(said.code, 1, "{said:?}");
+    let output = m.try_cli(&["backup", "create", "shop", "--storage", storage]);
+    assert_eq!(output.code, 1, "{output:?}");
     let backups = m.cli(&["backup", "list", "shop"]);
     let failed = &backups[0];
     assert!(failed["status"] == "failed", "{failed}");
@@ -141,15 +141,15 @@ fn a_restore_fails_if_its_data_does_not_reach_the_disk() {
     m.psql("shop", "delete from t where i > 10");
     let failing = Failing::start(&m, "syncfs", &[]);
     for target in [&["--to", "shop", "--yes"][..], &["--new", "copy"]] {
-        let said = m.say(&[&["restore", "run", &backup], target].concat());
-        assert!(said.code == 1, "{target:?}: {said:?}");
-        assert!(said.err.contains("Input/output error"), "{target:?}: {said:?}");
+        let output = m.try_cli(&[&["restore", "run", &backup], target].concat());
+        assert!(output.code == 1, "{target:?}: {output:?}");
+        assert!(output.err.contains("Input/output error"), "{target:?}: {output:?}");
         assert_eq!(m.cli(&["restore", "list"])[0]["status"], "failed");
     }
     assert!(failing.has_failed());
     drop(failing);
     assert_eq!(m.psql("shop", "select count(*) from t"), "10");
-    assert_eq!(m.say(&["cluster", "show", "copy"]).code, 3);
+    assert_eq!(m.try_cli(&["cluster", "show", "copy"]).code, 3);
     // A bad disk of this host is no damage of the backup.
     assert_eq!(m.cli(&["backup", "show", &backup])["status"], "completed");
     m.cli(&["restore", "run", &backup, "--to", "shop", "--yes"]);

@@ -1,7 +1,7 @@
-//! Numbers written and read with an engine's own client: `etcdctl`, `redis-cli`, libraries for
-//! Python, and `curl`.
+//! Writes and reads numbers with an engine's own client: `etcdctl`, `redis-cli`, Python libraries,
+//! and `curl`. Also has helpers that change and kill the nodes of any engine.
 
-use crate::support::{Credentials, Mainstay, said};
+use crate::support::{Credentials, Mainstay, decode_output};
 use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -12,50 +12,55 @@ use std::{
     process::{Command, Stdio},
 };
 
-pub fn project() -> PathBuf {
+pub fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// `None` where it is not installed.
-pub fn with(engine: &str) -> Option<Mainstay> {
-    with_in(&std::env::temp_dir(), engine)
+/// Starts Mainstay with the engine from `.deps`. Returns `None` if the engine is not unpacked.
+pub fn start_with_engine(engine: &str) -> Option<Mainstay> {
+    start_with_engine_in(&std::env::temp_dir(), engine)
 }
 
-/// The same with its data directory below `parent`.
-pub fn with_in(parent: &Path, engine: &str) -> Option<Mainstay> {
-    let Ok(dir) = project().join(".deps").join(engine).canonicalize() else {
+/// Does the same as [`start_with_engine`], with the data directory below `parent`.
+pub fn start_with_engine_in(parent: &Path, engine: &str) -> Option<Mainstay> {
+    let Ok(dir) = repository_root().join(".deps").join(engine).canonicalize() else {
         mainstay_testkit::missing(&format!(
             "{engine} is not unpacked; scripts/setup.sh test {engine} fetches it"
         ));
         return None;
     };
-    Some(Mainstay::begin(parent, &["--engine-dir", dir.to_str().unwrap()]))
+    Some(Mainstay::start_in_with(parent, &["--engine-dir", dir.to_str().unwrap()]))
 }
 
-/// A folder like that of an unpacked package, with a stub of `tests/stubs` and links to real
-/// programs.
-pub fn stubbed(stub: &str, real: &[(&str, PathBuf)]) -> tempfile::TempDir {
+/// Creates a directory like that of an unpacked package, with a stub from `tests/stubs` and links
+/// to real programs.
+pub fn stub_engine_dir(stub: &str, real: &[(&str, PathBuf)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let bin = dir.path().join("usr/bin");
     std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
     std::fs::create_dir_all(&bin).unwrap();
-    std::fs::copy(project().join("tests/stubs").join(stub), bin.join(stub)).unwrap();
+    std::fs::copy(repository_root().join("tests/stubs").join(stub), bin.join(stub)).unwrap();
     real.iter()
         .for_each(|(name, program)| std::os::unix::fs::symlink(program, bin.join(name)).unwrap());
     dir
 }
 
 pub fn amqp(url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> {
-    script("tests/amqp.py", url, ca, commands)
+    run_python_client("tests/amqp.py", url, ca, commands)
 }
 
 pub fn kafka(url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> {
-    script("tests/kafka.py", url, ca, commands)
+    run_python_client("tests/kafka.py", url, ca, commands)
 }
 
-/// The result of the last command, if all succeeded.
-fn script(program: &str, url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> {
-    let mut client = Command::new(project().join(program));
+/// Runs commands with a Python client, and returns the result of the last one if all succeeded.
+fn run_python_client(
+    program: &str,
+    url: &str,
+    ca: Option<&Path>,
+    commands: &[&str],
+) -> Option<String> {
+    let mut client = Command::new(repository_root().join(program));
     client
         .envs(ca.map(|ca| ("CLIENT_CA", ca)))
         .stdin(Stdio::piped())
@@ -63,7 +68,7 @@ fn script(program: &str, url: &str, ca: Option<&Path>, commands: &[&str]) -> Opt
         .stderr(Stdio::null());
     let mut client = client.spawn().unwrap();
     writeln!(client.stdin.take().unwrap(), "{url}\n{}", commands.join("\n")).unwrap();
-    let out = said(client.wait_with_output().unwrap()).out;
+    let out = decode_output(client.wait_with_output().unwrap()).out;
     out.lines()
         .filter(|line| line.starts_with("error"))
         .for_each(|line| eprintln!("{commands:?}: {line}"));
@@ -72,17 +77,17 @@ fn script(program: &str, url: &str, ca: Option<&Path>, commands: &[&str]) -> Opt
 }
 
 pub fn etcdctl(login: &Credentials, scheme: &str, args: &[&str]) -> Option<String> {
-    let mut client = Command::new(project().join(".deps/etcd/usr/bin/etcdctl"));
+    let mut client = Command::new(repository_root().join(".deps/etcd/usr/bin/etcdctl"));
     client.env("ETCDCTL_USER", format!("{}:{}", login.user, login.password));
     client
         .arg(format!("--endpoints={scheme}://{}:{}", login.host, login.port))
         .args(["--dial-timeout=10s", "--command-timeout=10s"]);
-    let said = said(client.args(args).stdin(Stdio::null()).output().unwrap());
-    (said.code == 0).then_some(said.out)
+    let output = decode_output(client.args(args).stdin(Stdio::null()).output().unwrap());
+    (output.code == 0).then_some(output.out)
 }
 
-/// `more` are further arguments.
-pub fn curl(url: &str, method: &str, path: &str, more: &[&str]) -> Option<serde_json::Value> {
+/// Sends a request, and returns its response if it succeeded and is JSON.
+pub fn curl(url: &str, method: &str, path: &str, extra_args: &[&str]) -> Option<serde_json::Value> {
     let mut client = Command::new("curl");
     client
         .args([
@@ -96,21 +101,23 @@ pub fn curl(url: &str, method: &str, path: &str, more: &[&str]) -> Option<serde_
             method,
             &format!("{url}{path}"),
         ])
-        .args(more);
-    serde_json::from_str(&said(client.stdin(Stdio::null()).output().unwrap()).out).ok()
+        .args(extra_args);
+    serde_json::from_str(&decode_output(client.stdin(Stdio::null()).output().unwrap()).out).ok()
 }
 
+/// The protocol that a [`Client`] speaks.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Kind {
-    Keys,
-    Broker,
-    Search,
-    Log,
-    Columns,
-    Cache,
+    Etcd,
+    RabbitMq,
+    OpenSearch,
+    Kafka,
+    ClickHouse,
+    Redis,
     MySql,
 }
 
+/// A client that stores numbers in a cluster, as rows, keys, documents or messages.
 #[derive(Clone)]
 pub struct Client {
     pub kind: Kind,
@@ -118,15 +125,15 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn of(m: &Mainstay, cluster: &str) -> Client {
+    pub fn for_cluster(m: &Mainstay, cluster: &str) -> Client {
         let kind = match m.cli(&["cluster", "show", cluster])["engine"].as_str() {
-            Some("rabbitmq") => Kind::Broker,
-            Some("opensearch") => Kind::Search,
-            Some("kafka") => Kind::Log,
-            Some("clickhouse") => Kind::Columns,
-            Some("etcd") => Kind::Keys,
+            Some("rabbitmq") => Kind::RabbitMq,
+            Some("opensearch") => Kind::OpenSearch,
+            Some("kafka") => Kind::Kafka,
+            Some("clickhouse") => Kind::ClickHouse,
+            Some("etcd") => Kind::Etcd,
             Some("mysql" | "mariadb") => Kind::MySql,
-            _ => Kind::Cache,
+            _ => Kind::Redis,
         };
         Client { kind, login: m.credentials(cluster) }
     }
@@ -146,6 +153,7 @@ impl Client {
         kafka(&format!("kafka://{user}:{password}@{host}:{port}"), None, commands)
     }
 
+    /// Runs a query in ClickHouse.
     pub fn sql(&self, sql: &str) -> Option<String> {
         let Credentials { user, password, host, port, .. } = &self.login;
         let mut client = Command::new("curl");
@@ -158,14 +166,14 @@ impl Client {
             sql,
             &format!("http://{user}:{password}@{host}:{port}"),
         ]);
-        Some(said(client.output().unwrap()))
-            .filter(|said| said.code == 0)
-            .map(|said| said.out.trim().into())
+        Some(decode_output(client.output().unwrap()))
+            .filter(|output| output.code == 0)
+            .map(|output| output.out.trim().into())
     }
 
     pub fn mysql(&self, sql: &str) -> Option<String> {
         let Credentials { user, password, host, port, database } = &self.login;
-        let mut client = Command::new(project().join(".deps/mysql/usr/bin/mysql"));
+        let mut client = Command::new(repository_root().join(".deps/mysql/usr/bin/mysql"));
         client.args([
             "--no-defaults",
             "-N",
@@ -180,51 +188,48 @@ impl Client {
             "-e",
             sql,
         ]);
-        Some(said(client.env("MYSQL_PWD", password).output().unwrap()))
-            .filter(|said| said.code == 0)
-            .map(|said| said.out)
+        Some(decode_output(client.env("MYSQL_PWD", password).output().unwrap()))
+            .filter(|output| output.code == 0)
+            .map(|output| output.out)
     }
 
+    /// Writes the number `n`, and returns whether the write was acknowledged.
     pub fn write(&self, n: u64) -> bool {
         match self.kind {
-            Kind::Search => self.http("PUT", &format!("/numbers/_doc/{n}?refresh=true"), "{}").is_some(),
-            Kind::Log => self.kafka(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
-            Kind::Columns => {
+            Kind::OpenSearch => self.http("PUT", &format!("/numbers/_doc/{n}?refresh=true"), "{}").is_some(),
+            Kind::Kafka => self.kafka(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
+            Kind::ClickHouse => {
                 self.sql("CREATE TABLE IF NOT EXISTS numbers (n UInt64) ENGINE MergeTree ORDER BY n");
                 self.sql(&format!("INSERT INTO numbers VALUES ({n})")).is_some()
             }
             Kind::MySql => {
                 self.mysql(&format!("CREATE TABLE IF NOT EXISTS numbers (n INT PRIMARY KEY); REPLACE INTO numbers VALUES ({n})")).is_some()
             }
-            Kind::Cache => self.login.redis(&["SET", &n.to_string(), "x"]).out.trim() == "OK",
-            Kind::Broker => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
-            Kind::Keys => etcdctl(&self.login, "http", &["put", &format!("n/{n}"), &n.to_string()]).is_some(),
+            Kind::Redis => self.login.redis(&["SET", &n.to_string(), "x"]).out.trim() == "OK",
+            Kind::RabbitMq => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
+            Kind::Etcd => etcdctl(&self.login, "http", &["put", &format!("n/{n}"), &n.to_string()]).is_some(),
         }
     }
 
-    /// `None` without an answer, or without the queue.
+    /// Returns all stored numbers, or `None` if the cluster does not answer or their queue is
+    /// missing.
     pub fn numbers(&self) -> Option<BTreeSet<u64>> {
         let found = match self.kind {
-            Kind::Search => self
+            Kind::OpenSearch => self
                 .http("GET", "/numbers/_search?size=10000&allow_partial_search_results=false", "")
-                .and_then(|found| {
-                    Some(
-                        found["hits"]["hits"]
-                            .as_array()?
-                            .iter()
-                            .filter_map(|hit| hit["_id"].as_str())
-                            .collect::<Vec<_>>()
-                            .join(" "),
-                    )
+                .and_then(|response| {
+                    let hits = response["hits"]["hits"].as_array()?;
+                    let ids: Vec<_> = hits.iter().filter_map(|hit| hit["_id"].as_str()).collect();
+                    Some(ids.join(" "))
                 }),
-            Kind::Log => self.kafka(&["read numbers"]),
-            Kind::Columns => self.sql("SELECT n FROM numbers"),
-            Kind::Cache => Some(self.login.redis(&["KEYS", "*"]))
-                .filter(|said| said.code == 0 && !said.out.contains(' '))
-                .map(|said| said.out),
+            Kind::Kafka => self.kafka(&["read numbers"]),
+            Kind::ClickHouse => self.sql("SELECT n FROM numbers"),
+            Kind::Redis => Some(self.login.redis(&["KEYS", "*"]))
+                .filter(|output| output.code == 0 && !output.out.contains(' '))
+                .map(|output| output.out),
             Kind::MySql => self.mysql("SELECT n FROM numbers"),
-            Kind::Broker => self.amqp(&["read numbers"]),
-            Kind::Keys => {
+            Kind::RabbitMq => self.amqp(&["read numbers"]),
+            Kind::Etcd => {
                 etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"])
             }
         };
@@ -233,18 +238,19 @@ impl Client {
 
     pub fn delete_all(&self) {
         assert!(match self.kind {
-            Kind::Search => self.http("DELETE", "/numbers", "").is_some(),
-            Kind::Log => self.kafka(&["delete numbers"]).is_some(),
-            Kind::Columns => self.sql("DROP TABLE numbers").is_some(),
-            Kind::Cache => self.login.redis(&["FLUSHALL"]).out.trim() == "OK",
+            Kind::OpenSearch => self.http("DELETE", "/numbers", "").is_some(),
+            Kind::Kafka => self.kafka(&["delete numbers"]).is_some(),
+            Kind::ClickHouse => self.sql("DROP TABLE numbers").is_some(),
+            Kind::Redis => self.login.redis(&["FLUSHALL"]).out.trim() == "OK",
             Kind::MySql => self.mysql("DROP TABLE numbers").is_some(),
-            Kind::Broker => self.amqp(&["delete numbers"]).is_some(),
-            Kind::Keys => etcdctl(&self.login, "http", &["del", "", "--from-key"]).is_some(),
+            Kind::RabbitMq => self.amqp(&["delete numbers"]).is_some(),
+            Kind::Etcd => etcdctl(&self.login, "http", &["del", "", "--from-key"]).is_some(),
         });
     }
 
+    /// Waits until the cluster answers, and asserts that it has every number in `written`.
     #[track_caller]
-    pub fn has(&self, written: &BTreeSet<u64>) {
+    pub fn assert_contains(&self, written: &BTreeSet<u64>) {
         let mut found = None;
         until("it answers", || {
             found = self.numbers();
@@ -258,21 +264,23 @@ impl Client {
     }
 }
 
-/// After an election, Mainstay may be sending clients to another node by an operation of its own.
-pub fn change(m: &Mainstay, args: &[&str]) {
+/// Runs a command, and retries while another operation locks the cluster. After an election,
+/// Mainstay may start such an operation by itself to send clients to another node.
+pub fn run_when_unlocked(m: &Mainstay, args: &[&str]) {
     until("no other operation is in the way", || {
-        let said = m.say(args);
+        let output = m.try_cli(args);
         assert!(
-            said.code == 0 || said.err.contains("is locked by"),
+            output.code == 0 || output.err.contains("is locked by"),
             "{args:?}: {} {}",
-            said.out,
-            said.err
+            output.out,
+            output.err
         );
-        said.code == 0
+        output.code == 0
     });
 }
 
-pub fn runs(m: &Mainstay, cluster: &str, nodes: usize) {
+/// Waits until the cluster has exactly `nodes` nodes, and all of them run.
+pub fn wait_until_running(m: &Mainstay, cluster: &str, nodes: usize) {
     until("all nodes run", || {
         let shown = m.cli(&["cluster", "show", cluster]);
         let all = shown["nodes"].as_array().unwrap();
@@ -282,25 +290,31 @@ pub fn runs(m: &Mainstay, cluster: &str, nodes: usize) {
     });
 }
 
-pub fn id_of(m: &Mainstay, cluster: &str, node: &str) -> String {
+pub fn node_id(m: &Mainstay, cluster: &str, node: &str) -> String {
     m.nodes(cluster).iter().find(|found| found["name"] == node).unwrap()["id"]
         .as_str()
         .unwrap()
         .into()
 }
 
-/// The server has its node's directory in its arguments, or works in it.
-pub fn kill(m: &Mainstay, node: &str) {
-    let is_it = |(pid, line): &(i32, String)| {
+/// Kills every process that has the node's ID in its arguments or its working directory.
+pub fn kill_node(m: &Mainstay, node: &str) {
+    let belongs_to_node = |(pid, line): &(i32, String)| {
         line.contains(node)
             || std::fs::read_link(format!("/proc/{pid}/cwd"))
                 .is_ok_and(|cwd| cwd.to_string_lossy().contains(node))
     };
-    let all: Vec<_> = m.processes().into_iter().filter(is_it).collect();
-    assert!(!all.is_empty(), "{node} does not run");
-    all.iter().for_each(|(pid, _)| _ = kill_process(Pid::from_raw(*pid).unwrap(), Signal::KILL));
+    let processes: Vec<_> = m.processes().into_iter().filter(belongs_to_node).collect();
+    assert!(!processes.is_empty(), "{node} does not run");
+    processes
+        .iter()
+        .for_each(|(pid, _)| _ = kill_process(Pid::from_raw(*pid).unwrap(), Signal::KILL));
 }
 
-pub fn restore(m: &Mainstay, backup: &serde_json::Value, how: &str, cluster: &str) {
-    change(m, &["restore", "run", backup["id"].as_str().unwrap(), how, cluster, "--yes"]);
+/// Restores `backup`. `target_flag` is `--to` or `--new`.
+pub fn restore(m: &Mainstay, backup: &serde_json::Value, target_flag: &str, cluster: &str) {
+    run_when_unlocked(
+        m,
+        &["restore", "run", backup["id"].as_str().unwrap(), target_flag, cluster, "--yes"],
+    );
 }

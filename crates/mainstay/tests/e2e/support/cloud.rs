@@ -1,7 +1,6 @@
-//! A Mainstay in the network of the mock cloud in `tests/cloud`, which has no way out. The test's
-//! thread is there too.
+//! Runs Mainstay and the test's thread in the isolated network of the mock cloud in `tests/cloud`.
 
-use crate::support::{Mainstay, Said, binary, clients::project, said};
+use crate::support::{CommandOutput, Mainstay, binary, clients::repository_root, decode_output};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
 use std::{
@@ -13,11 +12,13 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-pub const FIRST: &str = "203.0.113.1";
+/// The address of the host that runs Mainstay.
+pub const FIRST_HOST: &str = "203.0.113.1";
 
+/// The process of the mock cloud. Dropping it returns the thread to its original network.
 struct Mock {
     process: Child,
-    outside: File,
+    original_network: File,
     dir: tempfile::TempDir,
 }
 
@@ -25,18 +26,24 @@ impl Drop for Mock {
     fn drop(&mut self) {
         drop(self.process.stdin.take());
         let _ = self.process.wait();
-        let _ = move_into_link_name_space(self.outside.as_fd(), Some(LinkNameSpaceType::Network));
+        let _ = move_into_link_name_space(
+            self.original_network.as_fd(),
+            Some(LinkNameSpaceType::Network),
+        );
         self.dir.disable_cleanup(std::thread::panicking());
     }
 }
 
+/// Mainstay and the mock of one provider.
 pub struct Cloud {
     pub m: Mainstay,
     kind: &'static str,
+    /// The mock's description of itself: its endpoints, tokens, region and plan.
     facts: Value,
     _mock: Mock,
 }
 
+/// Sends a `GET`, or a `POST` if there is a body, and returns the JSON response.
 pub fn http(url: &str, token: &str, body: Option<&Value>) -> Option<Value> {
     let (authority, path) = url.strip_prefix("http://")?.split_once('/')?;
     let mut stream = TcpStream::connect(authority).ok()?;
@@ -53,14 +60,16 @@ pub fn http(url: &str, token: &str, body: Option<&Value>) -> Option<Value> {
     serde_json::from_str(reply.split_once("\r\n\r\n")?.1).ok()
 }
 
+/// Asserts that the command failed, and that its error contains all of `texts`.
 #[track_caller]
-pub fn refused(said: Said, texts: &[&str]) {
-    assert!(said.code != 0, "{texts:?}: {said:?}");
-    assert!(texts.iter().all(|text| said.err.contains(text)), "{texts:?}: {said:?}");
+pub fn assert_refused(output: CommandOutput, texts: &[&str]) {
+    assert!(output.code != 0, "{texts:?}: {output:?}");
+    assert!(texts.iter().all(|text| output.err.contains(text)), "{texts:?}: {output:?}");
 }
 
 impl Cloud {
-    /// Without `has_program`, Mainstay is uploaded to each machine.
+    /// Starts the mock and Mainstay. Without `has_program`, new machines lack the binary, so that
+    /// Mainstay must upload it.
     pub fn start(kind: &'static str, has_program: bool, flags: &[&str]) -> Option<Cloud> {
         if !rustix::process::geteuid().is_root()
             || ["/usr/bin/sudo", "/usr/sbin/nft"].iter().any(|program| !Path::new(program).exists())
@@ -68,8 +77,8 @@ impl Cloud {
             mainstay_testkit::skipped("the mock cloud needs root, sudo and nftables");
             return None;
         }
-        // Without it, Mainstay would install this machine's package.
-        let etcd = project()
+        // Without an unpacked etcd, Mainstay would install this machine's package.
+        let etcd = repository_root()
             .join(".deps/etcd")
             .canonicalize()
             .expect("scripts/setup.sh test unpacks etcd");
@@ -79,7 +88,7 @@ impl Cloud {
             .unwrap();
         let mut command = Command::new("python3");
         command
-            .arg(project().join("tests/cloud/cloud.py"))
+            .arg(repository_root().join("tests/cloud/cloud.py"))
             .args(["--kind", kind, "--dir"])
             .arg(dir.path());
         command
@@ -88,10 +97,14 @@ impl Cloud {
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let mock = Mock { process, outside: File::open("/proc/thread-self/ns/net").unwrap(), dir };
+        let mock = Mock {
+            process,
+            original_network: File::open("/proc/thread-self/ns/net").unwrap(),
+            dir,
+        };
         let facts: Value = serde_json::from_str(&line).expect("the mock has started");
-        let inside = File::open(facts["namespace"].as_str().unwrap()).unwrap();
-        move_into_link_name_space(inside.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+        let mock_network = File::open(facts["namespace"].as_str().unwrap()).unwrap();
+        move_into_link_name_space(mock_network.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
         Some(Cloud {
             m: Mainstay::start_with(&[&["--engine-dir", etcd.to_str().unwrap()], flags].concat()),
             kind,
@@ -100,23 +113,25 @@ impl Cloud {
         })
     }
 
-    /// With the provider `cloud`.
+    /// Starts the mock and Mainstay, and adds the mock as the provider `cloud`.
     pub fn with_provider(kind: &'static str, flags: &[&str]) -> Option<Cloud> {
-        let cloud = Cloud::start(kind, true, &[&["--host-address", FIRST], flags].concat())?;
+        let cloud = Cloud::start(kind, true, &[&["--host-address", FIRST_HOST], flags].concat())?;
         let added = cloud.add_provider("token");
         assert_eq!(added.code, 0, "{added:?}");
         Some(cloud)
     }
 
+    /// Returns a field of the mock's description, or an empty string.
     pub fn fact(&self, name: &str) -> &str {
         self.facts[name].as_str().unwrap_or_default()
     }
 
+    /// Whether the mock checks requests against the provider's published API description.
     pub fn is_described(&self) -> bool {
         self.facts["described"] == true
     }
 
-    /// The flags for one of the mock's tokens.
+    /// Returns the credential flags of `provider add` for one of the mock's tokens.
     pub fn credentials(&self, token: &str) -> String {
         let file = self.m.dir.join(token);
         std::fs::write(
@@ -130,12 +145,12 @@ impl Cloud {
         }
     }
 
-    pub fn add_provider(&self, token: &str) -> Said {
+    pub fn add_provider(&self, token: &str) -> CommandOutput {
         let image = Some(self.fact("image"))
             .filter(|image| !image.is_empty())
             .map(|image| format!("--image {image}"))
             .unwrap_or_default();
-        self.say(&format!(
+        self.try_cli(&format!(
             "provider add cloud --kind {} --endpoint {} {} {image}",
             self.kind,
             self.fact("endpoint"),
@@ -143,14 +158,14 @@ impl Cloud {
         ))
     }
 
-    /// The flags for a new machine.
-    pub fn order(&self) -> String {
+    /// Returns the flags that order a new machine.
+    pub fn machine_flags(&self) -> String {
         format!("--provider cloud --region {} --plan {}", self.fact("region"), self.fact("plan"))
     }
 
-    /// Without the keys and known hosts of whoever runs the tests.
-    pub fn say(&self, line: &str) -> Said {
-        said(
+    /// Runs a command line without the SSH keys and known hosts of the user who runs the tests.
+    pub fn try_cli(&self, line: &str) -> CommandOutput {
+        decode_output(
             self.m
                 .command(&line.split_whitespace().collect::<Vec<_>>())
                 .env("HOME", &self.m.dir)
@@ -160,46 +175,51 @@ impl Cloud {
         )
     }
 
+    /// Runs a command line that must succeed, and returns its JSON output.
     #[track_caller]
     pub fn cli(&self, line: &str) -> Value {
-        let said = self.say(line);
-        assert_eq!(said.code, 0, "{line}: {said:?}\n{}", self.m.log());
-        if said.out.trim().is_empty() { Value::Null } else { said.json() }
+        let output = self.try_cli(line);
+        assert_eq!(output.code, 0, "{line}: {output:?}\n{}", self.m.log());
+        if output.out.trim().is_empty() { Value::Null } else { output.json() }
     }
 
+    /// Calls the mock's control API, for example to inject a fault.
     pub fn control(&self, call: &str, body: Value) -> Value {
         http(&format!("{}/{call}", self.fact("control")), "", Some(&body)).unwrap()
     }
 
+    /// Returns the mock's machines and its record of wrong requests.
     pub fn state(&self) -> Value {
         http(&format!("{}/state", self.fact("control")), "", None).unwrap()
     }
 
-    /// Those that Mainstay has created, and that are not gone.
-    pub fn running(&self) -> Vec<Value> {
+    /// Returns the machines that Mainstay has created and that still exist.
+    pub fn running_machines(&self) -> Vec<Value> {
         self.state()["machines"]
             .as_array()
             .unwrap()
             .iter()
-            .filter(|m| m["is_bystander"] == false && m["gone"] == false)
+            .filter(|machine| machine["is_bystander"] == false && machine["gone"] == false)
             .cloned()
             .collect()
     }
 
-    /// So many machines run, Mainstay shows exactly those, and no request was wrong.
+    /// Asserts that `count` machines run, that Mainstay shows exactly those, and that no request
+    /// was invalid or touched a foreign machine.
     #[track_caller]
-    pub fn has(&self, count: usize) {
+    pub fn assert_machine_count(&self, count: usize) {
         let state = self.state();
         let shown = self.cli("provider machines");
         assert_eq!((&state["violations"], &state["touched_bystanders"]), (&json!([]), &json!([])));
-        let ids = |all: &[Value], field: &str| {
-            all.iter()
-                .map(|m| m[field].to_string().replace('"', ""))
+        let ids = |machines: &[Value], field: &str| {
+            machines
+                .iter()
+                .map(|machine| machine[field].to_string().replace('"', ""))
                 .collect::<std::collections::BTreeSet<_>>()
         };
         assert_eq!(
             ids(shown.as_array().unwrap(), "remote_id"),
-            ids(&self.running(), "id"),
+            ids(&self.running_machines(), "id"),
             "{shown}"
         );
         assert_eq!(shown.as_array().unwrap().len(), count, "{shown}");

@@ -1,8 +1,8 @@
-//! Clusters on three hosts, and the durability checker on them.
+//! Creates clusters on three hosts, and runs the durability checker on them.
 
 use crate::support::{
     Mainstay, binary,
-    fleet::{FIRST, Fleet},
+    fleet::{FIRST_HOST, Fleet},
     unpacked_dir,
 };
 use mainstay_checker::{
@@ -17,17 +17,19 @@ use std::{
 };
 
 /// How long writes may pause, and replicas may lag, before a test gives up.
-pub const TAKES_AT_MOST: Duration = Duration::from_secs(60);
+pub const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster of each engine, named after it, with its primary on `b`.
-pub fn open(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
-    open_with(binary(), engines, &[], disk_of_b)
+/// Starts three hosts with a cluster of each engine. Each cluster is named after its engine, and
+/// has its primary on `b`.
+pub fn start_fleet(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
+    start_fleet_with(binary(), engines, &[], disk_of_b)
 }
 
-pub fn open_with(
+/// Does the same as [`start_fleet`] with another program, and with further flags for `up`.
+pub fn start_fleet_with(
     program: &str,
     engines: &[&str],
-    for_up: &[&str],
+    up_flags: &[&str],
     disk_of_b: Option<std::path::PathBuf>,
 ) -> Option<Fleet> {
     let unpacked = ["etcd"]
@@ -38,10 +40,10 @@ pub fn open_with(
     let flags: Vec<String> = unpacked
         .map(|dir| Some(format!("--engine-dir={}", dir?.display())))
         .collect::<Option<_>>()?;
-    let fleet = Fleet::of_program(
+    let fleet = Fleet::start_program(
         program,
         &Vec::from_iter(flags.iter().map(String::as_str)),
-        &[&["--endpoint-address", FIRST], for_up].concat(),
+        &[&["--endpoint-address", FIRST_HOST], up_flags].concat(),
         disk_of_b,
     )?;
     for engine in engines {
@@ -69,8 +71,9 @@ pub fn open_with(
     Some(fleet)
 }
 
-pub fn is_ready(m: &Mainstay, cluster: &str, candidates: usize) {
-    let able = |shown: Value| {
+/// Waits until exactly `candidates` replicas can take over, and no node is being verified.
+pub fn wait_for_candidates(m: &Mainstay, cluster: &str, candidates: usize) {
+    let count_candidates = |shown: Value| {
         shown["nodes"]
             .as_array()
             .unwrap()
@@ -79,7 +82,7 @@ pub fn is_ready(m: &Mainstay, cluster: &str, candidates: usize) {
             .count()
     };
     until(&format!("replicas of {cluster} can take over"), || {
-        able(m.cli(&["cluster", "show", cluster, "--explain-failover"])) == candidates
+        count_candidates(m.cli(&["cluster", "show", cluster, "--explain-failover"])) == candidates
     });
     // A rewound node can take over, but a user cannot promote it yet.
     until(&format!("the nodes of {cluster} are verified"), || {
@@ -89,12 +92,12 @@ pub fn is_ready(m: &Mainstay, cluster: &str, candidates: usize) {
 
 pub fn signal(pids: &[Pid], signal: Signal) {
     assert!(!pids.is_empty());
-    // One may have ended since it was listed.
+    // A process may have exited since it was listed.
     pids.iter().for_each(|pid| _ = kill_process(*pid, signal));
 }
 
-/// A client on every host that uses that host's endpoint.
-pub struct Checked {
+/// A write load of the durability checker, with a client at the endpoint of each host.
+pub struct CheckedLoad {
     pub cluster: &'static str,
     pub promise: Promise,
     login: Login,
@@ -103,53 +106,62 @@ pub struct Checked {
     pub load: Load,
 }
 
-impl Checked {
-    /// With `is_direct`, also a client on every node's own address.
-    pub fn start(fleet: &Fleet, cluster: &'static str, is_direct: bool) -> Checked {
-        Checked::with_port_on_b(fleet, cluster, is_direct, None)
+impl CheckedLoad {
+    /// Starts the load. With `is_direct`, a client also writes to each node's own address.
+    pub fn start(fleet: &Fleet, cluster: &'static str, is_direct: bool) -> CheckedLoad {
+        CheckedLoad::with_port_on_b(fleet, cluster, is_direct, None)
     }
 
-    /// The client on `b` uses that port in place of the endpoint's.
+    /// Starts the load. The client on `b` uses `port_on_b`, if given, in place of the endpoint's
+    /// port.
     pub fn with_port_on_b(
         fleet: &Fleet,
         cluster: &'static str,
         is_direct: bool,
-        on_b: Option<u16>,
-    ) -> Checked {
-        Checked::on_hosts(fleet, cluster, is_direct, on_b, &[0, 1, 2])
+        port_on_b: Option<u16>,
+    ) -> CheckedLoad {
+        CheckedLoad::on_hosts(fleet, cluster, is_direct, port_on_b, &[0, 1, 2])
     }
 
-    /// Clients use only the endpoints of these of the hosts `a`, `b` and `c`.
+    /// Starts the load only at the endpoints of `hosts`, which are indices of `a`, `b` and `c`.
     pub fn on_hosts(
         fleet: &Fleet,
         cluster: &'static str,
         is_direct: bool,
-        on_b: Option<u16>,
+        port_on_b: Option<u16>,
         hosts: &[usize],
-    ) -> Checked {
-        let c = fleet.m.credentials(cluster);
+    ) -> CheckedLoad {
+        let credentials = fleet.m.credentials(cluster);
         let namespaces = fleet.namespaces();
         let (engine, promise) = match cluster {
             "postgres" => (Engine::Postgres, Promise::Sync),
             "mariadb" | "mysql" => (Engine::Mysql, Promise::Async),
             _ => (Engine::Redis, Promise::Async),
         };
-        let place = |host: usize, address: String| NodeAddress {
+        let on_host = |host: usize, address: String| NodeAddress {
             address: address.parse().unwrap(),
             namespace: Some(namespaces[host].clone().into()),
         };
-        let port =
-            |host| on_b.filter(|_| host == 1).map_or(c.port.to_string(), |port| port.to_string());
+        let port = |host| {
+            port_on_b
+                .filter(|_| host == 1)
+                .map_or(credentials.port.to_string(), |port| port.to_string())
+        };
         let endpoints: Vec<_> = hosts
             .iter()
-            .map(|&host| place(host, format!("10.77.0.{}:{}", host + 1, port(host))))
+            .map(|&host| on_host(host, format!("10.77.0.{}:{}", host + 1, port(host))))
             .collect();
-        let own = |n: &Value| {
-            let host = ["a", "b", "c"].iter().position(|host| n["host"] == *host).unwrap();
-            place(host, format!("{}:{}", n["address"].as_str().unwrap(), n["port"]))
+        let node_address = |node: &Value| {
+            let host = ["a", "b", "c"].iter().position(|host| node["host"] == *host).unwrap();
+            on_host(host, format!("{}:{}", node["address"].as_str().unwrap(), node["port"]))
         };
-        let nodes: Vec<_> = fleet.m.nodes(cluster).iter().map(own).collect();
-        let login = Login { engine, user: c.user, password: c.password, database: c.database };
+        let nodes: Vec<_> = fleet.m.nodes(cluster).iter().map(node_address).collect();
+        let login = Login {
+            engine,
+            user: credentials.user,
+            password: credentials.password,
+            database: credentials.database,
+        };
         let load = Load::start(
             &login,
             &endpoints,
@@ -157,44 +169,50 @@ impl Checked {
             Duration::from_millis(25),
         )
         .unwrap();
-        Checked { cluster, promise, login, endpoints, nodes, load }
+        CheckedLoad { cluster, promise, login, endpoints, nodes, load }
     }
 
+    /// Returns the node that acknowledges the next write.
     pub fn primary(&self) -> String {
         self.load
-            .next_primary(TAKES_AT_MOST)
+            .next_primary(FAILOVER_TIMEOUT)
             .unwrap_or_else(|| panic!("{} takes no writes", self.cluster))
     }
 
-    /// Returns when another node has acknowledged a write.
-    pub fn see_takeover(&self, what: &str, fault: impl FnOnce()) {
+    /// Injects a fault, and waits until another node acknowledges a write.
+    pub fn expect_takeover(&self, description: &str, fault: impl FnOnce()) {
         let old = self.primary();
-        self.load.note_fault(what);
+        self.load.note_fault(description);
         fault();
         self.wait_for_other_than(&old);
     }
 
     pub fn wait_for_other_than(&self, old: &str) {
-        let began = Instant::now();
+        let started = Instant::now();
         until(&format!("a replica of {} takes over", self.cluster), || {
             mainstay_testkit::saw(self.primary()) != old
         });
-        mainstay_testkit::assert_fast("a takeover", began.elapsed(), Duration::from_secs(30));
+        mainstay_testkit::assert_fast("a takeover", started.elapsed(), Duration::from_secs(30));
     }
 
-    /// Of a cluster that is healed. Replicas are given time to catch up.
+    /// Stops the load, and checks its history against the cluster, which must be healthy again.
+    /// Replicas get time to catch up.
     pub fn report(self) -> Report {
         let history = self.load.stop().unwrap();
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            let of = |place: &NodeAddress| read(&self.login, place, &history);
-            let nodes =
-                self.nodes.iter().map(|node| of(node).unwrap_or_default()).collect::<Vec<_>>();
-            let report = judge(&history, self.promise, &of(&self.endpoints[0]).unwrap(), &nodes);
+            let read_rows = |address: &NodeAddress| read(&self.login, address, &history);
+            let nodes = self
+                .nodes
+                .iter()
+                .map(|node| read_rows(node).unwrap_or_default())
+                .collect::<Vec<_>>();
+            let report =
+                judge(&history, self.promise, &read_rows(&self.endpoints[0]).unwrap(), &nodes);
             if report.violations.keys().ne([&Violation::ReplicaDiffers])
-                || began.elapsed() > TAKES_AT_MOST
+                || started.elapsed() > FAILOVER_TIMEOUT
             {
-                // Past the capture, as these are the figures of the manual.
+                // This bypasses the output capture, because the manual quotes these figures.
                 let _ = writeln!(std::io::stderr(), "{}: {report}", self.cluster);
                 return report;
             }
@@ -202,7 +220,8 @@ impl Checked {
         }
     }
 
-    pub fn pass(self) -> Report {
+    /// Stops the load, and asserts that the checker finds no violation.
+    pub fn assert_passes(self) -> Report {
         let report = self.report();
         assert_eq!(report.verdict, RunVerdict::Pass, "{report}");
         report

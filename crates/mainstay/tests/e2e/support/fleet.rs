@@ -1,10 +1,9 @@
-//! Three hosts on this machine. Each is a network namespace without a way out, and the test's
-//! thread is in the first one. No host sees the data directory of another.
-//! The namespaces have no names: they end with their processes. Each host's Mainstay has a session
-//! of its own, as a service has: Linux shares the processors among sessions, and every engine is
-//! one.
+//! Three hosts on this machine. Each is an isolated network namespace, and the test's thread is in
+//! the first one. No host sees the data directory of another. The namespaces have no names, so they
+//! end with their processes. Like a service, each host's Mainstay has its own session, because
+//! Linux shares the processors among sessions and every engine has one.
 
-use crate::support::{Mainstay, Said, binary, said, test_flags_of};
+use crate::support::{CommandOutput, Mainstay, binary, decode_output, test_flags_of};
 use mainstay_testkit::until;
 use rustix::{
     process::{Pid, Signal, kill_process},
@@ -19,14 +18,15 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-pub const FIRST: &str = "10.77.0.1";
+/// The address of the host `a`, which runs the control plane.
+pub const FIRST_HOST: &str = "10.77.0.1";
 
-/// Lasts until its input is closed.
+/// A network and mount namespace. A `cat` process keeps it alive until its input is closed.
 struct Namespace(Child);
 
 impl Namespace {
-    /// Of the disks that tests have mounted, it keeps only `own`.
-    fn new(own: Option<&Path>) -> Option<Namespace> {
+    /// Creates a namespace, and unmounts in it all disks of tests except `own_disk`.
+    fn new(own_disk: Option<&Path>) -> Option<Namespace> {
         let mut command = Command::new("unshare");
         let mut cat = command
             .args(["--net", "--mount", "cat"])
@@ -37,8 +37,8 @@ impl Namespace {
             .ok()?;
         let _ = cat.stdin.as_mut()?.write_all(b"\n");
         let echoed = BufReader::new(cat.stdout.take()?).read_line(&mut String::new()).ok()?;
-        let made = Namespace(cat);
-        let mounts = std::fs::read_to_string(format!("/proc/{}/mounts", made.0.id()))
+        let namespace = Namespace(cat);
+        let mounts = std::fs::read_to_string(format!("/proc/{}/mounts", namespace.0.id()))
             .ok()
             .filter(|_| echoed == 1)?;
         let disks = mounts
@@ -47,17 +47,19 @@ impl Namespace {
             .filter_map(|line| line.split(' ').nth(1))
             .map(Path::new);
         for disk in
-            disks.filter(|disk| disk.starts_with(std::env::temp_dir()) && Some(*disk) != own)
+            disks.filter(|disk| disk.starts_with(std::env::temp_dir()) && Some(*disk) != own_disk)
         {
-            let _ = made.command("umount").arg("--lazy").arg(disk).output();
+            let _ = namespace.command("umount").arg("--lazy").arg(disk).output();
         }
-        made.ip("link set lo up").then_some(made)
+        namespace.ip("link set lo up").then_some(namespace)
     }
 
-    fn mounts(&self) -> String {
+    /// Returns the flag with which `nsenter` enters the mount namespace.
+    fn mount_flag(&self) -> String {
         format!("--mount=/proc/{}/ns/mnt", self.0.id())
     }
 
+    /// Covers `dir` with an empty file system.
     fn hide(&self, dir: &Path) {
         assert!(
             self.command("mount")
@@ -77,7 +79,7 @@ impl Namespace {
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net={}", self.path()))
-            .arg(self.mounts())
+            .arg(self.mount_flag())
             .arg(program)
             .stdin(Stdio::null());
         command
@@ -95,6 +97,7 @@ impl Drop for Namespace {
     }
 }
 
+/// A host other than the first.
 pub struct Machine {
     pub name: &'static str,
     pub data: PathBuf,
@@ -105,14 +108,14 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn join(&self, token: &str) -> Said {
+    pub fn join(&self, token: &str) -> CommandOutput {
         let mut command = self.namespace.command(&self.program);
         command
             .args([
                 "agent",
                 "join",
                 "--server",
-                FIRST,
+                FIRST_HOST,
                 "--token",
                 token,
                 "--name",
@@ -120,16 +123,17 @@ impl Machine {
                 "--data-dir",
             ])
             .arg(&self.data);
-        said(command.output().unwrap())
+        decode_output(command.output().unwrap())
     }
 
     pub fn start(&mut self, m: &Mainstay) {
         self.start_with(m, &[]);
     }
 
+    /// Starts the agent with these environment variables, and waits until the host is reachable.
     pub fn start_with(&mut self, m: &Mainstay, environment: &[(&str, &str)]) {
         self.spawn(&["agent", "run"], environment);
-        until("the host answers", || self.shown(m)["status"] != "unreachable");
+        until("the host answers", || self.show(m)["status"] != "unreachable");
     }
 
     /// Starts `agent run` or `up`, and does not wait for it.
@@ -155,18 +159,19 @@ impl Machine {
         self.namespace.command(program)
     }
 
-    /// The command line on this machine.
+    /// Returns the command line that runs on this machine.
     pub fn mainstay(&self) -> Command {
         let mut command = self.namespace.command(binary());
         command.arg("--data-dir").arg(&self.data);
         command
     }
 
-    pub fn shown(&self, m: &Mainstay) -> Value {
+    /// Returns the output of `host show` for this host.
+    pub fn show(&self, m: &Mainstay) -> Value {
         m.cli(&["host", "show", self.name])
     }
 
-    /// What has passed its link so far, in both directions.
+    /// Returns the bytes that its network link has sent and received so far.
     pub fn link_bytes(&self) -> u64 {
         let devices =
             std::fs::read_to_string(format!("/proc/{}/net/dev", self.namespace.0.id())).unwrap();
@@ -180,12 +185,12 @@ impl Machine {
         agent.wait().unwrap();
     }
 
-    /// Its processes go on, but no packet gets through.
-    pub fn plug(&self, is_in: bool) {
-        assert!(self.namespace.ip(if is_in { "link set eth0 up" } else { "link set eth0 down" }));
+    /// Connects or disconnects the network link. The machine's processes keep running.
+    pub fn set_link_up(&self, is_up: bool) {
+        assert!(self.namespace.ip(if is_up { "link set eth0 up" } else { "link set eth0 down" }));
     }
 
-    /// Drops all packets from and to these ports, or none any more.
+    /// Drops all TCP packets from and to `ports`. `None` removes the filter.
     pub fn drop_packets(&self, ports: Option<&str>) {
         let chain = |ports| {
             format!(
@@ -198,48 +203,48 @@ impl Machine {
         assert!(self.namespace.command("nft").arg(rules).status().unwrap().success());
     }
 
-    /// The processes in its namespace of this program.
-    pub fn named(&self, name: &str) -> Vec<Pid> {
-        let is_it = |pid: &Pid| {
+    /// Returns the machine's processes that run the program `name`.
+    pub fn pids_by_name(&self, name: &str) -> Vec<Pid> {
+        let has_name = |pid: &Pid| {
             std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()))
                 .is_ok_and(|comm| comm.trim() == name)
         };
-        self.pids("").into_iter().filter(is_it).collect()
+        self.pids("").into_iter().filter(has_name).collect()
     }
 
-    /// The processes in its namespace whose command line has this text.
+    /// Returns the machine's processes whose command line contains `text`.
     pub fn pids(&self, text: &str) -> Vec<Pid> {
-        let own = std::fs::read_link(self.namespace.path()).unwrap();
-        let is_here = |pid: &i32| {
+        let machine_namespace = std::fs::read_link(self.namespace.path()).unwrap();
+        let is_on_machine = |pid: &i32| {
             std::fs::read_link(format!("/proc/{pid}/ns/net"))
-                .is_ok_and(|namespace| namespace == own)
+                .is_ok_and(|namespace| namespace == machine_namespace)
         };
-        let line = |pid: &i32| {
+        let command_line = |pid: &i32| {
             std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
                 .unwrap_or_default()
                 .replace('\0', " ")
         };
-        // Not the clients that tests run there, as they start again at once.
-        let is_meant = |pid: &i32| {
+        // The tests' own clients are skipped, because they restart at once.
+        let is_wanted = |pid: &i32| {
             *pid as u32 != self.namespace.0.id()
-                && line(pid).contains(text)
-                && !line(pid).contains(" -h 10.77.")
+                && command_line(pid).contains(text)
+                && !command_line(pid).contains(" -h 10.77.")
         };
-        let all = std::fs::read_dir("/proc")
+        let all_pids = std::fs::read_dir("/proc")
             .unwrap()
             .flatten()
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        all.filter(is_here).filter(is_meant).filter_map(Pid::from_raw).collect()
+        all_pids.filter(is_on_machine).filter(is_wanted).filter_map(Pid::from_raw).collect()
     }
 
-    /// All of its processes end at once.
+    /// Kills all processes of the machine.
     pub fn cut_power(&mut self) {
         until("its processes have ended", || {
-            let here = self.pids("");
-            for pid in &here {
+            let pids = self.pids("");
+            for pid in &pids {
                 let _ = kill_process(*pid, Signal::KILL);
             }
-            here.is_empty()
+            pids.is_empty()
         });
         if let Some(mut agent) = self.agent.take() {
             agent.wait().unwrap();
@@ -265,20 +270,27 @@ impl Drop for Machine {
     }
 }
 
-/// Brings the thread back to where it was.
-struct Entered(File, Namespace);
+/// The original network of the thread, and the namespace that it has entered. Dropping the value
+/// returns the thread to its original network.
+struct NetworkGuard {
+    original: File,
+    namespace: Namespace,
+}
 
-impl Drop for Entered {
+impl Drop for NetworkGuard {
     fn drop(&mut self) {
-        let _ = move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network));
+        let _ = move_into_link_name_space(self.original.as_fd(), Some(LinkNameSpaceType::Network));
     }
 }
 
-/// The test's thread is in a network of its own until the result is dropped.
+/// Moves the test's thread into an isolated network until the result is dropped.
 pub fn own_network() -> Option<impl Sized> {
-    let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), Namespace::new(None)?);
+    let entered = NetworkGuard {
+        original: File::open("/proc/thread-self/ns/net").unwrap(),
+        namespace: Namespace::new(None)?,
+    };
     move_into_link_name_space(
-        File::open(entered.1.path()).unwrap().as_fd(),
+        File::open(entered.namespace.path()).unwrap().as_fd(),
         Some(LinkNameSpaceType::Network),
     )
     .unwrap();
@@ -290,41 +302,42 @@ pub struct Fleet {
     pub b: Machine,
     pub c: Machine,
     pub m: Mainstay,
-    /// For agents.
+    /// The flags of the agents.
     flags: Vec<String>,
-    entered: Entered,
+    entered: NetworkGuard,
 }
 
 impl Fleet {
-    /// `flags` are for `up` and for the agents.
+    /// Starts the three hosts. `flags` are passed to `up` and to the agents.
     pub fn start(flags: &[&str]) -> Option<Fleet> {
-        Fleet::with(flags, &[])
+        Fleet::start_with(flags, &[])
     }
 
-    /// Of `a`, `b` and `c`.
+    /// Returns the paths of the network namespaces of `a`, `b` and `c`.
     pub fn namespaces(&self) -> [String; 3] {
-        [&self.entered.1, &self.b.namespace, &self.c.namespace].map(Namespace::path)
+        [&self.entered.namespace, &self.b.namespace, &self.c.namespace].map(Namespace::path)
     }
 
-    pub fn with(flags: &[&str], for_up: &[&str]) -> Option<Fleet> {
-        Fleet::of_program(binary(), flags, for_up, None)
+    /// Starts the three hosts, and passes `up_flags` only to `up`.
+    pub fn start_with(flags: &[&str], up_flags: &[&str]) -> Option<Fleet> {
+        Fleet::start_program(binary(), flags, up_flags, None)
     }
 
-    /// One more host in `eu`, at `10.77.0.n`. Drop it before the fleet.
+    /// Adds a host in `eu`, at `10.77.0.n`. Drop it before the fleet.
     pub fn add(&self, name: &'static str, n: u8) -> Machine {
-        machine(&self.m, &self.entered.1, (name, n, "eu"), &self.flags, None)
+        joined_machine(&self.m, &self.entered.namespace, (name, n, "eu"), &self.flags, None)
     }
 
-    /// A machine at `10.77.0.n` that has not joined. Drop it before the fleet.
+    /// Adds a machine at `10.77.0.n` that has not joined. Drop it before the fleet.
     pub fn add_empty(&self, name: &'static str, n: u8) -> Machine {
-        empty_machine(&self.m, &self.entered.1, (name, n), &self.flags, None)
+        empty_machine(&self.m, &self.entered.namespace, (name, n), &self.flags, None)
     }
 
-    /// The data directory of `b` is below `disk`, if there is one.
-    pub fn of_program(
+    /// Starts the three hosts with `program`. The data directory of `b` is below `disk`, if given.
+    pub fn start_program(
         program: &str,
         flags: &[&str],
-        for_up: &[&str],
+        up_flags: &[&str],
         disk: Option<PathBuf>,
     ) -> Option<Fleet> {
         let first =
@@ -335,18 +348,21 @@ impl Fleet {
             );
             return None;
         };
-        assert!(first.ip(&format!("address add {FIRST}/24 dev br0")));
+        assert!(first.ip(&format!("address add {FIRST_HOST}/24 dev br0")));
         assert!(first.ip("link set br0 up"));
-        let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
+        let entered = NetworkGuard {
+            original: File::open("/proc/thread-self/ns/net").unwrap(),
+            namespace: first,
+        };
         move_into_link_name_space(
-            File::open(entered.1.path()).unwrap().as_fd(),
+            File::open(entered.namespace.path()).unwrap().as_fd(),
             Some(LinkNameSpaceType::Network),
         )
         .unwrap();
         let m = Mainstay::start_through(
-            &["nsenter", &entered.1.mounts(), "setsid"],
+            &["nsenter", &entered.namespace.mount_flag(), "setsid"],
             program,
-            &[&["--host-address", FIRST], flags, for_up].concat(),
+            &[&["--host-address", FIRST_HOST], flags, up_flags].concat(),
         );
         m.cli(&[
             "host",
@@ -360,20 +376,23 @@ impl Fleet {
         let flags: Vec<String> =
             test_flags_of(program).iter().chain(flags).map(ToString::to_string).collect();
         let [b, c] = [("b", 2, "eu"), ("c", 3, "us")]
-            .map(|place| machine(&m, &entered.1, place, &flags, disk.as_deref()));
-        let all = [
-            (&entered.1, m.data()),
+            .map(|place| joined_machine(&m, &entered.namespace, place, &flags, disk.as_deref()));
+        let hosts = [
+            (&entered.namespace, m.data()),
             (&b.namespace, b.data.clone()),
             (&c.namespace, c.data.clone()),
         ];
-        for (namespace, own) in &all {
-            all.iter().filter(|(_, data)| data != own).for_each(|(_, data)| namespace.hide(data));
+        for (namespace, own_data) in &hosts {
+            hosts
+                .iter()
+                .filter(|(_, data)| data != own_data)
+                .for_each(|(_, data)| namespace.hide(data));
         }
         Some(Fleet { b, c, m, flags, entered })
     }
 }
 
-fn machine(
+fn joined_machine(
     m: &Mainstay,
     first: &Namespace,
     (name, n, region): (&'static str, u8, &str),
@@ -410,15 +429,15 @@ pub fn token(m: &Mainstay, region: &str) -> String {
     m.cli(&["host", "token", "--region", region])["token"].as_str().unwrap().into()
 }
 
-/// `name@host` of each node, the primary with a star.
-pub fn placed(m: &Mainstay, cluster: &str) -> String {
-    let one = |n: &Value| {
+/// Returns `name@host` for each node, with a star after the primary.
+pub fn placement(m: &Mainstay, cluster: &str) -> String {
+    let describe = |node: &Value| {
         format!(
             "{}@{}{}",
-            n["name"].as_str().unwrap(),
-            n["host"].as_str().unwrap(),
-            if n["role"] == "primary" { "*" } else { "" }
+            node["name"].as_str().unwrap(),
+            node["host"].as_str().unwrap(),
+            if node["role"] == "primary" { "*" } else { "" }
         )
     };
-    m.nodes(cluster).iter().map(one).collect::<Vec<_>>().join(" ")
+    m.nodes(cluster).iter().map(describe).collect::<Vec<_>>().join(" ")
 }

@@ -12,8 +12,8 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-const ACCESS: &str = "AKIAEXAMPLE";
-const SECRET: &str = "the-secret-key-of-the-test";
+const ACCESS_KEY: &str = "AKIAEXAMPLE";
+const SECRET_KEY: &str = "the-secret-key-of-the-test";
 
 pub struct Minio {
     server: Child,
@@ -22,7 +22,7 @@ pub struct Minio {
     address: String,
 }
 
-/// The texts of all elements with this name.
+/// Returns the text of each XML element with this name.
 fn elements(xml: &str, name: &str) -> Vec<String> {
     xml.split(&format!("<{name}>"))
         .skip(1)
@@ -45,8 +45,8 @@ impl Minio {
             .arg(dir.path().join("data"))
             .env("HOME", dir.path());
         command.envs([
-            ("MINIO_ROOT_USER", ACCESS),
-            ("MINIO_ROOT_PASSWORD", SECRET),
+            ("MINIO_ROOT_USER", ACCESS_KEY),
+            ("MINIO_ROOT_PASSWORD", SECRET_KEY),
             ("MINIO_BROWSER", "off"),
             ("MINIO_UPDATE", "off"),
         ]);
@@ -65,25 +65,25 @@ impl Minio {
         let _ = self.server.wait();
     }
 
-    /// Starts it again with its data.
+    /// Starts the stopped server again, with its data.
     pub fn resume(&mut self) {
         self.server = self.command.spawn().unwrap();
         until("MinIO answers", || self.send("s3", ("GET", "/vault", "max-keys=1"), &[], ""));
     }
 
-    /// The answer is an error unless it is a success.
+    /// Sends a signed request. The response is returned as an error unless its status is 2xx.
     fn send(
         &self,
         service: &str,
-        line: (&str, &str, &str),
+        request_line: (&str, &str, &str),
         headers: &[(&'static str, String)],
-        text: &str,
+        body: &str,
     ) -> Result<String, String> {
-        let (method, path, query) = line;
-        let payload = &hex::encode(Sha256::digest(text));
+        let (method, path, query) = request_line;
+        let payload = &hex::encode(Sha256::digest(body));
         let signer = Signer {
-            access_key: ACCESS,
-            secret: &Secret::new(SECRET),
+            access_key: ACCESS_KEY,
+            secret: &Secret::new(SECRET_KEY),
             region: "us-east-1",
             service,
         };
@@ -97,24 +97,24 @@ impl Minio {
             .map(|(name, value)| format!("{name}: {value}\r\n"))
             .collect();
         let mut stream = TcpStream::connect(&self.address).map_err(|e| e.to_string())?;
-        write!(stream, "{method} {path}?{query} HTTP/1.0\r\nhost: {}\r\n{lines}content-length: {}\r\n\r\n{text}", self.address, text.len())
+        write!(stream, "{method} {path}?{query} HTTP/1.0\r\nhost: {}\r\n{lines}content-length: {}\r\n\r\n{body}", self.address, body.len())
             .map_err(|e| e.to_string())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).map_err(|e| e.to_string())?;
-        if answer.starts_with("HTTP/1.0 2") { Ok(answer) } else { Err(answer) }
+        let mut response = String::new();
+        stream.read_to_string(&mut response).map_err(|e| e.to_string())?;
+        if response.starts_with("HTTP/1.0 2") { Ok(response) } else { Err(response) }
     }
 
     fn list(&self, query: &str) -> Vec<String> {
-        let answer = self.send("s3", ("GET", "/vault", query), &[], "").unwrap();
-        assert_eq!(elements(&answer, "IsTruncated"), ["false"]);
-        elements(&answer, "Key")
+        let response = self.send("s3", ("GET", "/vault", query), &[], "").unwrap();
+        assert_eq!(elements(&response, "IsTruncated"), ["false"]);
+        elements(&response, "Key")
     }
 
     pub fn keys(&self) -> Vec<String> {
         self.list("list-type=2")
     }
 
-    /// A key for each version and delete marker.
+    /// Returns the key of each version and of each delete marker.
     pub fn versions(&self) -> Vec<String> {
         self.list("versions=")
     }
@@ -123,10 +123,11 @@ impl Minio {
         self.send("s3", ("DELETE", &format!("/vault/{key}"), ""), &[], "").unwrap();
     }
 
-    /// Deletes all versions for good that no lock protects, and hides the others.
+    /// Permanently deletes all versions that no lock protects, and hides the others with delete
+    /// markers.
     pub fn destroy(&self) {
-        let answer = self.send("s3", ("GET", "/vault", "versions="), &[], "").unwrap();
-        for version in answer.split("<Version>").skip(1) {
+        let response = self.send("s3", ("GET", "/vault", "versions="), &[], "").unwrap();
+        for version in response.split("<Version>").skip(1) {
             let [key, id] = ["Key", "VersionId"].map(|name| elements(version, name).remove(0));
             let _locked = self.send(
                 "s3",
@@ -138,7 +139,7 @@ impl Minio {
         self.keys().iter().for_each(|key| self.delete(key));
     }
 
-    /// Stock restic for the repository with this object in it.
+    /// Returns an unmodified `restic` command for the repository that contains the object `key`.
     pub fn restic(&self, key: &str) -> Command {
         let mut restic = Command::new("restic");
         restic.args([
@@ -147,21 +148,22 @@ impl Minio {
             &format!("s3:http://{}/vault/{}", self.address, key.rsplitn(3, '/').last().unwrap()),
         ]);
         restic
-            .envs([("AWS_ACCESS_KEY_ID", ACCESS), ("AWS_SECRET_ACCESS_KEY", SECRET)])
+            .envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)])
             .stdin(Stdio::null());
         restic
     }
 
+    /// Replaces an object with garbage, as ransomware would.
     pub fn overwrite(&self, key: &str) {
         self.send("s3", ("PUT", &format!("/vault/{key}"), ""), &[], "pay us").unwrap();
     }
 
-    /// The flags of `storage add` and `recover`, with the key that [`Minio::delete`] uses.
+    /// Returns the flags of `storage add` and `recover`, with the root credentials.
     pub fn flags(&self) -> Vec<String> {
-        self.flags_with(ACCESS, &[("--secret-key-file", SECRET)])
+        self.flags_with(ACCESS_KEY, &[("--secret-key-file", SECRET_KEY)])
     }
 
-    /// With temporary credentials that cannot delete versions.
+    /// Returns the flags with temporary credentials that cannot delete versions.
     pub fn temporary_flags(&self) -> Vec<String> {
         self.flags_of_role(&[("Allow", "s3:*"), ("Deny", "s3:DeleteObjectVersion")])
     }
@@ -182,18 +184,18 @@ impl Minio {
         let body =
             format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
         let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];
-        let answer = self.send("sts", ("POST", "/", ""), &form, &body).unwrap();
+        let response = self.send("sts", ("POST", "/", ""), &form, &body).unwrap();
         let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"]
-            .map(|name| elements(&answer, name).remove(0));
+            .map(|name| elements(&response, name).remove(0));
         self.flags_with(&key, &[("--secret-key-file", &secret), ("--session-token-file", &token)])
     }
 
     fn flags_with(&self, key: &str, secrets: &[(&str, &str)]) -> Vec<String> {
-        let place = format!(
+        let location = format!(
             "--kind s3 --endpoint http://{} --bucket vault --prefix shop --access-key {key}",
             self.address
         );
-        let mut flags: Vec<String> = place.split(' ').map(String::from).collect();
+        let mut flags: Vec<String> = location.split(' ').map(String::from).collect();
         for (flag, secret) in secrets {
             let file = self.dir.path().join(format!("{key}{flag}"));
             std::fs::write(&file, secret).unwrap();

@@ -31,8 +31,9 @@ pub fn binary() -> &'static str {
     CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_mainstay"))
 }
 
-/// For `up` and `agent run`. No backup starts by the clock. Except in `make soak`, nothing else
-/// starts that a test did not ask for, and a busy machine neither starves backups nor ends leases.
+/// Returns the flags of `up` and `agent run` that turn scheduled backups off. Except in `make
+/// soak`, they also turn other background tasks off, and keep a busy machine from starving backups
+/// or expiring leases.
 pub fn test_flags() -> &'static [&'static str] {
     if mainstay_testkit::soaks() {
         return &["--disable-task=schedule"];
@@ -45,44 +46,46 @@ pub fn test_flags() -> &'static [&'static str] {
     ]
 }
 
-/// A released version has none.
+/// Returns the test flags for `program`. A released version gets none.
 pub fn test_flags_of(program: &str) -> &'static [&'static str] {
     if program == binary() { test_flags() } else { &[] }
 }
 
-/// The lease that [`test_flags`] results in.
+/// Returns the lease duration under [`test_flags`].
 pub fn lease() -> Duration {
     let chosen =
         test_flags().iter().find_map(|flag| flag.strip_prefix("--lease-ms=")?.parse().ok());
     Duration::from_millis(chosen.unwrap_or(mainstay_model::leader::DEFAULT_LEASE_MS))
 }
 
+/// An installation in a temporary directory, with its own `mainstay up`. Dropping it stops
+/// everything, and deletes the directory unless the test has failed.
 pub struct Mainstay {
     pub dir: PathBuf,
     pub url: String,
-    /// What `up` is told beside where it is.
+    /// The flags of `up`, other than its data directory and its address.
     pub flags: Vec<String>,
-    /// What runs `up`. The command line is always [`binary`].
+    /// The program that runs `up`. Other commands always use [`binary`].
     pub program: String,
-    /// The command that starts `up`, if any.
-    through: Vec<String>,
+    /// The command that wraps `up`, such as `nsenter`. It may be empty.
+    wrapper: Vec<String>,
     up: Option<Child>,
 }
 
-/// What the command line said.
-pub struct Said {
+/// The exit code and the output of a command.
+pub struct CommandOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-impl std::fmt::Debug for Said {
+impl std::fmt::Debug for CommandOutput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "exit {}: {}{}", self.code, self.err, self.out)
     }
 }
 
-impl Said {
+impl CommandOutput {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {} {}", self.out, self.err))
     }
@@ -90,42 +93,43 @@ impl Said {
 
 impl Mainstay {
     pub fn start() -> Self {
-        Self::begin(&std::env::temp_dir(), &[])
+        Self::start_in_with(&std::env::temp_dir(), &[])
     }
 
-    /// With its data directory in a place that a test chose, for its file system.
+    /// Starts Mainstay below `parent`, for a test that needs a certain file system.
     pub fn start_in(parent: &Path) -> Self {
-        Self::begin(parent, &[])
+        Self::start_in_with(parent, &[])
     }
 
-    /// With further flags to `up`.
+    /// Starts Mainstay with further flags for `up`.
     pub fn start_with(flags: &[&str]) -> Self {
-        Self::begin(&std::env::temp_dir(), flags)
+        Self::start_in_with(&std::env::temp_dir(), flags)
     }
 
-    pub fn start_through(through: &[&str], program: &str, flags: &[&str]) -> Self {
-        Self::begin_through(&std::env::temp_dir(), through, program, flags)
+    /// Starts `program` inside the command `wrapper`.
+    pub fn start_through(wrapper: &[&str], program: &str, flags: &[&str]) -> Self {
+        Self::launch(&std::env::temp_dir(), wrapper, program, flags)
     }
 
-    pub fn begin(parent: &Path, flags: &[&str]) -> Self {
-        Self::begin_through(parent, &[], binary(), flags)
+    pub fn start_in_with(parent: &Path, flags: &[&str]) -> Self {
+        Self::launch(parent, &[], binary(), flags)
     }
 
-    fn begin_through(parent: &Path, through: &[&str], program: &str, flags: &[&str]) -> Self {
+    fn launch(parent: &Path, wrapper: &[&str], program: &str, flags: &[&str]) -> Self {
         static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
         let n = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = parent.join(format!("mainstay-e2e-{}-{n}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).unwrap();
         let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
-        let [flags, through] = [&[test_flags_of(program), flags].concat(), through]
-            .map(|words| words.iter().map(ToString::to_string).collect());
+        let flags = test_flags_of(program).iter().chain(flags).map(ToString::to_string).collect();
+        let wrapper = wrapper.iter().map(ToString::to_string).collect();
         let mut m = Mainstay {
             dir,
             url: format!("http://127.0.0.1:{port}"),
             flags,
             program: program.into(),
-            through,
+            wrapper,
             up: None,
         };
         m.up();
@@ -136,14 +140,15 @@ impl Mainstay {
         self.dir.join("data")
     }
 
-    /// Starts a program as `up` is started.
-    pub fn on_its_machine(&self, program: &str) -> Command {
-        let mut words = self.through.iter().map(String::as_str).chain([program]);
+    /// Returns a command that runs `program` inside the same wrapper as `up`.
+    pub fn wrapped_command(&self, program: &str) -> Command {
+        let mut words = self.wrapper.iter().map(String::as_str).chain([program]);
         let mut command = Command::new(words.next().unwrap());
         command.args(words);
         command
     }
 
+    /// Starts `up`, and does not wait for it.
     pub fn spawn(&mut self) {
         let log = std::fs::File::options()
             .create(true)
@@ -151,7 +156,7 @@ impl Mainstay {
             .open(self.dir.join("up.log"))
             .unwrap();
         let listen = self.url.strip_prefix("http://").unwrap();
-        let mut command = self.on_its_machine(&self.program);
+        let mut command = self.wrapped_command(&self.program);
         command
             .args(["up", "--data-dir"])
             .arg(self.data())
@@ -180,7 +185,7 @@ impl Mainstay {
         });
     }
 
-    /// The most memory `up` ever had.
+    /// Returns the peak resident memory of `up`.
     pub fn peak_mib(&self) -> u64 {
         let pid = self.up.as_ref().expect("up runs").id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -192,12 +197,19 @@ impl Mainstay {
         std::fs::read_to_string(self.dir.join("up.log")).unwrap_or_default()
     }
 
+    /// Returns the last lines of the log, for the message of a failed test.
+    fn log_tail(&self) -> String {
+        let log = self.log();
+        let tail: Vec<&str> = log.lines().rev().take(15).collect();
+        format!("\nup.log:\n{}", tail.into_iter().rev().collect::<Vec<_>>().join("\n"))
+    }
+
     pub fn is_ready(&self) -> bool {
-        let Ok(mut s) = TcpStream::connect(self.url.strip_prefix("http://").unwrap()) else {
+        let Ok(mut stream) = TcpStream::connect(self.url.strip_prefix("http://").unwrap()) else {
             return false;
         };
-        s.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-        let _ = s.write_all(
+        stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        let _ = stream.write_all(
             format!(
                 "GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
                 &self.url[7..]
@@ -205,18 +217,18 @@ impl Mainstay {
             .as_bytes(),
         );
         let mut reply = String::new();
-        let _ = s.read_to_string(&mut reply);
+        let _ = stream.read_to_string(&mut reply);
         reply.starts_with("HTTP/1.1 200")
     }
 
-    /// `kill -9` of the process, and only of it.
+    /// Sends `kill -9` to `up` only. The engines keep running.
     pub fn kill(&mut self) {
         let mut child = self.up.take().expect("up runs");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// Ends all of its processes at once.
+    /// Kills `up` and all other processes of the installation.
     pub fn cut_power(&mut self) {
         self.kill();
         self.end_processes();
@@ -226,26 +238,27 @@ impl Mainstay {
         self.up.is_some()
     }
 
-    /// Kills whatever works in the data directory.
+    /// Kills every process that uses the data directory.
     pub fn end_processes(&self) {
         until("everything has ended", || {
-            let all = self.processes();
-            for (pid, _) in &all {
+            let processes = self.processes();
+            for (pid, _) in &processes {
                 let _ = rustix::process::kill_process(
                     rustix::process::Pid::from_raw(*pid).unwrap(),
                     rustix::process::Signal::KILL,
                 );
             }
-            all.is_empty()
+            processes.is_empty()
         });
     }
 
-    /// Waits until `up` has ended by itself.
-    pub fn ended(&mut self) {
+    /// Waits until `up` exits by itself.
+    pub fn wait_for_exit(&mut self) {
         let mut up = self.up.take().expect("up runs");
         until("up has ended", || up.try_wait().unwrap().is_some());
     }
 
+    /// Returns the command line with `args`, logged in as the administrator.
     pub fn command(&self, args: &[&str]) -> Command {
         let token = std::fs::read_to_string(self.data().join("admin.token")).unwrap();
         let mut command = Command::new(binary());
@@ -257,45 +270,56 @@ impl Mainstay {
         command
     }
 
-    pub fn say(&self, args: &[&str]) -> Said {
-        said(self.command(args).args(["--output", "json"]).output().unwrap())
+    /// Runs a command with JSON output. The command may fail.
+    pub fn try_cli(&self, args: &[&str]) -> CommandOutput {
+        decode_output(self.command(args).args(["--output", "json"]).output().unwrap())
     }
 
-    /// The verb has to succeed.
+    /// Runs a command that must succeed, and returns its JSON output.
     pub fn cli(&self, args: &[&str]) -> Value {
-        let s = self.say(args);
-        assert_eq!(s.code, 0, "{args:?}: {} {}", s.err, s.log_hint(self));
-        if s.out.trim().is_empty() { Value::Null } else { s.json() }
+        let output = self.try_cli(args);
+        assert_eq!(output.code, 0, "{args:?}: {} {}", output.err, self.log_tail());
+        if output.out.trim().is_empty() { Value::Null } else { output.json() }
     }
 
     pub fn credentials(&self, cluster: &str) -> Credentials {
-        let c = self.cli(&["cluster", "credentials", cluster]);
-        let text = |k: &str| c[k].as_str().unwrap_or_default().to_string();
+        let shown = self.cli(&["cluster", "credentials", cluster]);
+        let text = |field: &str| shown[field].as_str().unwrap_or_default().to_string();
         Credentials {
             user: text("user"),
             password: text("password"),
             database: text("database"),
             host: text("host"),
-            port: c["port"].as_u64().unwrap() as u16,
+            port: shown["port"].as_u64().unwrap() as u16,
         }
     }
 
     pub fn psql(&self, cluster: &str, sql: &str) -> String {
-        let said = self.credentials(cluster).psql(sql);
-        assert_eq!(said.code, 0, "psql {sql}: {}", said.err);
-        said.out.trim().to_string()
+        let output = self.credentials(cluster).psql(sql);
+        assert_eq!(output.code, 0, "psql {sql}: {}", output.err);
+        output.out.trim().to_string()
     }
 
     pub fn redis(&self, cluster: &str, args: &[&str]) -> String {
-        let said = self.credentials(cluster).redis(args);
-        assert!(said.code == 0, "redis-cli {args:?}: {} {}", said.out, said.err);
-        assert!(!said.out.starts_with("ERR"), "redis-cli {args:?}: {} {}", said.out, said.err);
-        assert!(!said.out.contains("NOAUTH"), "redis-cli {args:?}: {} {}", said.out, said.err);
-        said.out.trim().to_string()
+        let output = self.credentials(cluster).redis(args);
+        assert!(output.code == 0, "redis-cli {args:?}: {} {}", output.out, output.err);
+        assert!(
+            !output.out.starts_with("ERR"),
+            "redis-cli {args:?}: {} {}",
+            output.out,
+            output.err
+        );
+        assert!(
+            !output.out.contains("NOAUTH"),
+            "redis-cli {args:?}: {} {}",
+            output.out,
+            output.err
+        );
+        output.out.trim().to_string()
     }
 
-    /// The Redis-family engine that is here: Valkey where there is one.
-    pub fn kv(&self) -> &'static str {
+    /// Returns `valkey` if that engine is available, and `redis` otherwise.
+    pub fn redis_engine(&self) -> &'static str {
         let engines = self.cli(&["engine", "list"]);
         let valkey = engines
             .as_array()
@@ -309,7 +333,8 @@ impl Mainstay {
         self.cli(&["cluster", "show", cluster])["nodes"].as_array().unwrap().clone()
     }
 
-    /// Pids of every process whose command line or working directory names this data directory.
+    /// Returns the ID and the command line of every process whose command line or working directory
+    /// contains the data directory.
     pub fn processes(&self) -> Vec<(i32, String)> {
         let needle = self.data().to_string_lossy().into_owned();
         let mut found = Vec::new();
@@ -317,29 +342,21 @@ impl Mainstay {
             let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
             let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
             let line = String::from_utf8_lossy(&line).replace('\0', " ");
-            let works_in = std::fs::read_link(entry.path().join("cwd")).unwrap_or_default();
-            if line.contains(&needle) || works_in.to_string_lossy().contains(&needle) {
+            let working_dir = std::fs::read_link(entry.path().join("cwd")).unwrap_or_default();
+            if line.contains(&needle) || working_dir.to_string_lossy().contains(&needle) {
                 found.push((pid, line));
             }
         }
         saw(found)
     }
 
-    /// What the data directory holds of nodes and of things on their way out.
-    pub fn remnants(&self) -> Vec<String> {
-        let list = |d: &str| -> Vec<String> {
-            let entries = std::fs::read_dir(self.data().join(d)).into_iter().flatten().flatten();
-            entries.map(|e| format!("{d}/{}", e.file_name().to_string_lossy())).collect()
+    /// Returns the entries of `nodes` and `tmp` in the data directory.
+    pub fn node_and_tmp_entries(&self) -> Vec<String> {
+        let list = |dir: &str| -> Vec<String> {
+            let entries = std::fs::read_dir(self.data().join(dir)).into_iter().flatten().flatten();
+            entries.map(|entry| format!("{dir}/{}", entry.file_name().to_string_lossy())).collect()
         };
         [list("nodes"), list("tmp")].concat()
-    }
-}
-
-impl Said {
-    fn log_hint(&self, m: &Mainstay) -> String {
-        let log = m.log();
-        let tail: Vec<&str> = log.lines().rev().take(15).collect();
-        format!("\nup.log:\n{}", tail.into_iter().rev().collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -362,14 +379,15 @@ impl Drop for Mainstay {
     }
 }
 
-pub fn said(output: Output) -> Said {
-    saw(Said {
+pub fn decode_output(output: Output) -> CommandOutput {
+    saw(CommandOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
     })
 }
 
+/// The login and the address of a database.
 #[derive(Clone)]
 pub struct Credentials {
     pub user: String,
@@ -381,8 +399,8 @@ pub struct Credentials {
 
 impl Credentials {
     pub fn psql_command(&self) -> Command {
-        let mut c = Command::new("psql");
-        c.args([
+        let mut command = Command::new("psql");
+        command.args([
             "-h",
             &self.host,
             "-p",
@@ -395,18 +413,21 @@ impl Credentials {
             "-v",
             "ON_ERROR_STOP=1",
         ]);
-        c.env("PGPASSWORD", &self.password).env("PGCONNECT_TIMEOUT", "12");
-        c
+        command.env("PGPASSWORD", &self.password).env("PGCONNECT_TIMEOUT", "12");
+        command
     }
-    pub fn psql(&self, sql: &str) -> Said {
-        said(self.psql_command().args(["-c", sql]).stdin(Stdio::null()).output().unwrap())
+
+    pub fn psql(&self, sql: &str) -> CommandOutput {
+        decode_output(self.psql_command().args(["-c", sql]).stdin(Stdio::null()).output().unwrap())
     }
+
     pub fn session(&self) -> Session {
-        Session::of(self.psql_command())
+        Session::spawn(self.psql_command())
     }
-    pub fn redis(&self, args: &[&str]) -> Said {
-        let mut c = Command::new("redis-cli");
-        c.args([
+
+    pub fn redis(&self, args: &[&str]) -> CommandOutput {
+        let mut command = Command::new("redis-cli");
+        command.args([
             "-h",
             &self.host,
             "-p",
@@ -415,19 +436,19 @@ impl Credentials {
             "--user",
             &self.user,
         ]);
-        c.env("REDISCLI_AUTH", &self.password).args(args);
-        said(c.stdin(Stdio::null()).output().unwrap())
+        command.env("REDISCLI_AUTH", &self.password).args(args);
+        decode_output(command.stdin(Stdio::null()).output().unwrap())
     }
 }
 
+/// An engine's own client process, which gets its statements line by line.
 pub struct Session {
     child: Child,
     out: BufReader<std::process::ChildStdout>,
 }
 
 impl Session {
-    /// An engine's own client that is fed line by line.
-    pub fn of(mut client: Command) -> Session {
+    pub fn spawn(mut client: Command) -> Session {
         let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
         Session { child, out }
@@ -437,8 +458,8 @@ impl Session {
         rustix::process::Pid::from_child(&self.child)
     }
 
-    /// One line of answer, or `None` when the session has ended.
-    pub fn ask(&mut self, sql: &str) -> Option<String> {
+    /// Runs a statement, and returns one line of its result, or `None` if the session has ended.
+    pub fn query(&mut self, sql: &str) -> Option<String> {
         let stdin = self.child.stdin.as_mut()?;
         writeln!(stdin, "{sql};").and_then(|()| stdin.flush()).ok()?;
         let mut line = String::new();
@@ -454,8 +475,8 @@ impl Drop for Session {
     }
 }
 
-/// Runs `write(n)` one after the other until stopped, and keeps what was acknowledged. A write that
-/// was not acknowledged may or may not be there: it is not counted.
+/// A thread that calls `write(n)` for n = 0, 1, 2 and so on, and records the acknowledged numbers.
+/// A write that was not acknowledged may or may not be stored, and is not counted.
 pub struct Load {
     stop: Arc<AtomicBool>,
     count: Arc<AtomicUsize>,
@@ -487,11 +508,14 @@ impl Load {
         });
         Load { stop, count, thread }
     }
-    /// Waits until so many further writes are acknowledged.
-    pub fn more(&self, writes: usize) {
+
+    /// Waits until `writes` further writes are acknowledged.
+    pub fn wait_for_writes(&self, writes: usize) {
         let wanted = self.count.load(Ordering::Relaxed) + writes;
         until("writes are acknowledged", || saw(self.count.load(Ordering::Relaxed)) >= wanted);
     }
+
+    /// Stops the load, and returns the acknowledged numbers.
     pub fn end(self) -> Vec<u64> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap()
@@ -499,12 +523,12 @@ impl Load {
 }
 
 /// Inserts through the endpoint into `w(n)`, reconnecting whenever the session ends.
-pub fn sql_load(c: Credentials) -> Load {
+pub fn sql_load(login: Credentials) -> Load {
     let mut session = None;
     Load::start(move |n| {
-        let s = session.get_or_insert_with(|| c.session());
-        let acked = s.ask(&format!("insert into w values ({n}) returning n")).as_deref()
-            == Some(n.to_string().as_str());
+        let connected = session.get_or_insert_with(|| login.session());
+        let reply = connected.query(&format!("insert into w values ({n}) returning n"));
+        let acked = reply == Some(n.to_string());
         if !acked {
             session = None;
         }
@@ -518,25 +542,29 @@ pub struct Resp {
 }
 
 impl Resp {
-    /// Not logged in.
-    pub fn unknown(c: &Credentials) -> std::io::Result<Self> {
-        let stream = TcpStream::connect((c.host.as_str(), c.port))?;
+    /// Connects without logging in.
+    pub fn connect_anonymously(login: &Credentials) -> std::io::Result<Self> {
+        let stream = TcpStream::connect((login.host.as_str(), login.port))?;
         stream.set_read_timeout(Some(Duration::from_secs(15)))?;
         Ok(Resp { stream: BufReader::new(stream) })
     }
-    pub fn connect(c: &Credentials) -> std::io::Result<Self> {
-        let mut r = Resp::unknown(c)?;
-        let reply = r.call(&["AUTH", &c.user, &c.password])?;
-        if reply == "+OK" { Ok(r) } else { Err(std::io::Error::other(reply)) }
+
+    pub fn connect(login: &Credentials) -> std::io::Result<Self> {
+        let mut session = Resp::connect_anonymously(login)?;
+        let reply = session.call(&["AUTH", &login.user, &login.password])?;
+        if reply == "+OK" { Ok(session) } else { Err(std::io::Error::other(reply)) }
     }
+
+    /// Sends a command, and returns the first line of its reply.
     pub fn call(&mut self, parts: &[&str]) -> std::io::Result<String> {
-        let mut out = format!("*{}\r\n", parts.len());
-        for p in parts {
-            out.push_str(&format!("${}\r\n{p}\r\n", p.len()));
+        let mut request = format!("*{}\r\n", parts.len());
+        for part in parts {
+            request.push_str(&format!("${}\r\n{part}\r\n", part.len()));
         }
-        self.stream.get_mut().write_all(out.as_bytes())?;
+        self.stream.get_mut().write_all(request.as_bytes())?;
         self.line()
     }
+
     pub fn line(&mut self) -> std::io::Result<String> {
         let mut line = String::new();
         if self.stream.read_line(&mut line)? == 0 {
@@ -546,19 +574,21 @@ impl Resp {
     }
 }
 
-pub fn redis_load(c: Credentials) -> Load {
-    Load::start(redis_writer(c))
+pub fn redis_load(login: Credentials) -> Load {
+    Load::start(redis_writer(login))
 }
 
-/// Sets `w:n`, reconnecting whenever the session ends, and says whether that was acknowledged.
-fn redis_writer(c: Credentials) -> impl FnMut(u64) -> bool + Send + 'static {
+/// Returns a writer that sets `w:n` and returns whether that was acknowledged. It reconnects
+/// whenever the session ends.
+fn redis_writer(login: Credentials) -> impl FnMut(u64) -> bool + Send + 'static {
     let mut session: Option<Resp> = None;
     move |n| {
         if session.is_none() {
-            session = Resp::connect(&c).ok();
+            session = Resp::connect(&login).ok();
         }
-        let Some(s) = session.as_mut() else { return false };
-        let acked = s.call(&["SET", &format!("w:{n}"), "1"]).is_ok_and(|r| r == "+OK");
+        let Some(connected) = session.as_mut() else { return false };
+        let acked =
+            connected.call(&["SET", &format!("w:{n}"), "1"]).is_ok_and(|reply| reply == "+OK");
         if !acked {
             session = None;
         }
@@ -566,8 +596,8 @@ fn redis_writer(c: Credentials) -> impl FnMut(u64) -> bool + Send + 'static {
     }
 }
 
-/// Where `scripts/fetch.sh` has unpacked the engine. If it has not, the engine is reported as
-/// missing.
+/// Returns the directory in which `scripts/fetch.sh` has unpacked the engine, or reports the engine
+/// as missing.
 pub fn unpacked_dir(engine: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(engine);
     let Ok(dir) = dir.canonicalize() else {
@@ -579,18 +609,18 @@ pub fn unpacked_dir(engine: &str) -> Option<PathBuf> {
     Some(dir)
 }
 
-/// Ends everything at once and removes the whole data directory, as a lost disk would.
-pub fn lose(m: &mut Mainstay) {
+/// Kills all processes and deletes the data directory, as if the disk were lost.
+pub fn lose_data_dir(m: &mut Mainstay) {
     m.cut_power();
     std::fs::remove_dir_all(m.data()).unwrap();
 }
 
-/// Files below `dir`, recursively.
+/// Returns all files below `dir`, recursively.
 pub fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut out = Vec::new();
+    let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
-        if path.is_dir() { out.extend(files(&path)) } else { out.push(path) }
+        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
     }
-    out
+    found
 }

@@ -1,6 +1,6 @@
-//! Pebble, a small ACME server, on loopback. Its DNS server leads every name to 127.0.0.1.
+//! Pebble, a small ACME server, on loopback. Its DNS server resolves every name to 127.0.0.1.
 
-use crate::support::said;
+use crate::support::decode_output;
 use mainstay_testkit::{missing, reserve_port, until};
 use serde_json::json;
 use std::{
@@ -27,15 +27,16 @@ pub fn is_installed() -> bool {
 }
 
 pub struct Pebble {
+    /// The URL of the ACME directory.
     pub directory: String,
-    /// Where Pebble looks for the answer to an HTTP challenge.
+    /// The port at which Pebble validates HTTP challenges.
     pub http_port: u16,
     _servers: [Server; 2],
     dir: TempDir,
 }
 
 impl Pebble {
-    /// Pebble looks for the answer to a TLS challenge at `tls_port`.
+    /// Starts Pebble, which validates TLS challenges at `tls_port`.
     pub fn start(tls_port: u16, lifetime_seconds: u64) -> Pebble {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str| dir.path().join(name);
@@ -89,7 +90,7 @@ impl Pebble {
             .arg(format!("https://{management}/roots/0"))
             .arg("--output")
             .arg(file("root.pem"));
-        let downloaded = said(download.output().unwrap());
+        let downloaded = decode_output(download.output().unwrap());
         assert_eq!(downloaded.code, 0, "{downloaded:?}");
         Pebble { directory: format!("https://{acme}/dir"), http_port, _servers: servers, dir }
     }
@@ -104,7 +105,7 @@ impl Pebble {
         self.dir.path().join("root.pem")
     }
 
-    /// How many orders Pebble was asked for, including those that it refused.
+    /// Returns the number of orders that Pebble has received, including those that it refused.
     pub fn orders(&self) -> usize {
         std::fs::read_to_string(self.dir.path().join("pebble.log"))
             .unwrap()

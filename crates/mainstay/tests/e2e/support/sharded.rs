@@ -1,7 +1,7 @@
-//! What the tests of shards share: clients that follow redirections, and the shards as Mainstay
+//! Helpers for the tests of shards: clients that follow redirections, and the shards as Mainstay
 //! shows them.
 
-use crate::support::{Credentials, Load, Mainstay, Resp, Session, clients::project};
+use crate::support::{Credentials, Load, Mainstay, Resp, Session, clients::repository_root};
 use mainstay_testkit::until;
 use rustix::process::Pid;
 use serde_json::Value;
@@ -29,6 +29,7 @@ pub fn shards(m: &Mainstay, cluster: &str) -> Vec<Value> {
     m.cli(&["cluster", "shards", cluster]).as_array().unwrap().clone()
 }
 
+/// Returns the name of the primary of a shard. Shards are numbered from 1.
 pub fn primary(m: &Mainstay, shard: usize) -> String {
     shards(m, NAME)[shard - 1]["primary"].as_str().unwrap().into()
 }
@@ -51,13 +52,15 @@ pub fn node(m: &Mainstay, name: &str) -> Value {
 }
 
 pub fn pid(m: &Mainstay, name: &str) -> Pid {
-    let listens =
+    let listen_address =
         format!("{}:{}", node(m, name)["address"].as_str().unwrap(), node(m, name)["port"]);
-    Pid::from_raw(m.processes().into_iter().find(|(_, line)| line.contains(&listens)).unwrap().0)
-        .unwrap()
+    Pid::from_raw(
+        m.processes().into_iter().find(|(_, line)| line.contains(&listen_address)).unwrap().0,
+    )
+    .unwrap()
 }
 
-/// A session with one node, through its endpoint.
+/// Opens a session with one node, through its endpoint.
 pub fn session(m: &Mainstay, name: &str) -> Resp {
     Resp::connect(&Credentials {
         port: node(m, name)["port"].as_u64().unwrap() as u16,
@@ -66,12 +69,12 @@ pub fn session(m: &Mainstay, name: &str) -> Resp {
     .unwrap()
 }
 
-pub fn size(session: &mut Resp) -> u64 {
+pub fn key_count(session: &mut Resp) -> u64 {
     session.call(&["DBSIZE"]).unwrap()[1..].parse().unwrap()
 }
 
-/// A library's client, with verified TLS or without.
-pub fn library(
+/// Returns a function that starts the client library `program`, with verified TLS or without TLS.
+pub fn library_client(
     m: &Mainstay,
     program: &str,
     with_tls: bool,
@@ -80,78 +83,82 @@ pub fn library(
         .as_str()
         .unwrap()
         .to_string();
-    let program = project().join(program);
+    let program = repository_root().join(program);
     let ca = with_tls.then(|| m.data().join("tls/ca.pem"));
     move || {
         let mut client = Command::new(&program);
         client.env("CLIENT_URL", &url).envs(ca.iter().map(|ca| ("CLIENT_CA", ca)));
-        Session::of(client)
+        Session::spawn(client)
     }
 }
 
-/// Sets `PREFIX:n` with one client for all the time: a library that gives up fails the test.
+/// Starts a load that sets `PREFIX:n` through a single client, so that a library that gives up
+/// fails the test.
 pub fn load(m: &Mainstay, program: &str, prefix: &'static str, with_tls: bool) -> Load {
-    let mut session = library(m, program, with_tls)();
+    let mut session = library_client(m, program, with_tls)();
     let load = Load::start(move |n| {
         session
-            .ask(&format!("SET {prefix}:{n} {n}"))
+            .query(&format!("SET {prefix}:{n} {n}"))
             .expect("the client has ended")
             .starts_with("ok")
     });
-    load.more(20);
+    load.wait_for_writes(20);
     load
 }
 
-/// Follows `MOVED` and `ASK`. It is much faster than the libraries.
-pub struct Follower {
+/// A Redis Cluster client that follows `MOVED` and `ASK`. It is much faster than the libraries.
+pub struct ClusterClient {
     login: Credentials,
     sessions: HashMap<String, Resp>,
 }
 
-impl Follower {
-    pub fn of(m: &Mainstay, cluster: &str) -> Follower {
-        Follower::with(m.credentials(cluster))
+impl ClusterClient {
+    pub fn for_cluster(m: &Mainstay, cluster: &str) -> ClusterClient {
+        ClusterClient::new(m.credentials(cluster))
     }
 
-    pub fn with(login: Credentials) -> Follower {
-        Follower { login, sessions: HashMap::new() }
+    pub fn new(login: Credentials) -> ClusterClient {
+        ClusterClient { login, sessions: HashMap::new() }
     }
 
-    /// The first line of the reply, or the text of a string.
+    /// Sends a command, and returns the value of a bulk string, or else the first line of the
+    /// reply.
     pub fn try_call(&mut self, command: &[&str]) -> io::Result<String> {
-        let mut at = format!("{}:{}", self.login.host, self.login.port);
+        let mut address = format!("{}:{}", self.login.host, self.login.port);
         let mut is_asking = false;
         loop {
-            let (host, port) = at.rsplit_once(':').unwrap();
+            let (host, port) = address.rsplit_once(':').unwrap();
             let login = Credentials {
                 host: host.into(),
                 port: port.parse().unwrap(),
                 ..self.login.clone()
             };
             let mut session =
-                self.sessions.remove(&at).map_or_else(|| Resp::connect(&login), Ok)?;
+                self.sessions.remove(&address).map_or_else(|| Resp::connect(&login), Ok)?;
             if is_asking {
                 session.call(&["ASKING"])?;
             }
             let reply = session.call(command)?;
             let reply =
                 if reply.starts_with('$') && reply != "$-1" { session.line()? } else { reply };
-            self.sessions.insert(at, session);
+            self.sessions.insert(address, session);
             let ["-MOVED" | "-ASK", _, next] = reply.split(' ').collect::<Vec<_>>()[..] else {
                 return Ok(reply);
             };
-            (at, is_asking) = (next.into(), reply.starts_with("-ASK"));
+            address = next.into();
+            is_asking = reply.starts_with("-ASK");
         }
     }
 
+    /// Sends a command, and retries while the cluster is unreachable or down.
     pub fn call(&mut self, command: &[&str]) -> String {
         until("the cluster answers", || {
             self.try_call(command).ok().filter(|reply| !reply.starts_with("-CLUSTERDOWN"))
         })
     }
 
-    /// Sets so many keys in the slot of `tag`. A single script could take so long that a replica
-    /// takes over.
+    /// Sets `keys` keys in the slot of `tag`. It works in batches, because a single script could
+    /// take so long that a replica takes over.
     pub fn fill(&mut self, tag: &str, keys: u64) {
         let script = "for n = tonumber(ARGV[1]), tonumber(ARGV[2]) do redis.call('SET', KEYS[1] .. n, n) end return 'filled'";
         for first in (1..=keys).step_by(5000) {
@@ -170,8 +177,10 @@ impl Follower {
         }
     }
 
+    /// Asserts that `written` is not empty, and that the key `PREFIX:n` has the value `n` for each
+    /// of its numbers.
     #[track_caller]
-    pub fn has(&mut self, prefix: &str, written: &[u64]) {
+    pub fn assert_contains(&mut self, prefix: &str, written: &[u64]) {
         let lost: Vec<_> = written
             .iter()
             .filter(|n| self.call(&["GET", &format!("{prefix}:{n}")]) != n.to_string())

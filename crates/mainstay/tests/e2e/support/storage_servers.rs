@@ -1,7 +1,7 @@
 //! Storage servers for tests: an S3 server behind a proxy that can cut connections, and an OpenSSH
 //! server for Borg and SFTP. Both listen on loopback and stop when the test ends.
 
-use crate::support::{Said, said};
+use crate::support::{CommandOutput, decode_output};
 use mainstay_testkit::servers::{Moto, SshServer};
 use std::{
     io::Write,
@@ -18,11 +18,11 @@ pub const ACCESS: &str = "AKIAEXAMPLE";
 pub const SECRET: &str = "a/secret+access=key-of-the-end-to-end-suite";
 const BUCKET: &str = "backups";
 
-/// A bucket of moto's S3 server. What it holds is in its memory, so it is the way to it that
-/// breaks.
+/// A bucket on moto's S3 server. The server keeps its objects in memory, so an outage is simulated
+/// by a proxy in front of it.
 pub struct Bucket {
     server: Moto,
-    door: Door,
+    proxy: Proxy,
     secret: PathBuf,
 }
 
@@ -32,28 +32,29 @@ impl Bucket {
         server.bucket(BUCKET, false);
         let secret = dir.join("s3-secret");
         std::fs::write(&secret, SECRET).unwrap();
-        Some(Bucket { door: Door::open(server.address), server, secret })
+        Some(Bucket { proxy: Proxy::start(server.address), server, secret })
     }
 
-    pub fn shut(&self) {
-        self.door.shut.store(true, Ordering::SeqCst);
-        for stream in self.door.passing.lock().unwrap().drain(..) {
+    /// Cuts all connections, and closes new ones until [`Bucket::unblock`].
+    pub fn block(&self) {
+        self.proxy.is_blocked.store(true, Ordering::SeqCst);
+        for stream in self.proxy.connections.lock().unwrap().drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
-    pub fn reopen(&self) {
-        self.door.shut.store(false, Ordering::SeqCst);
+    pub fn unblock(&self) {
+        self.proxy.is_blocked.store(false, Ordering::SeqCst);
     }
 
-    /// Uploads in parts that were begun and neither ended nor aborted.
+    /// Returns the number of multipart uploads that were neither completed nor aborted.
     pub fn unfinished_uploads(&self) -> usize {
         self.server.ask("GET", &format!("{BUCKET}?uploads")).matches("<UploadId>").count()
     }
 
-    /// The flags of `storage add` and of `recover`.
+    /// Returns the flags of `storage add` and of `recover`.
     pub fn flags(&self) -> Vec<String> {
-        let endpoint = format!("http://{}", self.door.address);
+        let endpoint = format!("http://{}", self.proxy.address);
         let secret = self.secret.display().to_string();
         [
             "--kind",
@@ -76,57 +77,59 @@ impl Bucket {
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        self.door.end();
+        self.proxy.stop();
     }
 }
 
-/// Passes bytes on, or, shut, lets nobody in.
-struct Door {
+/// A TCP proxy that closes every new connection while it is blocked.
+struct Proxy {
     address: SocketAddr,
-    shut: Arc<AtomicBool>,
-    over: Arc<AtomicBool>,
-    passing: Arc<Mutex<Vec<TcpStream>>>,
+    is_blocked: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
+    connections: Arc<Mutex<Vec<TcpStream>>>,
 }
 
-impl Door {
-    fn open(to: SocketAddr) -> Door {
+impl Proxy {
+    fn start(target: SocketAddr) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let door = Door {
+        let proxy = Proxy {
             address: listener.local_addr().unwrap(),
-            shut: Arc::default(),
-            over: Arc::default(),
-            passing: Arc::default(),
+            is_blocked: Arc::default(),
+            is_stopped: Arc::default(),
+            connections: Arc::default(),
         };
-        let shut = door.shut.clone();
-        let over = door.over.clone();
-        let passing = door.passing.clone();
+        let is_blocked = proxy.is_blocked.clone();
+        let is_stopped = proxy.is_stopped.clone();
+        let connections = proxy.connections.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if over.load(Ordering::SeqCst) {
+                if is_stopped.load(Ordering::SeqCst) {
                     return;
                 }
-                if !shut.load(Ordering::SeqCst)
-                    && let Ok(beyond) = TcpStream::connect(to)
+                if !is_blocked.load(Ordering::SeqCst)
+                    && let Ok(upstream) = TcpStream::connect(target)
                 {
-                    passing
+                    connections
                         .lock()
                         .unwrap()
-                        .extend([stream.try_clone().unwrap(), beyond.try_clone().unwrap()]);
-                    pass(stream, beyond);
+                        .extend([stream.try_clone().unwrap(), upstream.try_clone().unwrap()]);
+                    forward(stream, upstream);
                 }
             }
         });
-        door
+        proxy
     }
 
-    fn end(&self) {
-        self.over.store(true, Ordering::SeqCst);
+    fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
         let _ = TcpStream::connect(self.address);
     }
 }
 
-fn pass(one: TcpStream, other: TcpStream) {
-    for (mut from, mut to) in [(one.try_clone().unwrap(), other.try_clone().unwrap()), (other, one)]
+/// Copies bytes in both directions until one side closes.
+fn forward(client: TcpStream, upstream: TcpStream) {
+    for (mut from, mut to) in
+        [(client.try_clone().unwrap(), upstream.try_clone().unwrap()), (upstream, client)]
     {
         std::thread::spawn(move || {
             let _ = std::io::copy(&mut from, &mut to);
@@ -136,11 +139,12 @@ fn pass(one: TcpStream, other: TcpStream) {
     }
 }
 
-/// An OpenSSH server where one key leads to `borg serve`, another to SFTP.
+/// An OpenSSH server with one key for `borg serve` and another for SFTP.
 pub struct SshHost(SshServer);
 
 impl SshHost {
-    /// `None` where it cannot be had; that is said.
+    /// Starts the server. If Borg or OpenSSH is not installed, it is reported as missing and `None`
+    /// is returned.
     pub fn start() -> Option<SshHost> {
         if !Path::new("/usr/bin/borg").exists() {
             mainstay_testkit::missing("Borg over ssh: no borg on this machine");
@@ -204,14 +208,15 @@ impl SshHost {
         .collect()
     }
 
-    /// What a person puts where a printed command says `SSH_KEY_FILE`.
+    /// Returns the text that replaces `SSH_KEY_FILE` in a printed command.
     pub fn identity(&self, key: &str) -> String {
         format!("{} -o UserKnownHostsFile={}", self.0.file(key), self.0.file("known_hosts"))
     }
 }
 
-/// A person's shell, with a home of its own and what they type. They do not wait for ever.
-pub fn by_hand(home: &Path, commands: &[String], typed: &str) -> Said {
+/// Runs commands in a shell as a user would, with its own home, `input` on standard input, and a
+/// timeout of five minutes.
+pub fn run_in_shell(home: &Path, commands: &[String], input: &str) -> CommandOutput {
     std::fs::create_dir_all(home).unwrap();
     let mut shell = Command::new("timeout");
     shell
@@ -225,6 +230,6 @@ pub fn by_hand(home: &Path, commands: &[String], typed: &str) -> Said {
     }
     let mut child =
         shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let _ = child.stdin.take().unwrap().write_all(format!("{typed}\n").as_bytes());
-    said(child.wait_with_output().unwrap())
+    let _ = child.stdin.take().unwrap().write_all(format!("{input}\n").as_bytes());
+    decode_output(child.wait_with_output().unwrap())
 }

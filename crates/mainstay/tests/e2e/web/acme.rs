@@ -2,9 +2,9 @@
 //! flag, always with a directory on loopback.
 
 use crate::support::{
-    Mainstay, Said, binary,
+    CommandOutput, Mainstay, binary, decode_output,
     pebble::{self, FORBIDDEN_NAME, Pebble, curl, free_port},
-    said, test_flags,
+    test_flags,
 };
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
@@ -51,8 +51,8 @@ fn restart(m: &mut Mainstay, pebble: &Pebble, public_url: &str, http_port: Optio
     });
 }
 
-fn local(m: &Mainstay, args: &[&str]) -> Said {
-    said(
+fn local(m: &Mainstay, args: &[&str]) -> CommandOutput {
+    decode_output(
         Command::new(binary())
             .arg("--data-dir")
             .arg(m.data())
@@ -73,7 +73,7 @@ fn audit_count(m: &Mainstay, action: &str) -> usize {
 }
 
 /// The certificates with which `url` is served at `port`, if they lead to `root`.
-fn chain(url: &str, port: u16, root: &Path) -> Result<String, Said> {
+fn chain(url: &str, port: u16, root: &Path) -> Result<String, CommandOutput> {
     let mut request = curl();
     request.args([
         "--connect-to",
@@ -83,8 +83,9 @@ fn chain(url: &str, port: u16, root: &Path) -> Result<String, Said> {
         "--write-out",
         "%{certs}",
     ]);
-    let answer =
-        said(request.arg("--cacert").arg(root).arg(format!("{url}/healthz")).output().unwrap());
+    let answer = decode_output(
+        request.arg("--cacert").arg(root).arg(format!("{url}/healthz")).output().unwrap(),
+    );
     if answer.code != 0 {
         return Err(answer);
     }

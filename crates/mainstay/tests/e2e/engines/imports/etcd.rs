@@ -3,7 +3,7 @@
 
 use crate::support::{
     Credentials,
-    clients::{change, etcdctl, project, runs},
+    clients::{etcdctl, repository_root, run_when_unlocked, wait_until_running},
     import_steps::{Import, PASSWORD, Server},
 };
 use mainstay_testkit::{reserve_port, until};
@@ -37,7 +37,7 @@ fn content(login: &Credentials) -> Vec<[Value; 3]> {
 fn start_source(dir: &Path) -> (Server, Credentials) {
     let port = reserve_port([127, 0, 0, 1]);
     let peer = format!("http://127.0.0.1:{}", reserve_port([127, 0, 0, 1]));
-    let mut command = Command::new(project().join(".deps/etcd/usr/bin/etcd"));
+    let mut command = Command::new(repository_root().join(".deps/etcd/usr/bin/etcd"));
     command.arg("--data-dir").arg(dir.join("old")).args([
         format!("--listen-client-urls=http://127.0.0.1:{port}"),
         format!("--advertise-client-urls=http://127.0.0.1:{port}"),
@@ -82,24 +82,24 @@ fn keys_are_imported_and_survive_the_machine() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, old) = start_source(dir.path());
     let from = format!("etcd://root@127.0.0.1:{}", old.port);
-    import.refuses_wrong_logins("etcd://root", old.port);
-    import.is_interrupted(&from, || drop(ask(&old, &["put", "/web/title", "second"])));
+    import.assert_refuses_wrong_logins("etcd://root", old.port);
+    import.assert_interruption_is_safe(&from, || drop(ask(&old, &["put", "/web/title", "second"])));
     let original = content(&old);
     assert_eq!(original.len() as u64, ALL_KEYS);
 
-    let done = import.succeeds(&from);
+    let done = import.assert_succeeds(&from);
     assert_eq!(done["rows"], ALL_KEYS, "{done}");
     for word in ["legacy", "revisions", "leases of 1 key"] {
         assert!(done["notes"].to_string().contains(word), "{word}: {done}");
     }
     let new = import.m.credentials("new");
     assert_eq!(content(&new), original);
-    runs(&import.m, "new", 3);
+    wait_until_running(&import.m, "new", 3);
     let web = import.add_user("/web/");
     assert_limited(&web);
 
-    import.loses_the_machine();
-    runs(&import.m, "new", 3);
+    import.lose_and_recover_machine();
+    wait_until_running(&import.m, "new", 3);
     assert_eq!(content(&new), original);
     assert_limited(&web);
     assert_eq!(content(&old), original);
@@ -118,14 +118,14 @@ fn a_snapshot_is_loaded_unless_it_is_damaged_or_too_large() {
     let whole = dir.path().join("whole.db");
     ask(&old, &["snapshot", "save", whole.to_str().unwrap()]);
     let load = |file: &Path| {
-        m.say(&["migration", "start", "new", "--yes", "--file", file.to_str().unwrap()])
+        m.try_cli(&["migration", "start", "new", "--yes", "--file", file.to_str().unwrap()])
     };
     let set_quota = |size: &str| {
         // etcd measures its size only every 100 ms, so one request has to exceed the quota.
         let request = "--set=max-request-bytes=10MB";
         let quota = format!("--set=quota-backend-bytes={size}");
-        change(m, &["cluster", "settings", "new", request, &quota, "--yes"]);
-        change(m, &["cluster", "restart", "new", "--yes"]);
+        run_when_unlocked(m, &["cluster", "settings", "new", request, &quota, "--yes"]);
+        run_when_unlocked(m, &["cluster", "restart", "new", "--yes"]);
     };
 
     let mut bytes = std::fs::read(&whole).unwrap();

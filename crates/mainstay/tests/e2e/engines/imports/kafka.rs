@@ -3,8 +3,8 @@
 
 use crate::support::{
     Mainstay, binary,
-    clients::{Client, change, kafka, runs, with},
-    files, lose, said, unpacked_dir,
+    clients::{Client, kafka, run_when_unlocked, start_with_engine, wait_until_running},
+    decode_output, files, lose_data_dir, unpacked_dir,
 };
 use mainstay_testkit::{reserve_port, saw, until};
 use std::{
@@ -94,7 +94,7 @@ log.retention.ms=-1
             "--config=server.properties",
         ]);
         format.args(["--add-scram", &format!("SCRAM-SHA-512=[name=old,password={PASSWORD}]")]);
-        let formatted = said(format.output().unwrap());
+        let formatted = decode_output(format.output().unwrap());
         assert_eq!(formatted.code, 0, "{formatted:?}");
         let log = File::create(dir.path().join("log")).unwrap();
         let mut server = java("kafka.Kafka");
@@ -106,7 +106,7 @@ log.retention.ms=-1
         self.dir.path().join(name).display().to_string()
     }
 
-    fn ask(&self, commands: &[&str]) -> Option<String> {
+    fn query(&self, commands: &[&str]) -> Option<String> {
         kafka(&format!("kafka://old:{PASSWORD}@127.0.0.1:{}", self.sasl), None, commands)
     }
 
@@ -114,9 +114,10 @@ log.retention.ms=-1
         until("the outside broker serves", || {
             let log = std::fs::read_to_string(self.file("log")).unwrap();
             assert_eq!(self.process.try_wait().unwrap(), None, "{log}");
-            TcpStream::connect(("127.0.0.1", self.sasl)).is_ok() && self.ask(&["topics"]).is_some()
+            TcpStream::connect(("127.0.0.1", self.sasl)).is_ok()
+                && self.query(&["topics"]).is_some()
         });
-        let filled = self.ask(&[
+        let filled = self.query(&[
             "declare shop.users 1 cleanup.policy=compact segment.ms=1000 \
              min.cleanable.dirty.ratio=0.01",
             "publish shop.users a a",
@@ -140,9 +141,9 @@ log.retention.ms=-1
         assert!(filled.is_some(), "the client's error is above");
         // Kafka compacts a segment only after a later message has closed it.
         std::thread::sleep(std::time::Duration::from_millis(1100));
-        assert!(self.ask(&["publish shop.users z"]).is_some());
+        assert!(self.query(&["publish shop.users z"]).is_some());
         until("the source has compacted", || {
-            saw(self.ask(&["offsets shop.users"])).as_deref() == Some("1:a 2:z")
+            saw(self.query(&["offsets shop.users"])).as_deref() == Some("1:a 2:z")
         });
     }
 }
@@ -171,7 +172,7 @@ fn mirror_makers(m: &Mainstay) -> Vec<i32> {
 }
 
 fn assert_refused(m: &Mainstay, url: &str, more: &[&str], reason: &str) {
-    let checked = m.say(&[&["migration", "check", "shop", "--from", url][..], more].concat());
+    let checked = m.try_cli(&[&["migration", "check", "shop", "--from", url][..], more].concat());
     assert_eq!(checked.code, 1, "{url}: {checked:?}");
     assert!(checked.out.contains(reason), "{url}: {checked:?}");
 }
@@ -198,7 +199,7 @@ fn logins_are_checked(m: &Mainstay, old: &OutsideBroker) {
 fn start_import(m: &Mainstay, old: &OutsideBroker, url: &str, more: &[&str]) -> i32 {
     let password = old.file("right");
     let start = ["migration", "start", "shop", "--yes", "--no-wait", "--from", url];
-    change(m, &[&start[..], &["--password-file", password.as_str()], more].concat());
+    run_when_unlocked(m, &[&start[..], &["--password-file", password.as_str()], more].concat());
     until("MirrorMaker runs", || {
         let shown = m.cli(&["migration", "show", "shop"]);
         assert!(shown["finished_at"].is_null(), "{shown}");
@@ -212,7 +213,7 @@ fn a_cancelled_import_leaves_nothing(m: &Mainstay, old: &OutsideBroker) {
     let cancelled = m.cli(&["migration", "cancel", "shop"]);
     assert_eq!(cancelled["status"], "cancelled", "{cancelled}");
     until("MirrorMaker has ended", || mirror_makers(m).is_empty());
-    assert_eq!(Client::of(m, "shop").kafka(&["topics"]).as_deref(), Some(""));
+    assert_eq!(Client::for_cluster(m, "shop").kafka(&["topics"]).as_deref(), Some(""));
 }
 
 fn an_import_survives_a_kill(m: &mut Mainstay, old: &OutsideBroker) {
@@ -222,7 +223,7 @@ fn an_import_survives_a_kill(m: &mut Mainstay, old: &OutsideBroker) {
     m.up();
     until("the leftover MirrorMaker has ended", || !mirror_makers(m).contains(&first));
     let ended = until("the migration has ended", || {
-        let shown = saw(m.say(&["migration", "show", "shop"]).json());
+        let shown = saw(m.try_cli(&["migration", "show", "shop"]).json());
         (!shown["finished_at"].is_null()).then_some(shown)
     });
     assert_eq!(ended["status"], "succeeded", "{ended}");
@@ -243,7 +244,7 @@ fn an_import_survives_a_kill(m: &mut Mainstay, old: &OutsideBroker) {
 }
 
 fn assert_imported(m: &Mainstay, expected: &[String]) {
-    let shop = Client::of(m, "shop");
+    let shop = Client::for_cluster(m, "shop");
     assert_eq!(content(|commands| shop.kafka(commands)), expected);
     for (question, answer) in [
         ("offsets shop.orders", "0:b 1:c 2:d"),
@@ -257,7 +258,7 @@ fn assert_imported(m: &Mainstay, expected: &[String]) {
 }
 
 fn assert_limited(m: &Mainstay, password: &str) {
-    let mut reader = Client::of(m, "shop");
+    let mut reader = Client::for_cluster(m, "shop");
     reader.login.user = "reader".into();
     reader.login.password = password.into();
     assert_eq!(reader.kafka(&["read shop.orders"]).as_deref(), Some("b c d"));
@@ -270,7 +271,7 @@ fn assert_limited(m: &Mainstay, password: &str) {
 fn an_imported_kafka_survives_the_loss_of_its_machine() {
     let Some(_client_library) = unpacked_dir("kafka") else { return };
     let Some(installation) = unpacked_dir("kafka43") else { return };
-    let Some(mut m) = with("kafka43") else { return };
+    let Some(mut m) = start_with_engine("kafka43") else { return };
     let mut old = OutsideBroker::start(&installation);
     let cloud = m.dir.join("cloud").display().to_string();
     let kit = m.dir.join("control-plane.kit").display().to_string();
@@ -279,22 +280,22 @@ fn an_imported_kafka_survives_the_loss_of_its_machine() {
     m.cli(&["storage", "use", "cloud"]);
     m.cli(&["cluster", "create", "shop", "--engine", "kafka", "--set", "heap_size=384MB"]);
     old.fill();
-    let expected = content(|commands| old.ask(commands));
+    let expected = content(|commands| old.query(commands));
     assert_eq!(expected[..2], [TOPICS, GROUPS]);
     assert!(expected[2].starts_with("102 "), "{expected:?}");
 
     logins_are_checked(&m, &old);
     a_cancelled_import_leaves_nothing(&m, &old);
     an_import_survives_a_kill(&mut m, &old);
-    assert_eq!(content(|commands| old.ask(commands)), expected, "the source has changed");
+    assert_eq!(content(|commands| old.query(commands)), expected, "the source has changed");
     assert_refused(&m, &format!("kafka://127.0.0.1:{}", old.open), &[], "is not empty");
     drop(old);
     assert_imported(&m, &expected);
-    let retention = Client::of(&m, "shop").kafka(&["setting shop.orders retention.ms"]);
+    let retention = Client::for_cluster(&m, "shop").kafka(&["setting shop.orders retention.ms"]);
     assert_eq!(retention.as_deref(), Some("86400000"));
 
     // The client reads as the group `reader`, which only a user of that name may.
-    change(
+    run_when_unlocked(
         &m,
         &["db-user", "create", "shop", "reader", "--access", "read-only", "--topics", "shop."],
     );
@@ -302,16 +303,16 @@ fn an_imported_kafka_survives_the_loss_of_its_machine() {
     let password = login["password"].as_str().unwrap();
     assert_limited(&m, password);
 
-    change(&m, &["backup", "create", "shop"]);
+    run_when_unlocked(&m, &["backup", "create", "shop"]);
     m.cli(&["backup", "control-plane", "--now"]);
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let mut recover = Command::new(binary());
     recover.args(["recover", "--all", "--yes", "--key", &kit]);
     recover.arg("--data-dir").arg(m.data()).arg("--engine-dir").arg(&installation);
-    let recovered = said(recover.stdin(Stdio::null()).output().unwrap());
+    let recovered = decode_output(recover.stdin(Stdio::null()).output().unwrap());
     assert_eq!(recovered.code, 0, "{recovered:?}");
     m.up();
-    runs(&m, "shop", 1);
+    wait_until_running(&m, "shop", 1);
     assert_imported(&m, &expected);
     assert_limited(&m, password);
 }

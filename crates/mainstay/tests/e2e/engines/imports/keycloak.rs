@@ -2,7 +2,10 @@
 
 use crate::{
     engines::keycloak::{Admin, servers, stub},
-    support::{Credentials, Mainstay, Said, binary, clients::change, lose, said, unpacked_dir},
+    support::{
+        CommandOutput, Credentials, Mainstay, binary, clients::run_when_unlocked, decode_output,
+        lose_data_dir, unpacked_dir,
+    },
 };
 use mainstay_testkit::{reserve_port, saw, until};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
@@ -58,7 +61,7 @@ impl Source {
         fs::write(dir.path().join("password"), PASSWORD).unwrap();
         fs::set_permissions(dir.path().join("password"), PermissionsExt::from_mode(0o644)).unwrap();
         let flags = "-U old --pwfile=password -A scram-sha-256 -E UTF8 --no-locale --no-sync";
-        let created = said(command("initdb").args(flags.split(' ')).output().unwrap());
+        let created = decode_output(command("initdb").args(flags.split(' ')).output().unwrap());
         assert_eq!(created.code, 0, "{created:?}");
         let port = reserve_port([127, 0, 0, 1]);
         let flags = format!("-h 127.0.0.1 -p {port} -F -c unix_socket_directories=");
@@ -152,22 +155,22 @@ impl Source {
     }
 
     /// Runs `migration` with these arguments against the source.
-    fn migration(&self, m: &Mainstay, args: &[&str], port: u16, password: &str) -> Said {
+    fn migration(&self, m: &Mainstay, args: &[&str], port: u16, password: &str) -> CommandOutput {
         let file = m.dir.join("source-password");
         fs::write(&file, password).unwrap();
         let from = format!("postgresql://old@127.0.0.1:{port}/ids");
         let file = file.to_str().unwrap();
         let access = ["--from", &from, "--password-file", file, "--tls", "off", "--trust-source"];
-        m.say(&[&["migration"][..], args, &access].concat())
+        m.try_cli(&[&["migration"][..], args, &access].concat())
     }
 
-    fn check(&self, m: &Mainstay) -> Said {
+    fn check(&self, m: &Mainstay) -> CommandOutput {
         self.migration(m, &["check", "login"], self.login.port, PASSWORD)
     }
 }
 
 /// The names of the checks with this result.
-fn checks(plan: &Said, result: &str) -> Vec<String> {
+fn checks(plan: &CommandOutput, result: &str) -> Vec<String> {
     let plan = plan.json();
     let found = plan["checks"].as_array().unwrap().iter().filter(|c| c["result"] == result);
     found.map(|check| check["name"].as_str().unwrap().to_string()).collect()
@@ -190,10 +193,11 @@ fn refuses_bad_sources(m: &Mainstay, source: &Source) {
 fn a_failed_import_leaves_a_working_keycloak(m: &Mainstay) {
     let dump = m.dir.join("other.sql");
     fs::write(&dump, "CREATE TABLE orders (id int);\n").unwrap();
-    let failed = m.say(&["migration", "start", "login", "--file", dump.to_str().unwrap(), "--yes"]);
+    let failed =
+        m.try_cli(&["migration", "start", "login", "--file", dump.to_str().unwrap(), "--yes"]);
     assert_eq!(failed.code, 1, "{failed:?}");
     assert!(format!("{failed:?}").contains("no tables of Keycloak"), "{failed:?}");
-    Admin::of(m, "login").bearer();
+    Admin::for_cluster(m, "login").bearer();
 }
 
 /// Mainstay is killed before the comparison, and again when the server has changed the copy.
@@ -244,13 +248,13 @@ print(session.refresh_token(realm + 'token', client_id='admin-cli')['token_type'
 ";
     let mut client = Command::new("/usr/bin/python3");
     client.env("OAUTHLIB_INSECURE_TRANSPORT", "1").env("OAUTHLIB_RELAX_TOKEN_SCOPE", "1");
-    client.args(["-c", CLIENT, &Admin::of(m, "login").url, "hers"]);
-    let signed_in = said(client.output().unwrap());
+    client.args(["-c", CLIENT, &Admin::for_cluster(m, "login").url, "hers"]);
+    let signed_in = decode_output(client.output().unwrap());
     assert_eq!(signed_in.out.trim(), "Bearer", "{signed_in:?}");
 }
 
 fn has_the_old_realm(m: &Mainstay, cluster: &str, key: &Value) {
-    let admin = Admin::of(m, cluster);
+    let admin = Admin::for_cluster(m, cluster);
     until("ann logs in with her old password", || admin.lets_ann_in("shop"));
     assert_eq!(&admin.keys("shop"), key);
     assert_eq!(admin.token("master", "admin", OLD_ADMIN_PASSWORD), None);
@@ -263,12 +267,14 @@ fn recovers_after_the_loss_of_the_machine(m: &mut Mainstay, engines: &str) {
     let kit = m.dir.join("control-plane.kit");
     m.cli(&["storage", "add", "cloud", "--kind", "local", "--offsite", "yes", "--path", cloud]);
     m.cli(&["backup", "control-plane", "--save-kit", kit.to_str().unwrap()]);
-    change(m, &["backup", "create", "login", "--storage", "cloud"]);
+    run_when_unlocked(m, &["backup", "create", "login", "--storage", "cloud"]);
     m.cli(&["backup", "control-plane", "--now"]);
-    lose(m);
+    lose_data_dir(m);
     let mut recover = Command::new(binary());
     recover.args(["recover", "--all", "--yes", "--engine-dir", engines, "--key"]).arg(kit);
-    let back = said(recover.arg("--data-dir").arg(m.data()).stdin(Stdio::null()).output().unwrap());
+    let back = decode_output(
+        recover.arg("--data-dir").arg(m.data()).stdin(Stdio::null()).output().unwrap(),
+    );
     assert_eq!(back.code, 0, "{back:?}");
     m.up();
 }
@@ -318,12 +324,12 @@ fn a_stub_is_imported_from_a_dump() {
     let url = format!("postgresql://old@127.0.0.1:{}/ids", source.login.port);
     let mut pg_dump = Command::new(postgres_program("pg_dump"));
     pg_dump.env("PGPASSWORD", PASSWORD).args(["-Fc", "-d", &url, "-f"]).arg(&dump);
-    let dumped = said(pg_dump.output().unwrap());
+    let dumped = decode_output(pg_dump.output().unwrap());
     assert_eq!(dumped.code, 0, "{dumped:?}");
     m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--replicas", "1"]);
     m.cli(&["migration", "start", "login", "--file", dump.to_str().unwrap(), "--yes"]);
     has_the_old_realm(&m, "login", &key);
-    change(&m, &["node", "promote", "login", "login-2", "--yes"]);
+    run_when_unlocked(&m, &["node", "promote", "login", "login-2", "--yes"]);
     has_the_old_realm(&m, "login", &key);
 }
 

@@ -1,10 +1,11 @@
 //! Indices move from a plain OpenSearch with TLS and a password. The client is `opensearch-py`.
 
 use crate::support::{
-    Credentials, Said,
-    clients::project,
+    CommandOutput, Credentials,
+    clients::repository_root,
+    decode_output,
     import_steps::{Import, PASSWORD, Server},
-    said, unpacked_dir,
+    unpacked_dir,
 };
 use mainstay_testkit::{reserve_port, until};
 use serde_json::{Value, json};
@@ -20,9 +21,9 @@ const HASH: &str = "$3$42949672960256$MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZW
                     wstjgPzcO1RRjEavi85n8rX3J2qeL2wyP/xB57Q5NcU=";
 const NOBODY: u32 = 65534;
 
-fn client(url: &str, args: &[&str]) -> Said {
-    let mut command = Command::new(project().join("tests/opensearch_import.py"));
-    said(command.args(args).env("OPENSEARCH_URL", url).output().unwrap())
+fn client(url: &str, args: &[&str]) -> CommandOutput {
+    let mut command = Command::new(repository_root().join("tests/opensearch_import.py"));
+    decode_output(command.args(args).env("OPENSEARCH_URL", url).output().unwrap())
 }
 
 #[track_caller]
@@ -140,19 +141,19 @@ fn indices_are_imported_and_survive_the_machine() {
     ask(&old, &["fill"]);
 
     let whole = format!("https://admin@127.0.0.1:{port}");
-    import.is_refused(&whole, PASSWORD, "--ca-file");
+    import.assert_check_fails(&whole, PASSWORD, "--ca-file");
     import.tls = vec!["--ca-file".into(), dir.path().join("config/cert.pem").display().to_string()];
-    import.refuses_wrong_logins("https://admin", port);
-    import.is_refused(&whole, PASSWORD, "bad-closed are closed");
-    import.is_refused(&whole, PASSWORD, "bad-source do not keep whole documents");
+    import.assert_refuses_wrong_logins("https://admin", port);
+    import.assert_check_fails(&whole, PASSWORD, "bad-closed are closed");
+    import.assert_check_fails(&whole, PASSWORD, "bad-source do not keep whole documents");
     let from = format!("{whole}?skip=bad-*&batch_size=100");
-    import.is_interrupted(&from, || drop(ask(&old, &["change"])));
+    import.assert_interruption_is_safe(&from, || drop(ask(&old, &["change"])));
     let original = ask(&old, &["content"]);
     assert_eq!(original["documents"].as_object().unwrap().len(), 254, "{original}");
     assert_eq!(original["documents"]["shop-items/1"][2]["runs"], json!(["once"]), "{original}");
     assert_eq!(original["folded"], 10, "{original}");
 
-    let done = import.succeeds(&from);
+    let done = import.assert_succeeds(&from);
     assert_eq!(done["tables"], 3, "{done}");
     assert_eq!(done["rows"], 254, "{done}");
     assert!(done["notes"].to_string().contains("bad-closed"), "{done}");
@@ -167,7 +168,7 @@ fn indices_are_imported_and_survive_the_machine() {
     let web = url(&import.add_user("shop-*"));
     let rights = json!(["read own", "write own", "delete own"]);
     assert_eq!(ask(&web, &["rights"]), rights);
-    import.loses_the_machine();
+    import.lose_and_recover_machine();
     until("the cluster answers", || client(&new, &["ready"]).code == 0);
     assert_eq!(ask(&new, &["content"]), original);
     assert_eq!(ask(&web, &["rights"]), rights);

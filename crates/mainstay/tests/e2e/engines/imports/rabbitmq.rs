@@ -2,8 +2,8 @@
 
 use crate::support::{
     Mainstay, binary,
-    clients::{Client, amqp, curl, with},
-    files, lose, said, unpacked_dir,
+    clients::{Client, amqp, curl, start_with_engine},
+    decode_output, files, lose_data_dir, unpacked_dir,
 };
 use mainstay_testkit::{reserve_port, saw, until};
 use serde_json::{Value, json};
@@ -233,14 +233,14 @@ fn load_definitions(m: &Mainstay) {
     std::fs::write(&file, definitions.to_string()).unwrap();
     let loaded = m.cli(&["migration", "start", "jobs", "--yes", "--file", file.to_str().unwrap()]);
     assert_eq!(loaded["tables"], 1, "{loaded}");
-    let client = Client::of(m, "jobs");
+    let client = Client::for_cluster(m, "jobs");
     until("the queue exists", || client.amqp(&["read loaded"]));
     assert!(client.amqp(&["delete loaded"]).is_some());
 }
 
 fn assert_checks(m: &Mainstay, old: &OldBroker) {
     let check = |password: &str, port: u16| {
-        said(migration(m, old, &["check"], password, port).output().unwrap())
+        decode_output(migration(m, old, &["check"], password, port).output().unwrap())
     };
     let good = check(PASSWORD, old.management_port);
     assert_eq!(good.code, 0, "{good:?}");
@@ -319,7 +319,7 @@ fn assert_content_and_rights(m: &Mainstay) {
 #[test]
 fn a_broker_is_imported_and_survives_the_loss_of_the_machine() {
     let Some(build) = unpacked_dir("rabbitmq") else { return };
-    let Some(mut m) = with("rabbitmq") else { return };
+    let Some(mut m) = start_with_engine("rabbitmq") else { return };
     let old = OldBroker::start(&build);
     old.fill();
     let cloud = m.dir.join("cloud");
@@ -345,11 +345,11 @@ fn a_broker_is_imported_and_survives_the_loss_of_the_machine() {
 
     m.cli(&["backup", "create", "jobs", "--stop-nodes", "--yes"]);
     m.cli(&["backup", "control-plane", "--now"]);
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let mut recover = Command::new(binary());
     recover.args(["recover", "--all", "--yes", "--key"]).arg(&kit);
     recover.arg("--data-dir").arg(m.data()).arg("--engine-dir").arg(&build);
-    let back = said(recover.stdin(Stdio::null()).output().unwrap());
+    let back = decode_output(recover.stdin(Stdio::null()).output().unwrap());
     assert_eq!(back.code, 0, "{back:?}");
     m.up();
     assert_content_and_rights(&m);

@@ -2,7 +2,7 @@
 //! key.
 
 use super::model::Data;
-use crate::support::{Credentials, Resp, Session, clients::project, said};
+use crate::support::{Credentials, Resp, Session, clients::repository_root, decode_output};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// With the user and password that a command has printed.
+    /// Returns a client with the user and password that a command has printed.
     pub fn as_user(&self, shown: &Value) -> Client {
         let login = Credentials {
             user: super::text(&shown["user"]),
@@ -66,7 +66,7 @@ impl Client {
             command.args(["-F", "\t"]);
             return command;
         }
-        let mut command = Command::new(project().join(".deps/mariadb/usr/bin/mariadb"));
+        let mut command = Command::new(repository_root().join(".deps/mariadb/usr/bin/mariadb"));
         command.args([
             "--no-defaults",
             "-N",
@@ -82,28 +82,28 @@ impl Client {
     }
 
     /// Runs SQL, or a command of Valkey.
-    fn ask(&self, query: &str) -> Result<String, String> {
-        let said = match self.engine {
+    fn query(&self, query: &str) -> Result<String, String> {
+        let output = match self.engine {
             Engine::Valkey => {
                 self.login.redis(&Vec::from_iter(["-e"].into_iter().chain(query.split(' '))))
             }
-            Engine::Postgres => {
-                said(self.command().args(["-c", query]).stdin(Stdio::null()).output().unwrap())
-            }
-            Engine::Mariadb => {
-                said(self.command().args(["-e", query]).stdin(Stdio::null()).output().unwrap())
-            }
+            Engine::Postgres => decode_output(
+                self.command().args(["-c", query]).stdin(Stdio::null()).output().unwrap(),
+            ),
+            Engine::Mariadb => decode_output(
+                self.command().args(["-e", query]).stdin(Stdio::null()).output().unwrap(),
+            ),
         };
-        if said.code == 0 {
-            Ok(said.out)
+        if output.code == 0 {
+            Ok(output.out)
         } else {
-            Err(format!("{query} as {}: {said:?}", self.login.user))
+            Err(format!("{query} as {}: {output:?}", self.login.user))
         }
     }
 
     pub fn create_table(&self) {
         if self.engine != Engine::Valkey {
-            self.ask("create table w (n bigint primary key)").unwrap();
+            self.query("create table w (n bigint primary key)").unwrap();
         }
     }
 
@@ -112,7 +112,7 @@ impl Client {
             Engine::Valkey => format!("SET {row} x"),
             _ => format!("insert into w values ({row})"),
         };
-        self.ask(&query).unwrap();
+        self.query(&query).unwrap();
     }
 
     pub fn rows(&self) -> Result<BTreeSet<u64>, String> {
@@ -122,42 +122,42 @@ impl Client {
     /// Drops a table like `w`, and returns the rows that it had.
     pub fn take_table(&self, table: &str) -> BTreeSet<u64> {
         let rows = self.numbers(&format!("select n from {table}")).unwrap();
-        self.ask(&format!("drop table {table}")).unwrap();
+        self.query(&format!("drop table {table}")).unwrap();
         rows
     }
 
     fn numbers(&self, query: &str) -> Result<BTreeSet<u64>, String> {
-        let rows = self.ask(query)?;
+        let rows = self.query(query)?;
         rows.split_whitespace()
             .map(|row| row.parse().map_err(|_| format!("nobody wrote the row {row}")))
             .collect()
     }
 
     pub fn try_read(&self) -> Result<String, String> {
-        self.ask(if self.engine == Engine::Valkey {
+        self.query(if self.engine == Engine::Valkey {
             "EXISTS none"
         } else {
             "select n from w where n < 0"
         })
     }
 
-    /// Needs the right to write, and changes nothing.
+    /// Runs a statement that needs the right to write and changes nothing.
     pub fn try_write(&self) -> Result<String, String> {
-        self.ask(if self.engine == Engine::Valkey {
+        self.query(if self.engine == Engine::Valkey {
             "DEL none"
         } else {
             "delete from w where n < 0"
         })
     }
 
-    /// All but the server's own and the one of the login.
+    /// Returns all databases except the system's and that of the login.
     pub fn other_databases(&self) -> Vec<String> {
         let query = match self.engine {
             Engine::Postgres => "select datname from pg_database where not datistemplate",
             Engine::Mariadb => "show databases",
             Engine::Valkey => return vec![],
         };
-        let own = [
+        let skipped = [
             "postgres",
             "mysql",
             "sys",
@@ -166,10 +166,10 @@ impl Client {
             &self.login.database,
         ];
         let names: BTreeSet<String> = self
-            .ask(query)
+            .query(query)
             .unwrap()
             .lines()
-            .filter(|name| !own.contains(name))
+            .filter(|name| !skipped.contains(name))
             .map(String::from)
             .collect();
         names.into_iter().collect()
@@ -179,9 +179,11 @@ impl Client {
     /// `INFO`.
     pub fn settings(&self) -> Result<BTreeMap<String, String>, String> {
         let lines = match self.engine {
-            Engine::Postgres => self.ask("select name, current_setting(name) from pg_settings")?,
-            Engine::Mariadb => self.ask("show global variables")?,
-            Engine::Valkey => self.ask("INFO")?.replace(':', "\t").replace('_', "-"),
+            Engine::Postgres => {
+                self.query("select name, current_setting(name) from pg_settings")?
+            }
+            Engine::Mariadb => self.query("show global variables")?,
+            Engine::Valkey => self.query("INFO")?.replace(':', "\t").replace('_', "-"),
         };
         Ok(lines
             .lines()
@@ -225,9 +227,10 @@ impl Writer {
         let session = self.sql.get_or_insert_with(|| {
             let mut command = client.command();
             command.stderr(Stdio::null());
-            Session::of(command)
+            Session::spawn(command)
         });
-        session.ask(&format!("insert into w values ({row}); select {row}")) == Some(row.to_string())
+        session.query(&format!("insert into w values ({row}); select {row}"))
+            == Some(row.to_string())
     }
 
     /// Writes for as long as `work` takes.

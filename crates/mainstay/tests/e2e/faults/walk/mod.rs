@@ -11,7 +11,7 @@ mod settings;
 
 use crate::support::{
     Mainstay,
-    fleet::{FIRST, Fleet},
+    fleet::{FIRST_HOST, Fleet},
     unpacked_dir,
 };
 use client::{Client, Engine, Writer};
@@ -93,9 +93,9 @@ fn long_walk_on_three_hosts(engine: Engine) {
     let Some(mut flags) = engine_flags(engine) else { return };
     let Some(etcd) = unpacked_dir("etcd") else { return };
     flags.push(format!("--engine-dir={}", etcd.display()));
-    let Some(fleet) = Fleet::with(
+    let Some(fleet) = Fleet::start_with(
         &Vec::from_iter(flags.iter().map(String::as_str)),
-        &["--endpoint-address", FIRST],
+        &["--endpoint-address", FIRST_HOST],
     ) else {
         return;
     };
@@ -276,18 +276,22 @@ impl<'a> Walk<'a> {
         let words: Vec<&str> =
             line.split_whitespace().chain(["--yes", "--timeout", "5m"]).collect();
         let began = Instant::now();
-        let said = self.writer.during(&self.client, &mut self.model.data, || self.m.say(&words));
-        if REFUSALS.contains(&said.code) {
-            self.note(format!("  refused: {}", said.err.trim().lines().last().unwrap_or_default()));
+        let output =
+            self.writer.during(&self.client, &mut self.model.data, || self.m.try_cli(&words));
+        if REFUSALS.contains(&output.code) {
+            self.note(format!(
+                "  refused: {}",
+                output.err.trim().lines().last().unwrap_or_default()
+            ));
             return None;
         }
-        assert_eq!(said.code, 0, "mainstay {line}: {said:?}");
+        assert_eq!(output.code, 0, "mainstay {line}: {output:?}");
         eprintln!("  done in {:.1?}", began.elapsed());
-        Some(if said.out.trim().is_empty() { Value::Null } else { said.json() })
+        Some(if output.out.trim().is_empty() { Value::Null } else { output.json() })
     }
 
-    /// For a command that ends a step, and that only another operation can delay.
-    fn insist(&mut self, line: &str) {
+    /// Repeats a command until it is accepted. Only another operation may delay it.
+    fn run_until_accepted(&mut self, line: &str) {
         mainstay_testkit::until(line, || self.run(line));
     }
 

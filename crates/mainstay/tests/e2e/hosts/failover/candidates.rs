@@ -1,27 +1,29 @@
 //! Which replica may become the primary, and which gets reads, on three hosts.
 
 use crate::support::{
-    Credentials,
-    durability::{is_ready, open},
-    fleet::{FIRST, Fleet, placed},
-    lease, said, unpacked_dir,
+    Credentials, decode_output,
+    durability::{start_fleet, wait_for_candidates},
+    fleet::{FIRST_HOST, Fleet, placement},
+    lease, unpacked_dir,
 };
 use mainstay_testkit::{saw, until};
 use std::{fs::Permissions, os::unix::fs::PermissionsExt, process::Command, thread::sleep};
 
 #[test]
 fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
-    let Some(mut fleet) = open(&["postgres"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
     let Fleet { m, b, .. } = &mut fleet;
     let shop = "postgres";
-    is_ready(m, shop, 2);
+    wait_for_candidates(m, shop, 2);
     m.psql(shop, "create table w(n int)");
     let through_c = Credentials { host: "10.77.0.3".into(), ..m.credentials(shop) };
     let port = m.cli(&["cluster", "show", shop])["endpoints"]["read_only"]["port"].as_u64().unwrap()
         as u16;
     let reader = Credentials { port, ..m.credentials(shop) };
 
-    assert!(b.command("ip").args(["route", "add", "blackhole", FIRST]).status().unwrap().success());
+    assert!(
+        b.command("ip").args(["route", "add", "blackhole", FIRST_HOST]).status().unwrap().success()
+    );
     until("a write through c", || through_c.psql("insert into w values (1)").code == 0);
     until("the replica on a notices", || saw(m.nodes(shop))[2]["status"] == "lagging");
     until("it gets no reads", || {
@@ -31,7 +33,8 @@ fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
     assert!(shown.to_string().contains("postgres-2 is still connected"), "{shown}");
 
     for last in ["--dry-run", "--yes"] {
-        let refused = m.say(&["node", "promote", shop, "postgres-3", "--allow-data-loss", last]);
+        let refused =
+            m.try_cli(&["node", "promote", shop, "postgres-3", "--allow-data-loss", last]);
         assert!(refused.code == 4, "{}", refused.err);
         assert!(
             refused.err.contains("The better choice in postgres is postgres-2"),
@@ -46,11 +49,11 @@ fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
 
 #[test]
 fn a_replica_that_has_stopped_applying_does_not_take_over() {
-    let Some(mut fleet) = open(&["mariadb"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["mariadb"], None) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
     let shop = "mariadb";
     m.cli(&["node", "remove", shop, "mariadb-3", "--yes"]);
-    is_ready(m, shop, 1);
+    wait_for_candidates(m, shop, 1);
     let login = m.credentials(shop);
     let client = unpacked_dir("mariadb").unwrap().join("usr/bin/mariadb");
     let sql = |statement: &str| {
@@ -66,7 +69,7 @@ fn a_replica_that_has_stopped_applying_does_not_take_over() {
             "-u",
             &login.user,
         ]);
-        said(
+        decode_output(
             command
                 .args([&format!("--password={}", login.password), &login.database, "-e", statement])
                 .output()
@@ -84,11 +87,11 @@ fn a_replica_that_has_stopped_applying_does_not_take_over() {
     until("its error is shown", || {
         saw(m.nodes(shop))[1].to_string().contains("stopped applying changes")
     });
-    is_ready(m, shop, 0);
+    wait_for_candidates(m, shop, 0);
 
     b.cut_power();
     sleep(lease() * 2);
-    assert!(placed(m, shop).contains("mariadb-1@b*"), "{}", placed(m, shop));
+    assert!(placement(m, shop).contains("mariadb-1@b*"), "{}", placement(m, shop));
     let plan = m.cli(&["node", "promote", shop, "mariadb-2", "--allow-data-loss", "--dry-run"]);
     assert!(plan["numbers"]["bytes_lost"].is_null(), "{plan}");
     assert!(plan["warnings"].to_string().contains("stopped applying"), "{plan}");

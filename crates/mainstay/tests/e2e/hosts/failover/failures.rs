@@ -3,10 +3,10 @@
 //! `MAINSTAY_FAILURES` which: parts of their names, with commas between.
 
 use crate::support::{
-    binary,
-    durability::{Checked, is_ready, open, signal},
-    fleet::{FIRST, Fleet, placed},
-    lose, said,
+    binary, decode_output,
+    durability::{CheckedLoad, signal, start_fleet, wait_for_candidates},
+    fleet::{FIRST_HOST, Fleet, placement},
+    lose_data_dir,
 };
 use mainstay_checker::RunVerdict;
 use mainstay_testkit::until;
@@ -15,32 +15,33 @@ use std::{io::Write, path::Path, process::Command, thread::sleep, time::Duration
 
 const CLUSTERS: [&str; 3] = ["postgres", "valkey", "mariadb"];
 
-/// The clusters have their primaries on `b`.
+/// The write loads on all clusters during one failure. At the start, the primaries are on `b`.
 pub struct Run<'a> {
     pub fleet: &'a mut Fleet,
-    pub all: Vec<Checked>,
+    pub all: Vec<CheckedLoad>,
     primaries: Vec<String>,
 }
 
 impl Run<'_> {
-    pub fn taken_over(&self) {
+    pub fn wait_for_takeovers(&self) {
         self.all
             .iter()
             .zip(&self.primaries)
             .for_each(|(checked, old)| checked.wait_for_other_than(old));
     }
 
-    /// For longer than a takeover takes.
+    /// Asserts that the primaries stay the same for longer than a takeover takes.
     fn stays(&self) {
         wait(12);
-        assert_eq!(Vec::from_iter(self.all.iter().map(Checked::primary)), self.primaries);
+        assert_eq!(Vec::from_iter(self.all.iter().map(CheckedLoad::primary)), self.primaries);
     }
 
     fn then(&self, fault: &str) {
         self.all.iter().for_each(|checked| checked.load.note_fault(fault));
     }
 
-    pub fn stopped(&self, pids: &[Pid], meanwhile: fn(&Self)) {
+    /// Suspends the processes while `meanwhile` runs.
+    pub fn while_suspended(&self, pids: &[Pid], meanwhile: fn(&Self)) {
         signal(pids, Signal::STOP);
         meanwhile(self);
         signal(pids, Signal::CONT);
@@ -64,22 +65,26 @@ type Failure = (&'static str, Option<bool>, fn(&mut Run));
 const FAILURES: &[Failure] = &[
     ("the primary's host is lost", Some(false), |run| {
         run.fleet.b.cut_power();
-        run.taken_over();
+        run.wait_for_takeovers();
         run.fleet.b.start(&run.fleet.m);
     }),
     ("the engine is killed", None, |run| {
         signal(
-            &["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(),
+            &["postgres", "valkey-server", "mariadbd"]
+                .map(|name| run.fleet.b.pids_by_name(name))
+                .concat(),
             Signal::KILL,
         );
         wait(10);
     }),
     ("the engine hangs", Some(false), |run| {
         signal(
-            &["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(),
+            &["postgres", "valkey-server", "mariadbd"]
+                .map(|name| run.fleet.b.pids_by_name(name))
+                .concat(),
             Signal::STOP,
         );
-        run.taken_over();
+        run.wait_for_takeovers();
     }),
     ("the agent is killed", Some(true), |run| {
         run.fleet.b.kill_agent();
@@ -87,18 +92,18 @@ const FAILURES: &[Failure] = &[
         run.stays();
     }),
     ("the agent is stopped", Some(false), |run| {
-        run.stopped(&run.fleet.b.pids("agent run"), Run::taken_over)
+        run.while_suspended(&run.fleet.b.pids("agent run"), Run::wait_for_takeovers)
     }),
     (PAUSED, Some(false), |run| {
-        run.stopped(&run.fleet.b.pids(""), |run| {
-            run.taken_over();
+        run.while_suspended(&run.fleet.b.pids(""), |run| {
+            run.wait_for_takeovers();
             wait(10);
         });
     }),
     ("the primary is cut off from all", Some(false), |run| {
-        run.fleet.b.plug(false);
-        run.taken_over();
-        run.fleet.b.plug(true);
+        run.fleet.b.set_link_up(false);
+        run.wait_for_takeovers();
+        run.fleet.b.set_link_up(true);
     }),
     ("the primary is cut off from etcd only", Some(true), |run| {
         run.filtered("8422, 8423", Run::stays)
@@ -112,10 +117,10 @@ const FAILURES: &[Failure] = &[
         run.fleet.c.start(&run.fleet.m);
     }),
     ("a member of etcd is lost", Some(true), |run| {
-        run.stopped(&run.fleet.b.pids("bin/etcd"), Run::stays)
+        run.while_suspended(&run.fleet.b.pids("bin/etcd"), Run::stays)
     }),
     ("the majority of etcd is lost", Some(true), |run| {
-        run.stopped(
+        run.while_suspended(
             &[run.fleet.b.pids("bin/etcd"), run.fleet.c.pids("bin/etcd")].concat(),
             Run::stays,
         );
@@ -133,11 +138,11 @@ const FAILURES: &[Failure] = &[
         run.fleet.c.start(&run.fleet.m);
     }),
     ("both other hosts are cut off at once", None, |run| {
-        run.fleet.b.plug(false);
-        run.fleet.c.plug(false);
+        run.fleet.b.set_link_up(false);
+        run.fleet.c.set_link_up(false);
         wait(12);
-        run.fleet.b.plug(true);
-        run.fleet.c.plug(true);
+        run.fleet.b.set_link_up(true);
+        run.fleet.c.set_link_up(true);
     }),
     ("two hosts are lost one after the other", Some(true), |run| {
         run.fleet.c.cut_power();
@@ -242,7 +247,7 @@ const FAILURES: &[Failure] = &[
     }),
     ("the new primary's host is lost right after", Some(false), |run| {
         run.fleet.b.cut_power();
-        run.taken_over();
+        run.wait_for_takeovers();
         run.then("and the next");
         run.fleet.c.cut_power();
         wait(5);
@@ -255,30 +260,31 @@ const FAILURES: &[Failure] = &[
 /// write to it for a moment.
 const PAUSED: &str = "the machine is paused";
 
-/// All nodes serve, and the primary is on `b`.
-pub fn put_in_order(fleet: &Fleet, cluster: &str) {
-    is_ready(&fleet.m, cluster, 2);
+/// Waits until all nodes serve, and moves the primary back to `b`.
+pub fn reset_cluster(fleet: &Fleet, cluster: &str) {
+    wait_for_candidates(&fleet.m, cluster, 2);
     let node = format!("{cluster}-1");
-    let is_there = || placed(&fleet.m, cluster).contains("@b*");
+    let is_there = || placement(&fleet.m, cluster).contains("@b*");
     until("the primary is on b", || {
-        is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0
+        is_there() || fleet.m.try_cli(&["node", "promote", cluster, &node, "--yes"]).code == 0
     });
-    is_ready(&fleet.m, cluster, 2);
+    wait_for_candidates(&fleet.m, cluster, 2);
 }
 
-pub fn begin<'a>(
+/// Resets the clusters, starts a load on each, and notes `fault` in its history.
+pub fn start_run<'a>(
     fleet: &'a mut Fleet,
     clusters: &[&'static str],
     fault: &str,
     is_direct: fn(&str, &str) -> bool,
 ) -> Run<'a> {
-    clusters.iter().for_each(|cluster| put_in_order(fleet, cluster));
+    clusters.iter().for_each(|cluster| reset_cluster(fleet, cluster));
     let all: Vec<_> = clusters
         .iter()
-        .map(|cluster| Checked::start(fleet, cluster, is_direct(cluster, fault)))
+        .map(|cluster| CheckedLoad::start(fleet, cluster, is_direct(cluster, fault)))
         .collect();
     wait(2);
-    let run = Run { primaries: all.iter().map(Checked::primary).collect(), fleet, all };
+    let run = Run { primaries: all.iter().map(CheckedLoad::primary).collect(), fleet, all };
     run.then(fault);
     run
 }
@@ -292,7 +298,7 @@ fn every_failure_keeps_the_promise() {
         std::os::unix::fs::PermissionsExt::from_mode(0o711),
     )
     .unwrap();
-    let Some(mut fleet) = open(&CLUSTERS, Some(disk.path())) else { return };
+    let Some(mut fleet) = start_fleet(&CLUSTERS, Some(disk.path())) else { return };
     let rounds = std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap());
     let wanted = std::env::var("MAINSTAY_FAILURES");
     let is_wanted = |(name, ..): &&Failure| {
@@ -300,21 +306,21 @@ fn every_failure_keeps_the_promise() {
     };
     let mut wrong = vec![];
     for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {
-        let mut run = begin(&mut fleet, &CLUSTERS, name, |cluster, name| {
+        let mut run = start_run(&mut fleet, &CLUSTERS, name, |cluster, name| {
             cluster == "postgres" || name != PAUSED
         });
         make(&mut run);
         for checked in &run.all {
             checked.primary();
-            is_ready(&run.fleet.m, checked.cluster, 2);
+            wait_for_candidates(&run.fleet.m, checked.cluster, 2);
         }
         for checked in run.all {
             let cluster = checked.cluster;
             let report = checked.report();
-            let is_on_b = placed(&fleet.m, cluster).contains("@b*");
+            let is_on_b = placement(&fleet.m, cluster).contains("@b*");
             if report.verdict != RunVerdict::Pass || stays.is_some_and(|stays| stays != is_on_b) {
-                wrong.push(format!("{cluster}, {}: {report}", placed(&fleet.m, cluster)));
-                let _ = writeln!(std::io::stderr(), "wrong: {}", placed(&fleet.m, cluster));
+                wrong.push(format!("{cluster}, {}: {report}", placement(&fleet.m, cluster)));
+                let _ = writeln!(std::io::stderr(), "wrong: {}", placement(&fleet.m, cluster));
             }
         }
     }
@@ -324,9 +330,9 @@ fn every_failure_keeps_the_promise() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn clusters_serve_whatever_becomes_of_the_control_plane() {
-    let Some(mut fleet) = open(&["postgres"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
     let Run { all, .. } =
-        begin(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
+        start_run(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
     let Fleet { m, b, c, .. } = &mut fleet;
     let checked = all.into_iter().next().unwrap();
     let copy = |from: &std::path::Path, to: &std::path::Path, names: &[&str]| {
@@ -357,7 +363,7 @@ fn clusters_serve_whatever_becomes_of_the_control_plane() {
         "b,c",
     ]);
     m.cli(&["node", "promote", "postgres", "postgres-2", "--yes"]);
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
     let later = crate::support::Credentials { host: "10.77.0.2".into(), ..m.credentials("later") };
     let serve = || {
         assert_eq!(
@@ -371,9 +377,9 @@ fn clusters_serve_whatever_becomes_of_the_control_plane() {
         )
     };
 
-    let second = said(
+    let second = decode_output(
         Command::new(binary())
-            .args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST, "--data-dir"])
+            .args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST_HOST, "--data-dir"])
             .arg(&old)
             .output()
             .unwrap(),
@@ -385,16 +391,16 @@ fn clusters_serve_whatever_becomes_of_the_control_plane() {
     let _ = std::fs::remove_file(m.data().join("mainstay.db-shm"));
     copy(&old, &m.data(), &["mainstay.db", "mainstay.db-wal"]);
     m.up();
-    until("the primary is adopted", || placed(m, "postgres").contains("postgres-2@c*"));
-    is_ready(m, "postgres", 2);
+    until("the primary is adopted", || placement(m, "postgres").contains("postgres-2@c*"));
+    wait_for_candidates(m, "postgres", 2);
     wait(20);
     serve();
     assert!(m.cli(&["audit", "list"]).to_string().contains("databaseSetBack"));
-    checked.pass();
+    checked.assert_passes();
 
     let on_c =
         crate::support::Credentials { host: "10.77.0.3".into(), ..m.credentials("postgres") };
-    lose(m);
+    lose_data_dir(m);
     m.up();
     wait(20);
     assert_eq!(

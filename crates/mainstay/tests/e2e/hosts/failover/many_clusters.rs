@@ -77,7 +77,8 @@ fn many_clusters_keep_their_roles_and_fail_over_together() {
         }
     });
     let created = begun.elapsed();
-    (count - 3..count).for_each(|n| crate::support::durability::is_ready(m, &format!("kv-{n}"), 1));
+    (count - 3..count)
+        .for_each(|n| crate::support::durability::wait_for_candidates(m, &format!("kv-{n}"), 1));
 
     let before = used(&fleet);
     let since = Instant::now();

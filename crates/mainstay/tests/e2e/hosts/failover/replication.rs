@@ -2,8 +2,8 @@
 
 use crate::support::{
     Mainstay,
-    durability::{Checked, is_ready, open, signal},
-    fleet::{FIRST, Fleet, placed},
+    durability::{CheckedLoad, signal, start_fleet, wait_for_candidates},
+    fleet::{FIRST_HOST, Fleet, placement},
     lease,
 };
 use mainstay_testkit::{saw, until};
@@ -23,7 +23,9 @@ fn alerts(m: &Mainstay) -> String {
 
 #[test]
 fn the_mode_holds_without_failover_and_through_operations() {
-    let Some(mut fleet) = Fleet::with(&[], &["--endpoint-address", FIRST]) else { return };
+    let Some(mut fleet) = Fleet::start_with(&[], &["--endpoint-address", FIRST_HOST]) else {
+        return;
+    };
     let Fleet { m, b, .. } = &mut fleet;
     m.cli(&[
         "cluster",
@@ -35,7 +37,7 @@ fn the_mode_holds_without_failover_and_through_operations() {
         "a",
         "--no-auto-failover",
     ]);
-    let refused = m.say(&["cluster", "replication", "shop", "strict"]);
+    let refused = m.try_cli(&["cluster", "replication", "shop", "strict"]);
     assert!(refused.code == 4, "{}", refused.err);
     assert!(refused.err.contains("mainstay node add shop"), "{}", refused.err);
     m.cli(&["node", "add", "shop", "--host", "b"]);
@@ -43,16 +45,16 @@ fn the_mode_holds_without_failover_and_through_operations() {
     assert_eq!(m.cli(&["cluster", "show", "shop"])["host_failover"]["ready"], false);
 
     m.psql("shop", "create table w(n int)");
-    b.plug(false);
+    b.set_link_up(false);
     m.psql("shop", "insert into w values (1)");
     until("it is told", || alerts(m).contains("single_copy") && in_force(m) == "async");
-    b.plug(true);
+    b.set_link_up(true);
     until("it is over", || {
-        !alerts(m).contains("single_copy") && b.shown(m)["status"] != "unreachable"
+        !alerts(m).contains("single_copy") && b.show(m)["status"] != "unreachable"
     });
 
     m.cli(&["cluster", "replication", "shop", "strict"]);
-    let refused = m.say(&["node", "remove", "shop", "shop-2", "--yes"]);
+    let refused = m.try_cli(&["node", "remove", "shop", "shop-2", "--yes"]);
     assert!(refused.code == 4, "{}", refused.err);
     assert!(refused.err.contains("shop-2 is the last one"), "{}", refused.err);
     let backup = m.cli(&["backup", "create", "shop"]);
@@ -75,34 +77,36 @@ fn the_mode_holds_without_failover_and_through_operations() {
             let writer = scope.spawn(move || {
                 std::iter::from_fn(|| goes_on().then(|| login.psql(write))).collect::<Vec<_>>()
             });
-            let said: Vec<_> = commands.iter().map(|command| m.say(command)).collect();
+            let output: Vec<_> = commands.iter().map(|command| m.try_cli(command)).collect();
             is_done.store(true, std::sync::atomic::Ordering::Relaxed);
-            said.iter().for_each(|said| assert_eq!(said.code, 0, "{commands:?}: {}", said.err));
+            output
+                .iter()
+                .for_each(|output| assert_eq!(output.code, 0, "{commands:?}: {}", output.err));
             writer
                 .join()
                 .unwrap()
                 .into_iter()
-                .filter(|said| said.code == 0)
-                .map(|said| said.out)
+                .filter(|output| output.code == 0)
+                .map(|output| output.out)
                 .collect()
         });
         assert!(answers.iter().all(|answer| answer.contains("ANY 1")), "{commands:?}: {answers:?}");
         assert!(m.psql("shop", write).contains("ANY 1"), "{commands:?}");
     }
 
-    if !placed(m, "shop").contains("shop-1@a*") {
+    if !placement(m, "shop").contains("shop-1@a*") {
         m.cli(&["node", "promote", "shop", "shop-1", "--yes"]);
     }
-    b.plug(false);
+    b.set_link_up(false);
     let login = m.credentials("shop");
     let write = std::thread::spawn(move || login.psql("insert into w values (3)").code);
     until("it is told", || alerts(m).contains("writes are waiting"));
     assert!(!write.is_finished(), "a write ended without any replica");
-    b.plug(true);
+    b.set_link_up(true);
     assert_eq!(write.join().unwrap(), 0);
 
     until("a planned promotion", || {
-        m.say(&["node", "promote", "shop", "shop-2", "--yes"]).code == 0
+        m.try_cli(&["node", "promote", "shop", "shop-2", "--yes"]).code == 0
     });
     m.psql("shop", "insert into w values (4)");
     b.cut_power();
@@ -137,11 +141,11 @@ impl Drop for Busy {
 
 #[test]
 fn a_primary_that_responds_slowly_stays_and_is_backed_up() {
-    let Some(fleet) = open(&["postgres"], None) else { return };
+    let Some(fleet) = start_fleet(&["postgres"], None) else { return };
     let Fleet { m, b, .. } = &fleet;
-    is_ready(m, "postgres", 2);
+    wait_for_candidates(m, "postgres", 2);
     let mut session = m.credentials("postgres").session();
-    assert!(session.ask("create table w(n int); select 1").is_some());
+    assert!(session.query("create table w(n int); select 1").is_some());
     let postmaster = b.pids("bin/postgres");
     let is_done = std::sync::atomic::AtomicBool::new(false);
     let check = || {
@@ -152,7 +156,7 @@ fn a_primary_that_responds_slowly_stays_and_is_backed_up() {
                 .is_some_and(|why| why.contains("postgres-1 responds slowly"))
         });
         sleep(lease() * 3);
-        assert_eq!(session.ask("insert into w values (1) returning n").as_deref(), Some("1"));
+        assert_eq!(session.query("insert into w values (1) returning n").as_deref(), Some("1"));
         assert_eq!(m.cli(&["backup", "create", "postgres"])["status"], "completed");
     };
     let checked = std::thread::scope(|scope| {
@@ -170,20 +174,20 @@ fn a_primary_that_responds_slowly_stays_and_is_backed_up() {
         checked
     });
     assert!(checked.is_ok());
-    assert!(placed(m, "postgres").contains("postgres-1@b*"), "{}", alerts(m));
+    assert!(placement(m, "postgres").contains("postgres-1@b*"), "{}", alerts(m));
     assert!(!alerts(m).contains("promote"), "{}", alerts(m));
 }
 
 #[test]
 fn a_pause_of_all_hosts_ends_no_primary_and_a_kill_is_recorded() {
-    let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
-    let checked = ["postgres", "valkey"].map(|engine| Checked::start(&fleet, engine, true));
+    let Some(mut fleet) = start_fleet(&["postgres", "valkey"], None) else { return };
+    let checked = ["postgres", "valkey"].map(|engine| CheckedLoad::start(&fleet, engine, true));
     let Fleet { m, b, c, .. } = &mut fleet;
-    let settle = || checked.iter().for_each(|checked| is_ready(m, checked.cluster, 2));
+    let settle = || checked.iter().for_each(|checked| wait_for_candidates(m, checked.cluster, 2));
     settle();
     m.psql("postgres", "create unlogged table cache as select generate_series(1, 1000)");
     let kills = || m.cli(&["audit", "list", "--action", "engineKilled"]).to_string();
-    let before = checked.each_ref().map(Checked::primary);
+    let before = checked.each_ref().map(CheckedLoad::primary);
 
     for pause in [lease() * 4 / 3, Duration::from_secs(30)] {
         let on_a = m.processes().into_iter().filter_map(|(pid, _)| Pid::from_raw(pid));
@@ -193,21 +197,21 @@ fn a_pause_of_all_hosts_ends_no_primary_and_a_kill_is_recorded() {
         signal(&all, Signal::CONT);
         sleep(lease() * 4 / 3);
         settle();
-        assert_eq!(checked.each_ref().map(Checked::primary), before, "after {pause:?}");
+        assert_eq!(checked.each_ref().map(CheckedLoad::primary), before, "after {pause:?}");
     }
     let busy = Busy::start();
     sleep(Duration::from_secs(if mainstay_testkit::soaks() { 600 } else { 15 }));
     drop(busy);
     settle();
-    assert_eq!(checked.each_ref().map(Checked::primary), before, "on a busy machine");
+    assert_eq!(checked.each_ref().map(CheckedLoad::primary), before, "on a busy machine");
     assert_eq!(m.psql("postgres", "select count(*) from cache"), "1000");
     assert!(!kills().contains("was killed"), "{}", kills());
     for checked in checked {
-        checked.pass();
+        checked.assert_passes();
     }
 
-    b.plug(false);
-    until("a replica takes over", || !placed(m, "valkey").contains("@b*"));
-    b.plug(true);
+    b.set_link_up(false);
+    until("a replica takes over", || !placement(m, "valkey").contains("@b*"));
+    b.set_link_up(true);
     until("the kill is recorded", || saw(kills()).contains("valkey-1 was killed"));
 }

@@ -2,10 +2,9 @@
 //! durability checker.
 
 use crate::support::{
-    Said, binary,
-    durability::{Checked, is_ready, open},
-    fleet::{Fleet, placed},
-    said,
+    CommandOutput, binary, decode_output,
+    durability::{CheckedLoad, start_fleet, wait_for_candidates},
+    fleet::{Fleet, placement},
 };
 use mainstay_checker::Promise;
 use mainstay_testkit::{assert_fast, until};
@@ -15,13 +14,13 @@ use std::{process::Command, thread::sleep, time::Duration};
 const CLUSTERS: [(&str, usize); 2] = [("postgres", 1), ("valkey", 2)];
 
 /// The hosts `a`, `b` and `c` have the numbers 0 to 2.
-fn shut_down(fleet: &mut Fleet, host: usize) -> Said {
+fn shut_down(fleet: &mut Fleet, host: usize) -> CommandOutput {
     let (mut command, data) = match host {
         0 => (Command::new(binary()), fleet.m.data()),
         1 => (fleet.b.command(binary()), fleet.b.data.clone()),
         _ => (fleet.c.command(binary()), fleet.c.data.clone()),
     };
-    let told = said(
+    let told = decode_output(
         command
             .args(["down", "--engines", "--hand-over", "--", "--log", "info", "--data-dir"])
             .arg(data)
@@ -30,7 +29,7 @@ fn shut_down(fleet: &mut Fleet, host: usize) -> Said {
     );
     assert_eq!(told.code, 0, "{}", told.err);
     match host {
-        0 => fleet.m.ended(),
+        0 => fleet.m.wait_for_exit(),
         1 => fleet.b.cut_power(),
         _ => fleet.c.cut_power(),
     }
@@ -49,7 +48,7 @@ fn boot(Fleet { m, b, c, .. }: &mut Fleet, host: usize) {
 fn reboot(fleet: &mut Fleet, host: usize) -> String {
     let others: Vec<usize> = (0..3).filter(|other| *other != host).collect();
     let mut loads =
-        CLUSTERS.map(|(cluster, _)| Checked::on_hosts(fleet, cluster, false, None, &others));
+        CLUSTERS.map(|(cluster, _)| CheckedLoad::on_hosts(fleet, cluster, false, None, &others));
     for checked in &mut loads {
         checked.promise = Promise::Sync;
         checked.primary();
@@ -59,9 +58,11 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
     // Longer than a primary waits for a replica that has vanished.
     sleep(Duration::from_secs(4));
     boot(fleet, host);
-    CLUSTERS.iter().for_each(|(cluster, candidates)| is_ready(&fleet.m, cluster, *candidates));
+    CLUSTERS
+        .iter()
+        .for_each(|(cluster, candidates)| wait_for_candidates(&fleet.m, cluster, *candidates));
     for checked in loads {
-        let pause = Duration::from_secs_f64(checked.pass().seconds_without_writes[0].1);
+        let pause = Duration::from_secs_f64(checked.assert_passes().seconds_without_writes[0].1);
         assert_fast("the pause at a reboot", pause, Duration::from_secs(2));
         assert!(
             pause < Duration::from_millis(2900),
@@ -76,13 +77,15 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
 
 #[test]
 fn each_host_hands_its_primaries_over_and_rejoins() {
-    let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["postgres", "valkey"], None) else { return };
     // The only synchronous replica is on `c`, and `a` gets the primary of Valkey, being in the
     // region of `b`.
     until("a replica is removed", || {
-        fleet.m.say(&["node", "remove", "postgres", "postgres-3", "--yes"]).code == 0
+        fleet.m.try_cli(&["node", "remove", "postgres", "postgres-3", "--yes"]).code == 0
     });
-    CLUSTERS.iter().for_each(|(cluster, candidates)| is_ready(&fleet.m, cluster, *candidates));
+    CLUSTERS
+        .iter()
+        .for_each(|(cluster, candidates)| wait_for_candidates(&fleet.m, cluster, *candidates));
 
     let told = reboot(&mut fleet, 2);
     assert!(told.contains("no primary had to be handed over"), "{told}");
@@ -93,7 +96,7 @@ fn each_host_hands_its_primaries_over_and_rejoins() {
     assert!(told.contains("valkey-1 has taken over from valkey-3"), "{told}");
 
     let m = &fleet.m;
-    assert_eq!(placed(m, "postgres"), "postgres-1@b postgres-2@c*");
+    assert_eq!(placement(m, "postgres"), "postgres-1@b postgres-2@c*");
     until("the new primary is backed up", || {
         m.cli(&["backup", "list", "postgres"]).to_string().contains("after the promotion")
     });

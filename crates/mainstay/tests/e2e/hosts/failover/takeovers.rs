@@ -8,9 +8,9 @@ use crate::{
     },
     support::{
         Mainstay,
-        durability::{Checked, is_ready, open, signal},
+        durability::{CheckedLoad, signal, start_fleet, wait_for_candidates},
         files,
-        fleet::{FIRST, Fleet, placed},
+        fleet::{FIRST_HOST, Fleet, placement},
         lease, unpacked_dir,
     },
 };
@@ -22,10 +22,10 @@ use std::{
     time::Duration,
 };
 
-fn begin(engine: &'static str, is_direct: bool) -> Option<(Fleet, Checked)> {
-    let fleet = open(&[engine], None)?;
-    let checked = Checked::start(&fleet, engine, is_direct);
-    is_ready(&fleet.m, engine, 2);
+fn begin(engine: &'static str, is_direct: bool) -> Option<(Fleet, CheckedLoad)> {
+    let fleet = start_fleet(&[engine], None)?;
+    let checked = CheckedLoad::start(&fleet, engine, is_direct);
+    wait_for_candidates(&fleet.m, engine, 2);
     Some((fleet, checked))
 }
 
@@ -39,7 +39,7 @@ fn mend(m: &Mainstay, old: &str, data: &Path) {
     until("it is told", || {
         m.cli(&["alert", "list"]).to_string().contains(&format!("{old} or its host failed"))
     });
-    is_ready(m, cluster, 2);
+    wait_for_candidates(m, cluster, 2);
     let is_aside = |file: &PathBuf| {
         file.components().any(|part| part.as_os_str().to_string_lossy().starts_with("old-op_"))
     };
@@ -68,21 +68,21 @@ fn postgres_loses_nothing_whichever_host_fails() {
             .unwrap()
             .contains(",10.77.0.2:")
     );
-    checked.see_takeover("the primary's host is cut off", || b.plug(false));
-    b.plug(true);
+    checked.expect_takeover("the primary's host is cut off", || b.set_link_up(false));
+    b.set_link_up(true);
     mend(m, "postgres-1", &b.data);
 
     checked.load.note_fault("a planned promotion");
     let promote = ["node", "promote", "postgres", "postgres-3", "--yes"];
     until("a planned promotion", || {
-        m.say(&promote).code == 0 || placed(m, "postgres").ends_with('*')
+        m.try_cli(&promote).code == 0 || placement(m, "postgres").ends_with('*')
     });
-    is_ready(m, "postgres", 2);
-    checked.see_takeover("the first host loses power, with the primary", || m.cut_power());
+    wait_for_candidates(m, "postgres", 2);
+    checked.expect_takeover("the first host loses power, with the primary", || m.cut_power());
     m.up();
     mend(m, "postgres-3", &m.data());
     assert!(m.cli(&["backup", "list", "postgres"]).to_string().contains("after a failover"));
-    checked.pass();
+    checked.assert_passes();
 }
 
 #[test]
@@ -94,36 +94,36 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     signal(&majority, Signal::STOP);
     sleep(lease() + Duration::from_secs(4));
     assert_eq!(checked.primary(), before);
-    let refused = m.say(&["node", "promote", "valkey", "valkey-2", "--yes"]);
+    let refused = m.try_cli(&["node", "promote", "valkey", "valkey-2", "--yes"]);
     assert!(refused.code != 0, "{}", refused.err);
     assert!(refused.err.contains("etcd does not answer"), "{}", refused.err);
     m.cli(&["coordination", "rebuild"]);
     until("etcd runs anew", || {
         m.cli(&["coordination", "show"])["sentence"] == "etcd runs on three hosts"
     });
-    is_ready(m, "valkey", 2);
+    wait_for_candidates(m, "valkey", 2);
     assert_eq!(checked.primary(), before);
 
     let agent = b.pids("agent run");
-    checked.see_takeover("the primary's agent is stopped", || signal(&agent, Signal::STOP));
+    checked.expect_takeover("the primary's agent is stopped", || signal(&agent, Signal::STOP));
     // The client on the old primary's own address has time to write to it.
     sleep(Duration::from_secs(3));
     signal(&agent, Signal::CONT);
     mend(m, "valkey-1", &b.data);
-    checked.pass();
+    checked.assert_passes();
 }
 
 #[test]
 fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
-    let Some(mut fleet) = open(&["postgres"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
     let Fleet { m, b, .. } = &mut fleet;
     let shop = "postgres";
-    is_ready(m, shop, 2);
+    wait_for_candidates(m, shop, 2);
     m.psql(shop, "create table w(n bigint primary key)");
     let backup = m.cli(&["backup", "create", shop]);
     m.cli(&["cluster", "delete", shop, "--skip-final-backup", "--yes"]);
     m.cli(&["cluster", "undelete", shop, "--yes"]);
-    is_ready(m, shop, 2);
+    wait_for_candidates(m, shop, 2);
     m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", shop, "--yes"]);
     let on = |m: &Mainstay, host: &str| {
         m.nodes(shop).into_iter().find(|n| n["host"] == host).unwrap()["name"]
@@ -134,11 +134,11 @@ fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     m.cli(&["node", "promote", shop, &on(m, "b"), "--yes"]);
     m.cli(&["cluster", "replication", shop, "strict"]);
     m.cli(&["node", "remove", shop, &on(m, "a"), "--yes"]);
-    is_ready(m, shop, 1);
+    wait_for_candidates(m, shop, 1);
 
     let successor = on(m, "c");
     b.cut_power();
-    until("the replica takes over", || placed(m, shop).contains(&format!("{successor}@c*")));
+    until("the replica takes over", || placement(m, shop).contains(&format!("{successor}@c*")));
     let login = m.credentials(shop);
     let write = std::thread::spawn(move || {
         login.psql("insert into w values (1) returning current_setting('cluster_name')").out
@@ -146,16 +146,16 @@ fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     until("it is told", || m.cli(&["alert", "list"]).to_string().contains("writes are waiting"));
     assert!(!write.is_finished(), "a write ended without any replica");
     b.start(m);
-    is_ready(m, shop, 1);
+    wait_for_candidates(m, shop, 1);
     assert_eq!(write.join().unwrap().trim(), successor);
 }
 
-fn survives_a_power_cut(engine: &'static str, (mut fleet, checked): (Fleet, Checked)) {
+fn survives_a_power_cut(engine: &'static str, (mut fleet, checked): (Fleet, CheckedLoad)) {
     let Fleet { m, b, .. } = &mut fleet;
-    checked.see_takeover("the primary's host loses power", || b.cut_power());
+    checked.expect_takeover("the primary's host loses power", || b.cut_power());
     b.start(m);
     mend(m, &format!("{engine}-1"), &b.data);
-    checked.pass();
+    checked.assert_passes();
 }
 
 #[test]
@@ -178,12 +178,12 @@ fn mysql_survives_a_power_cut() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn no_statement_fails_in_planned_promotions_across_hosts() {
-    let Some(fleet) = open(&["postgres", "valkey"], None) else { return };
+    let Some(fleet) = start_fleet(&["postgres", "valkey"], None) else { return };
     for cluster in ["postgres", "valkey"] {
-        is_ready(&fleet.m, cluster, 2);
-        let checked = Checked::start(&fleet, cluster, false);
+        wait_for_candidates(&fleet.m, cluster, 2);
+        let checked = CheckedLoad::start(&fleet, cluster, false);
         promote_with(&fleet.m, cluster, || checked.load.note_fault("promotion"));
-        let report = checked.pass();
+        let report = checked.assert_passes();
         assert_eq!((report.failed, report.unknown, report.lost), (0, 0, 0));
     }
 }
@@ -191,19 +191,20 @@ fn no_statement_fails_in_planned_promotions_across_hosts() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn an_external_etcd_takes_the_place_of_the_managed_one() {
-    let (Some(mut fleet), Some(dir)) = (open(&["valkey"], None), unpacked_dir("etcd")) else {
+    let (Some(mut fleet), Some(dir)) = (start_fleet(&["valkey"], None), unpacked_dir("etcd"))
+    else {
         return;
     };
-    is_ready(&fleet.m, "valkey", 2);
-    let checked = Checked::start(&fleet, "valkey", true);
+    wait_for_candidates(&fleet.m, "valkey", 2);
+    let checked = CheckedLoad::start(&fleet, "valkey", true);
     let own = fleet.m.dir.join("own-etcd");
-    let made = rcgen::generate_simple_self_signed([FIRST.to_string()]).unwrap();
+    let made = rcgen::generate_simple_self_signed([FIRST_HOST.to_string()]).unwrap();
     let [certificate, key] = [("crt", made.cert.pem()), ("key", made.signing_key.serialize_pem())]
         .map(|(kind, pem)| {
             std::fs::write(own.with_extension(kind), pem).unwrap();
             own.with_extension(kind).display().to_string()
         });
-    let url = format!("https://{FIRST}:2379");
+    let url = format!("https://{FIRST_HOST}:2379");
     let mut command = std::process::Command::new(dir.join("usr/bin/etcd"));
     command.arg("--data-dir").arg(&own).args([
         "--listen-client-urls",
@@ -220,7 +221,7 @@ fn an_external_etcd_takes_the_place_of_the_managed_one() {
         "--trusted-ca-file",
         &certificate,
     ]);
-    let _etcd = crate::support::Session::of(command);
+    let _etcd = crate::support::Session::spawn(command);
 
     fleet.m.kill();
     fleet.m.flags.extend(
@@ -243,21 +244,22 @@ fn an_external_etcd_takes_the_place_of_the_managed_one() {
             .unwrap()
             .contains("has only 1 of the three members")
     });
-    is_ready(&fleet.m, "valkey", 2);
+    wait_for_candidates(&fleet.m, "valkey", 2);
     assert_eq!(fleet.c.pids("bin/etcd"), []);
     survives_a_power_cut("valkey", (fleet, checked));
 }
 
 #[test]
 fn the_second_before_the_loss_of_a_host_is_restored_for_postgres() {
-    let Some(mut fleet) = open(&[], None) else { return };
+    let Some(mut fleet) = start_fleet(&[], None) else { return };
     archive_outlives_host(&mut fleet, "postgres", None);
 }
 
 fn archive_of_mysql_family(engine: &str) {
     let (Some(etcd), Some(dir)) = (unpacked_dir("etcd"), unpacked_dir(engine)) else { return };
     let flags = [&etcd, &dir].map(|dir| format!("--engine-dir={}", dir.display()));
-    let Some(mut fleet) = Fleet::with(&[&flags[0], &flags[1]], &["--endpoint-address", FIRST])
+    let Some(mut fleet) =
+        Fleet::start_with(&[&flags[0], &flags[1]], &["--endpoint-address", FIRST_HOST])
     else {
         return;
     };

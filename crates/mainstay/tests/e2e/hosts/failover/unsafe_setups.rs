@@ -1,10 +1,10 @@
 //! Deliberately unsafe failover setups. The durability checker must report a violation for each.
 
 use crate::{
-    hosts::failover::failures::{Run, begin, put_in_order, wait},
+    hosts::failover::failures::{Run, reset_cluster, start_run, wait},
     support::{
-        durability::{Checked, open, signal},
-        fleet::{Fleet, placed},
+        durability::{CheckedLoad, signal, start_fleet},
+        fleet::{Fleet, placement},
     },
 };
 use mainstay_checker::{Promise, Violation};
@@ -23,36 +23,37 @@ fn is_caught(mut run: Run, violation: Violation) {
     let checked = run.all.pop().unwrap();
     let cluster = checked.cluster;
     assert!(checked.report().violations.contains_key(&violation));
-    until("the takeover is recorded", || !placed(&run.fleet.m, cluster).contains("@b*"));
+    until("the takeover is recorded", || !placement(&run.fleet.m, cluster).contains("@b*"));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn the_checker_catches_each() {
-    let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
+    let Some(mut fleet) = start_fleet(&["postgres", "valkey"], None) else { return };
     fleet.m.cli(&["cluster", "replication", "postgres", "async"]);
     until("it holds", || fleet.m.psql("postgres", "show synchronous_standby_names").is_empty());
-    let run = begin(&mut fleet, &["postgres"], "async that is called sync", |_, _| false);
-    run.fleet.b.plug(false);
-    run.taken_over();
-    run.fleet.b.plug(true);
+    let run = start_run(&mut fleet, &["postgres"], "async that is called sync", |_, _| false);
+    run.fleet.b.set_link_up(false);
+    run.wait_for_takeovers();
+    run.fleet.b.set_link_up(true);
     assert!(run.all[0].promise == Promise::Sync);
     is_caught(run, Violation::Lost);
 
-    until("the takeover is recorded", || !placed(&fleet.m, "valkey").contains("@b*"));
-    let run = begin(&mut fleet, &["valkey"], "clients that pass no fence", |_, _| true);
-    run.stopped(&run.fleet.b.pids("agent run"), |run| {
-        run.taken_over();
+    until("the takeover is recorded", || !placement(&fleet.m, "valkey").contains("@b*"));
+    let run = start_run(&mut fleet, &["valkey"], "clients that pass no fence", |_, _| true);
+    run.while_suspended(&run.fleet.b.pids("agent run"), |run| {
+        run.wait_for_takeovers();
         wait(2);
     });
     is_caught(run, Violation::TwoPrimaries);
 
-    until("the takeover is recorded", || !placed(&fleet.m, "postgres").contains("@b*"));
-    let run = begin(&mut fleet, &["postgres"], "a polite stop in place of the fence", |_, _| true);
+    until("the takeover is recorded", || !placement(&fleet.m, "postgres").contains("@b*"));
+    let run =
+        start_run(&mut fleet, &["postgres"], "a polite stop in place of the fence", |_, _| true);
     let postmaster = run.fleet.b.pids("bin/postgres ");
     signal(&run.fleet.b.pids("agent run"), Signal::STOP);
     signal(&postmaster, Signal::TERM);
-    run.taken_over();
+    run.wait_for_takeovers();
     wait(2);
     signal(&run.fleet.b.pids("agent run"), Signal::CONT);
     is_caught(run, Violation::TwoPrimaries);
@@ -63,12 +64,14 @@ fn the_checker_catches_each() {
 
 fn restarted_without_its_agent(fleet: &mut Fleet) {
     let run =
-        begin(fleet, &["postgres"], "an engine that is restarted without its agent", |_, _| true);
+        start_run(fleet, &["postgres"], "an engine that is restarted without its agent", |_, _| {
+            true
+        });
     let process = format!("/proc/{}", run.fleet.b.pids("bin/postgres ")[0].as_raw_nonzero());
     let line = std::fs::read_to_string(format!("{process}/cmdline")).unwrap();
     let owner = std::fs::metadata(process).unwrap();
     run.fleet.b.cut_power();
-    run.taken_over();
+    run.wait_for_takeovers();
     let mut again = run.fleet.b.command("setpriv");
     again.args([
         format!("--reuid={}", owner.uid()),
@@ -89,15 +92,15 @@ fn restarted_without_its_agent(fleet: &mut Fleet) {
 }
 
 fn through_a_gateway_to_any_open_port(fleet: &mut Fleet) {
-    until("the takeover is recorded", || !placed(&fleet.m, "valkey").contains("@b*"));
-    put_in_order(fleet, "valkey");
+    until("the takeover is recorded", || !placement(&fleet.m, "valkey").contains("@b*"));
+    reset_cluster(fleet, "valkey");
     let nodes = fleet
         .m
         .nodes("valkey")
         .iter()
         .map(|n| format!("{}:{}", n["address"].as_str().unwrap(), n["port"]))
         .collect();
-    let checked = Checked::with_port_on_b(
+    let checked = CheckedLoad::with_port_on_b(
         fleet,
         "valkey",
         false,
@@ -105,7 +108,8 @@ fn through_a_gateway_to_any_open_port(fleet: &mut Fleet) {
     );
     wait(2);
     let agent = fleet.b.pids("agent run");
-    checked.see_takeover("a gateway that leads to any open port", || signal(&agent, Signal::STOP));
+    checked
+        .expect_takeover("a gateway that leads to any open port", || signal(&agent, Signal::STOP));
     wait(2);
     signal(&agent, Signal::CONT);
     assert!(checked.report().violations.contains_key(&Violation::TwoPrimaries));

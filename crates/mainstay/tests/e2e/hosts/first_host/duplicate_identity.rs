@@ -2,23 +2,23 @@
 
 use super::{alert, on_node, query, sentence};
 use crate::{
-    storage::recover::{Kept, copied},
+    storage::recover::{RecoveryStorage, back_up_control_plane},
     support::{
-        Said,
-        durability::is_ready,
-        fleet::{Fleet, Machine, placed, token},
-        said, unpacked_dir,
+        CommandOutput, decode_output,
+        durability::wait_for_candidates,
+        fleet::{Fleet, Machine, placement, token},
+        unpacked_dir,
     },
 };
 use mainstay_testkit::{saw, until};
 use std::{path::Path, process::Command};
 
 fn with_etcd(for_up: &[&str]) -> Option<Fleet> {
-    Fleet::with(&[&format!("--engine-dir={}", unpacked_dir("etcd")?.display())], for_up)
+    Fleet::start_with(&[&format!("--engine-dir={}", unpacked_dir("etcd")?.display())], for_up)
 }
 
-fn on(machine: &Machine, args: &[&str]) -> Said {
-    said(machine.mainstay().args(args).args(["--output", "json"]).output().unwrap())
+fn on(machine: &Machine, args: &[&str]) -> CommandOutput {
+    decode_output(machine.mainstay().args(args).args(["--output", "json"]).output().unwrap())
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -26,7 +26,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// The first host is lost, and recovered on `d` from the storage as it was at the last `copied`.
-fn recover_on(d: &mut Machine, kept: &Kept) {
+fn recover_on(d: &mut Machine, kept: &RecoveryStorage) {
     let back = kept.recovered(&d.data, &["--control-plane"]);
     assert_eq!(back.code, 0, "{back:?}");
     d.spawn(&["up", "--host-address", "10.77.0.4", "--task-period=unknown_nodes=1s"], &[]);
@@ -51,10 +51,10 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
         "--host",
         "a,b,c",
     ]);
-    is_ready(m, "shop", 2);
+    wait_for_candidates(m, "shop", 2);
     m.psql("shop", "create table t as select 1 n");
-    let kept = Kept::of(m);
-    copied(m);
+    let kept = RecoveryStorage::create(m);
+    back_up_control_plane(m);
     m.cut_power();
     until("a replica takes over", || {
         saw(on(&fleet.b, &["status"])).json()["primaries"][0]["replaced"][0] == "shop-1"
@@ -67,7 +67,10 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     m.spawn();
     let told = until("it knows", || alert(m, "control_plane_replaced"));
     assert!(told.contains("according to host"), "{told}");
-    assert_eq!(m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]).code, 4);
+    assert_eq!(
+        m.try_cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]).code,
+        4
+    );
     assert_eq!(query(&on_node(m, "open-node", "shop-1"), "select n from t"), "1");
     assert_eq!(on_node(m, "stop-node", "shop-1").code, 0);
 
@@ -75,7 +78,7 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     until("the recovered one knows", || {
         sentence(&on(&d, &["alert", "list"]), "control_plane_replaced")
     });
-    until("the failover is recorded", || !saw(placed(m, "shop")).contains("@a*"));
+    until("the failover is recorded", || !saw(placement(m, "shop")).contains("@a*"));
     until("the cluster serves", || {
         saw(m.credentials("shop").psql("insert into t values (2)")).code == 0
     });
@@ -86,8 +89,8 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
     let Some(mut fleet) = with_etcd(&["--disable-task=self_backup"]) else { return };
     let mut d = fleet.add_empty("d", 4);
     let Fleet { m, b, c, .. } = &mut fleet;
-    let kept = Kept::of(m);
-    copied(m);
+    let kept = RecoveryStorage::create(m);
+    back_up_control_plane(m);
     m.cli(&[
         "cluster",
         "create",
@@ -99,7 +102,7 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
         "--host",
         "b,c",
     ]);
-    is_ready(m, "late", 1);
+    wait_for_candidates(m, "late", 1);
     m.psql("late", "create table t as select 1 n");
     m.cut_power();
     recover_on(&mut d, &kept);
@@ -113,7 +116,7 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
     let url = primary["url"].as_str().unwrap();
     let password = primary["password"].as_str().unwrap();
     let on_c = |url: &str, sql| {
-        said(
+        decode_output(
             c.command("psql")
                 .args(["-XAtq", url, "-c", sql])
                 .env("PGPASSWORD", password)
@@ -136,7 +139,7 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
         assert_eq!(done.code, 0, "{done:?}");
     }
     let saved = on(&d, &["cluster", "credentials", "saved"]).json();
-    let rows = said(
+    let rows = decode_output(
         d.command("psql")
             .args(["-XAtq", saved["url"].as_str().unwrap(), "-c", "select count(*) from t"])
             .output()
@@ -174,11 +177,12 @@ fn clones_stay_out_and_are_named() {
     let status = on(&of_b, &["status"]).json();
     assert!(status["missing_address"] == "10.77.0.2", "{status}");
     assert!(status["etcd_answers"] == false, "{status}");
-    assert!(of_b.named("etcd").is_empty(), "{status}");
+    assert!(of_b.pids_by_name("etcd").is_empty(), "{status}");
     let joined = of_b.join(&token(m, "eu"));
     assert!(joined.code != 0, "{joined:?}");
     assert!(joined.err.contains("clone of host b"), "{joined:?}");
-    let down = said(of_b.mainstay().args(["down", "--engines", "--hand-over"]).output().unwrap());
+    let down =
+        decode_output(of_b.mainstay().args(["down", "--engines", "--hand-over"]).output().unwrap());
     assert!(down.err.contains("may be a clone"), "{down:?}");
 
     of_a.spawn(&["up", "--host-address", "10.77.0.5"], &[]);
@@ -186,5 +190,5 @@ fn clones_stay_out_and_are_named() {
         sentence(&on(&of_a, &["alert", "list"]), "control_plane_replaced")
     });
     assert!(told.contains("clone of the one that runs at 10.77.0.1"), "{told}");
-    assert_eq!(fleet.b.shown(m)["status"], "ready");
+    assert_eq!(fleet.b.show(m)["status"], "ready");
 }

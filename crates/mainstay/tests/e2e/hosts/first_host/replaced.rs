@@ -3,8 +3,8 @@
 use super::{alert, on_node, query};
 use crate::{
     faults::webhooks::Receiver,
-    storage::recover::{Kept, copied},
-    support::{Mainstay, binary, files, lose, minio::Minio, said},
+    storage::recover::{RecoveryStorage, back_up_control_plane},
+    support::{Mainstay, binary, decode_output, files, lose_data_dir, minio::Minio},
 };
 use mainstay_testkit::{saw, until};
 use std::{
@@ -17,14 +17,14 @@ const REPLACED: &str = "control_plane_replaced";
 /// Another Mainstay, recovered from the kit's storages.
 fn recovered(kit: &Path) -> Mainstay {
     let mut new = Mainstay::start();
-    lose(&mut new);
+    lose_data_dir(&mut new);
     let mut recover = Command::new(binary());
     recover
         .args(["recover", "--control-plane", "--key"])
         .arg(kit)
         .arg("--data-dir")
         .arg(new.data());
-    let back = said(recover.output().unwrap());
+    let back = decode_output(recover.output().unwrap());
     assert_eq!(back.code, 0, "{back:?}");
     new.up();
     new
@@ -48,10 +48,10 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
     let mut old = Mainstay::start_with(&["--task-period=heartbeat=1s"]);
     let messages = Receiver::at("127.0.0.1", 0, false);
     block_claims_in_local(&old);
-    let kept = Kept::of(&old);
+    let kept = RecoveryStorage::create(&old);
     old.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
     old.cli(&["backup", "create", "shop", "--storage", "second"]);
-    copied(&old);
+    back_up_control_plane(&old);
     // The recovered ones have no channel, so all messages are from the old one.
     old.cli(&[
         "notifier",
@@ -99,7 +99,7 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
             &["backup", "create", "shop", "--storage", "second"][..],
             &["cluster", "start", "shop"],
         ] {
-            let refused = old.say(verb);
+            let refused = old.try_cli(verb);
             assert!(refused.code == 4, "{refused:?}");
             assert!(refused.err.contains("host take-over"), "{refused:?}");
         }
@@ -118,9 +118,9 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
         saw(endpoint.psql("select n from late")).out.trim() == "7"
     });
     until("it is backed up again", || {
-        saw(old.say(&["backup", "create", "shop", "--storage", "second"])).code == 0
+        saw(old.try_cli(&["backup", "create", "shop", "--storage", "second"])).code == 0
     });
-    assert_eq!(old.say(&["host", "take-over", "--yes"]).code, 4);
+    assert_eq!(old.try_cli(&["host", "take-over", "--yes"]).code, 4);
     second.spawn();
     until("the second recovered one knows", || alert(&second, REPLACED));
 }

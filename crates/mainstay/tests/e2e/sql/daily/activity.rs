@@ -1,7 +1,7 @@
 //! Sessions, top queries, logs, graphs and browsing of the SQL engines.
 
-use super::{Shop, create_user, each, for_sql_engines, is_refused};
-use crate::support::{Mainstay, said};
+use super::{Shop, assert_refused, create_user, field_values, for_sql_engines};
+use crate::support::{Mainstay, decode_output};
 use mainstay_testkit::{saw, until};
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ fn activity(m: &Mainstay) -> Value {
 fn a_blocker_is_ended(shop: &Shop) {
     let m = &shop.m;
     let mut analyst = shop.session(&create_user(m, "analyst", "read-only", &[]));
-    assert_eq!(analyst.ask("begin; select count(*) from orders").as_deref(), Some("2"));
+    assert_eq!(analyst.query("begin; select count(*) from orders").as_deref(), Some("2"));
     std::thread::scope(|scope| {
         let alter = scope.spawn(|| shop.sql("alter table orders add total int"));
         let mut blocker = Value::Null;
@@ -57,7 +57,7 @@ fn a_blocker_is_ended(shop: &Shop) {
                 (&blocker["user"], &blocker["state"]),
                 (&json!("analyst"), &json!("idle_in_transaction"))
             );
-            is_refused(
+            assert_refused(
                 m,
                 &["cluster", "activity", "shop", "--cancel", &blocker["id"].to_string()],
                 "terminate it",
@@ -65,9 +65,9 @@ fn a_blocker_is_ended(shop: &Shop) {
             m.cli(&["cluster", "activity", "shop", "--terminate", &blocker["id"].to_string()]);
         }));
         // Also after a failure, or the ALTER would wait forever.
-        assert_eq!(analyst.ask("commit; select 1").is_none(), is_found.is_ok());
+        assert_eq!(analyst.query("commit; select 1").is_none(), is_found.is_ok());
         alter.join().unwrap();
-        is_refused(
+        assert_refused(
             m,
             &[
                 "cluster",
@@ -98,7 +98,7 @@ fn a_slow_query_is_listed(shop: &Shop) {
         "{shown}"
     );
     assert!(
-        each(&shown["largest"]["items"], "name").iter().any(|name| name.contains("orders")),
+        field_values(&shown["largest"]["items"], "name").iter().any(|name| name.contains("orders")),
         "{shown}"
     );
     let search = ["node", "logs", "shop", "shop-1", "--slow", "--since", "10m"];
@@ -109,7 +109,7 @@ fn a_slow_query_is_listed(shop: &Shop) {
         m.cli(&["node", "logs", "shop", "shop-1", "--grep", "dawdling", "--until", "10m"])["matches"],
         0
     );
-    assert!(m.say(&["node", "logs", "shop", "shop-1", "--all"]).out.contains("hunter2"));
+    assert!(m.try_cli(&["node", "logs", "shop", "shop-1", "--all"]).out.contains("hunter2"));
 
     let token = m.cli(&["token", "create", "onlooker", "--role", "viewer"]);
     let guess = ["node", "logs", "shop", "shop-1", "--grep", "hunter2"];
@@ -119,7 +119,7 @@ fn a_slow_query_is_listed(shop: &Shop) {
         &guess,
         &["node", "logs", "shop", "shop-1", "--all"],
     ] {
-        let seen = said(
+        let seen = decode_output(
             m.command(args)
                 .env("MAINSTAY_TOKEN", token["token"].as_str().unwrap())
                 .output()
@@ -135,14 +135,14 @@ fn a_slow_query_is_listed(shop: &Shop) {
 fn rows_are_browsed(shop: &Shop) {
     let m = &shop.m;
     let name = |pattern: &str| {
-        each(&m.cli(&["cluster", "browse", "shop", "--pattern", pattern])["items"], "name")
+        field_values(&m.cli(&["cluster", "browse", "shop", "--pattern", pattern])["items"], "name")
             .remove(0)
     };
     assert_eq!(
         m.cli(&["cluster", "browse", "shop", &name("orde")])["rows"],
         json!([["1", "<b>a</b>", null], ["2", null, null]])
     );
-    is_refused(m, &["cluster", "browse", "shop", "orders; drop table orders"], "orders; drop");
+    assert_refused(m, &["cluster", "browse", "shop", "orders; drop table orders"], "orders; drop");
 
     let values = (1..=130).map(|n| format!("({n}, 'x')")).collect::<Vec<_>>().join(", ");
     let (kind, bytes) =
@@ -177,12 +177,16 @@ fn rows_are_browsed(shop: &Shop) {
 
 fn modes_and_zones_are_settings(shop: &Shop) {
     let m = &shop.m;
-    is_refused(
+    assert_refused(
         m,
         &["cluster", "settings", "shop", "--set", "sql_mode=STRICT"],
         "STRICT_ALL_TABLES",
     );
-    is_refused(m, &["cluster", "settings", "shop", "--set", "time_zone=Berlin"], "Europe/Berlin");
+    assert_refused(
+        m,
+        &["cluster", "settings", "shop", "--set", "time_zone=Berlin"],
+        "Europe/Berlin",
+    );
     m.cli(&[
         "cluster",
         "settings",
@@ -200,7 +204,7 @@ fn modes_and_zones_are_settings(shop: &Shop) {
     };
     holds();
     // Mainstay's own statements do not depend on the modes.
-    shop.may(&create_user(m, "back\\slash\"", "read-only", &[]), "select n from orders");
+    shop.sql_as(&create_user(m, "back\\slash\"", "read-only", &[]), "select n from orders");
     m.cli(&["node", "add", "shop"]);
     m.cli(&["cluster", "restart", "shop"]);
     holds();

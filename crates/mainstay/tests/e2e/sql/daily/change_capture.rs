@@ -1,9 +1,9 @@
 //! Change data capture, judged by `pg_recvlogical`.
 
-use super::{Shop, create_user, each};
+use super::{Shop, create_user, field_values};
 use crate::{
-    faults::local_failover::lose,
-    support::{Credentials, Mainstay, clients::project, sql_load},
+    faults::local_failover::damage_and_kill_first_node,
+    support::{Credentials, Mainstay, clients::repository_root, sql_load},
 };
 use mainstay_testkit::{saw, until};
 use std::{
@@ -13,8 +13,9 @@ use std::{
 };
 
 fn receiver(login: &Credentials) -> Command {
-    let mut command =
-        Command::new(project().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_recvlogical"));
+    let mut command = Command::new(
+        repository_root().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_recvlogical"),
+    );
     command.args([
         "-h",
         &login.host,
@@ -46,7 +47,7 @@ fn no_change_is_missed_across_promotions() {
     let file = shop.m.dir.join("changes");
     shop.sql("create table w (n bigint primary key)");
     let login = create_user(m, "feed", "replication", &["--restart"]);
-    shop.may_not(&login, "insert into w values (-1)");
+    shop.assert_denied(&login, "insert into w values (-1)");
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
     let _receiver = Running(
         receiver(&login).args(["--start", "-F", "1", "-s", "1", "-f"]).arg(&file).spawn().unwrap(),
@@ -62,13 +63,13 @@ fn no_change_is_missed_across_promotions() {
 
     let load = sql_load(m.credentials("shop"));
     for _ in 0..2 {
-        load.more(30);
+        load.wait_for_writes(30);
         let count = received().len();
         until("changes arrive", || received().len() > count);
         let replica = m.nodes("shop").into_iter().find(|node| node["role"] == "replica").unwrap();
         m.cli(&["node", "promote", "shop", replica["name"].as_str().unwrap(), "--yes"]);
     }
-    load.more(30);
+    load.wait_for_writes(30);
     assert!(load.end().len() >= 90);
     let stored: BTreeSet<u64> =
         shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
@@ -76,18 +77,19 @@ fn no_change_is_missed_across_promotions() {
     assert_eq!(received(), stored);
 
     let slots = m.cli(&["cluster", "slots", "shop"]);
-    assert!(each(&slots, "name") == ["feed"], "{slots}");
+    assert!(field_values(&slots, "name") == ["feed"], "{slots}");
     assert!(slots[0]["limit_bytes"].is_u64(), "{slots}");
     until("the replica has a copy again", || {
         saw(m.cli(&["cluster", "slots", "shop"]))[0]["failover"] == true
     });
     assert!(
-        !each(&m.cli(&["alert", "list", "--state", "all"]), "kind").contains(&"slot_lost".into())
+        !field_values(&m.cli(&["alert", "list", "--state", "all"]), "kind")
+            .contains(&"slot_lost".into())
     );
-    let deleted = m.say(&["db-user", "delete", "shop", "feed", "--yes"]);
+    let deleted = m.try_cli(&["db-user", "delete", "shop", "feed", "--yes"]);
     assert!(deleted.code == 0, "{deleted:?}");
     assert!(deleted.err.contains("slot feed is deleted"), "{deleted:?}");
-    assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name").len(), 0);
+    assert_eq!(field_values(&m.cli(&["cluster", "slots", "shop"]), "name").len(), 0);
 }
 
 #[test]
@@ -98,8 +100,9 @@ fn a_slot_that_holds_wal_back_raises_an_alert() {
     let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
     shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 40000)");
-    let is_raised =
-        || saw(each(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"slot_behind".into());
+    let is_raised = || {
+        saw(field_values(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"slot_behind".into())
+    };
     until("the alert is raised", is_raised);
     let metrics = Command::new("curl")
         .args(["-fsS", "--noproxy", "*"])
@@ -136,7 +139,7 @@ fn freeing_disk_space_is_refused_if_it_would_lose_a_slot() {
     let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
     shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 120000)");
-    let refused = shop.m.say(&["disk", "free", "shop"]);
+    let refused = shop.m.try_cli(&["disk", "free", "shop"]);
     assert!(refused.code == 4, "{refused:?}");
     assert!(refused.err.contains("would lose these replication slots"), "{refused:?}");
     assert_eq!(shop.m.cli(&["cluster", "slots", "shop"])[0]["lost"], false);
@@ -151,8 +154,8 @@ fn a_physical_slot_of_a_user_is_listed_and_those_of_replicas_are_not() {
         return;
     };
     let login = create_user(&shop.m, "feed", "replication", &[]);
-    shop.may(&login, "select pg_create_physical_replication_slot('standby', true)");
-    assert_eq!(each(&shop.m.cli(&["cluster", "slots", "shop"]), "name"), ["standby"]);
+    shop.sql_as(&login, "select pg_create_physical_replication_slot('standby', true)");
+    assert_eq!(field_values(&shop.m.cli(&["cluster", "slots", "shop"]), "name"), ["standby"]);
     shop.m.cli(&["cluster", "slots", "shop", "--delete", "standby", "--yes"]);
     assert_eq!(
         shop.sql(
@@ -166,7 +169,7 @@ fn a_physical_slot_of_a_user_is_listed_and_those_of_replicas_are_not() {
 /// Creates the slot `feed`, and returns when Mainstay has had time to notice it.
 fn create_slot(m: &Mainstay, login: &Credentials) {
     assert!(receiver(login).arg("--create-slot").status().unwrap().success());
-    assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name"), ["feed"]);
+    assert_eq!(field_values(&m.cli(&["cluster", "slots", "shop"]), "name"), ["feed"]);
     std::thread::sleep(Duration::from_secs(3));
 }
 
@@ -178,7 +181,7 @@ fn lost_slots(m: &Mainstay) -> Vec<String> {
 
 #[test]
 fn a_slot_that_a_failover_or_a_restore_loses_is_named() {
-    let Ok(dir) = project().join(".deps/postgresql17").canonicalize() else {
+    let Ok(dir) = repository_root().join(".deps/postgresql17").canonicalize() else {
         return mainstay_testkit::missing("PostgreSQL 17");
     };
     let m =
@@ -200,7 +203,7 @@ fn a_slot_that_a_failover_or_a_restore_loses_is_named() {
     let login = create_user(m, "feed", "replication", &[]);
     create_slot(m, &login);
     assert_eq!(m.cli(&["cluster", "slots", "shop"])[0]["failover"], false);
-    lose(m, "shop", |name| name == "pg_control");
+    damage_and_kill_first_node(m, "shop", |name| name == "pg_control");
     let is_named = |cause: &str| {
         saw(lost_slots(m)).iter().any(|alert| alert.contains("slot feed") && alert.contains(cause))
     };

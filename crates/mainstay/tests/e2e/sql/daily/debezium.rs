@@ -1,7 +1,7 @@
 //! Debezium works with the configurations that the manual prints.
 
 use super::{Shop, change_capture::Running, create_user};
-use crate::support::{Credentials, clients::project};
+use crate::support::{Credentials, clients::repository_root};
 use mainstay_testkit::{missing, saw, until};
 use serde_json::Value;
 use std::{
@@ -11,7 +11,8 @@ use std::{
 
 /// The first block of this language below a heading of the manual's page.
 fn printed(heading: &str, language: &str) -> String {
-    let page = fs::read_to_string(project().join("docs/clusters/change-data-capture.md")).unwrap();
+    let page =
+        fs::read_to_string(repository_root().join("docs/clusters/change-data-capture.md")).unwrap();
     let (_, section) = page.split_once(&format!("\n{heading}\n")).unwrap();
     let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
     block.split_once("```").unwrap().0.into()
@@ -42,7 +43,7 @@ fn change(line: &str) -> Option<String> {
 }
 
 fn delivers_rows_and_changes(engine: &'static str, heading: &str) {
-    let Ok(jars) = project().join(".deps/debezium/opt/debezium").canonicalize() else {
+    let Ok(jars) = repository_root().join(".deps/debezium/opt/debezium").canonicalize() else {
         missing("Debezium is not unpacked; scripts/setup.sh test debezium fetches it");
         return;
     };
@@ -62,7 +63,9 @@ fn delivers_rows_and_changes(engine: &'static str, heading: &str) {
     fs::write(dir.join("shop.properties"), configuration(heading, &login)).unwrap();
     let mut java = Command::new("java");
     java.args(["-Xmx400m", "-XX:TieredStopAtLevel=1", "-cp"]).arg(jars.join("*"));
-    java.arg(project().join("tests/Debezium.java")).arg("shop.properties").current_dir(&dir);
+    java.arg(repository_root().join("tests/Debezium.java"))
+        .arg("shop.properties")
+        .current_dir(&dir);
     java.stdin(Stdio::null()).stdout(File::create(dir.join("events")).unwrap());
     let mut debezium = Running(java.spawn().unwrap());
     let mut has_delivered = |expected: &[&str]| {

@@ -21,7 +21,7 @@ fn used(shop: &Shop, kind: &str) -> u64 {
 }
 
 fn has_reclaimed(shop: &Shop) -> bool {
-    saw(each(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"space_reclaimed".into())
+    saw(field_values(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"space_reclaimed".into())
 }
 
 /// Leaves about this much free.
@@ -37,7 +37,7 @@ fn fill(disk: &Disk, left: u64) {
 #[test]
 fn binary_logs_stay_within_the_disk() {
     let Some(disk) = small_disk() else { return };
-    let Ok(engine_dir) = project().join(".deps/mariadb").canonicalize() else {
+    let Ok(engine_dir) = repository_root().join(".deps/mariadb").canonicalize() else {
         mainstay_testkit::missing(
             "mariadb is not unpacked; scripts/setup.sh test mariadb fetches it",
         );
@@ -101,7 +101,7 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     let shop = Shop { m, engine: "postgres" };
     let login = shop.m.credentials("shop");
     until("the limit follows the disk", || saw(shop.sql("show temp_file_limit")).ends_with("MB"));
-    let refused = shop.say(&login, SORT);
+    let refused = shop.try_sql_as(&login, SORT);
     assert!(refused.err.contains("temp_file_limit"), "{refused:?}");
     shop.m.cli(&["cluster", "settings", "shop", "--set", "temp_file_limit=2GB"]);
     assert_eq!(shop.sql("show temp_file_limit"), "2GB");
@@ -141,8 +141,11 @@ fn a_database_can_be_deleted_on_a_full_disk() {
     std::fs::remove_file(rest).unwrap();
     m.cli(&["disk", "release"]);
     assert!(
-        !each(&m.cli(&["database", "delete", "shop", "junk", "--skip-backup", "--yes"]), "name")
-            .contains(&"junk".into())
+        !field_values(
+            &m.cli(&["database", "delete", "shop", "junk", "--skip-backup", "--yes"]),
+            "name"
+        )
+        .contains(&"junk".into())
     );
     assert_eq!(m.cli(&["backup", "list"]).as_array().unwrap().len(), 0);
 }

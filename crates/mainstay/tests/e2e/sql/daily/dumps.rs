@@ -1,7 +1,7 @@
 //! The documented dump of MariaDB and MySQL, and the sessions of their read-only users.
 
 use super::{Shop, create_user};
-use crate::support::clients::project;
+use crate::support::clients::repository_root;
 use mainstay_testkit::until;
 use std::process::Command;
 
@@ -33,11 +33,11 @@ fn mysql() {
 fn a_dump_has_the_objects_of_other_definers(engine: &'static str, tool: &str, flags: &[&str]) {
     let Some(shop) = Shop::create(engine, &[]) else { return };
     let m = &shop.m;
-    shop.may(&create_user(m, "author", "owner", &[]), OBJECTS);
+    shop.sql_as(&create_user(m, "author", "owner", &[]), OBJECTS);
     let own = m.credentials("shop");
-    shop.may_not(&own, "select * from mysql.user");
+    shop.assert_denied(&own, "select * from mysql.user");
     let file = m.dir.join("shop.sql");
-    let mut dump = Command::new(project().join(format!(".deps/{engine}/usr/bin/{tool}")));
+    let mut dump = Command::new(repository_root().join(format!(".deps/{engine}/usr/bin/{tool}")));
     dump.args(["--no-defaults", "--single-transaction", "--routines", "--events"]).args(flags);
     dump.args(["-u", &own.user, "-h", &own.host, "-P", &own.port.to_string()])
         .env("MYSQL_PWD", &own.password);
@@ -48,9 +48,12 @@ fn a_dump_has_the_objects_of_other_definers(engine: &'static str, tool: &str, fl
     m.cli(&["cluster", "create", "copy", "--engine", engine]);
     m.cli(&["migration", "start", "copy", "--file", file.to_str().unwrap(), "--yes"]);
     let copy = m.credentials("copy");
-    assert_eq!(shop.may(&copy, "insert into t values (2); select max(n) + seven() from t"), "11");
-    assert_eq!(shop.may(&copy, "call counted()"), "2");
-    assert_eq!(shop.may(&copy, "select event_name from information_schema.events"), "nightly");
+    assert_eq!(
+        shop.sql_as(&copy, "insert into t values (2); select max(n) + seven() from t"),
+        "11"
+    );
+    assert_eq!(shop.sql_as(&copy, "call counted()"), "2");
+    assert_eq!(shop.sql_as(&copy, "select event_name from information_schema.events"), "nightly");
 
     a_view_does_not_write_for_a_read_only_user(&shop);
 }
@@ -58,10 +61,10 @@ fn a_dump_has_the_objects_of_other_definers(engine: &'static str, tool: &str, fl
 fn a_view_does_not_write_for_a_read_only_user(shop: &Shop) {
     shop.sql(WRITING_VIEW);
     let reader = create_user(&shop.m, "reader", "read-only", &[]);
-    assert_ne!(shop.say(&reader, "select n from writing").code, 0);
+    assert_ne!(shop.try_sql_as(&reader, "select n from writing").code, 0);
     shop.m.cli(&["cluster", "restart", "shop"]);
-    until("it answers", || shop.say(&reader, "select 1").code == 0);
-    assert_ne!(shop.say(&reader, "select n from writing").code, 0);
+    until("it answers", || shop.try_sql_as(&reader, "select 1").code == 0);
+    assert_ne!(shop.try_sql_as(&reader, "select n from writing").code, 0);
     assert_eq!(shop.sql("select count(*) from calls"), "0");
     assert_eq!(shop.sql("select n from writing"), "1");
 }

@@ -50,7 +50,7 @@ fn limits_and_prepared_transactions_are_reported(engine: &'static str) {
     let mut sessions = vec![];
     until("all connections are taken", || {
         let mut session = shop.session(&login);
-        sessions.extend(session.ask("select 1").map(|_| session));
+        sessions.extend(session.query("select 1").map(|_| session));
         shown(m)["status_reason"].to_string().contains("refuses new connections")
     });
     assert!(sessions.len() <= 20, "{}", sessions.len());
@@ -74,7 +74,7 @@ fn a_prepared_transaction_is_listed(shop: &Shop) {
 #[test]
 fn a_full_memory_blocks_writes_unless_keys_are_evicted() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "shop", "--engine", m.kv(), "--set", "maxmemory=32MB"]);
+    m.cli(&["cluster", "create", "shop", "--engine", m.redis_engine(), "--set", "maxmemory=32MB"]);
     m.redis("shop", &["SETRANGE", "large", "40000000", "x"]);
     wait_for_degraded(&m, "maxmemory");
     wait_for_alert(&m, "writes_blocked", "32MB");
@@ -96,10 +96,10 @@ fn a_replica_that_stopped_gets_no_reads() {
     // The replica loses the rows of this table in a restart, and then cannot apply their change.
     shop.sql("create table lost (id int primary key, n int) engine=memory; insert into lost values (1, 1)");
     until("the replica has the row", || {
-        saw(shop.say(&reader, "select count(*) from lost")).out.trim() == "1"
+        saw(shop.try_sql_as(&reader, "select count(*) from lost")).out.trim() == "1"
     });
     m.cli(&["node", "restart", "shop", "shop-2", "--yes"]);
     shop.sql("update lost set n = 2");
     wait_for_alert(m, "replication_lag", "lost");
-    until("the replica gets no reads", || saw(shop.say(&reader, "select 1")).code != 0);
+    until("the replica gets no reads", || saw(shop.try_sql_as(&reader, "select 1")).code != 0);
 }

@@ -1,6 +1,6 @@
 //! Users, activity, logs and browsing of the Redis family.
 
-use super::{create_user, each, is_refused, login};
+use super::{assert_refused, create_user, field_values, login};
 use crate::support::{Credentials, Mainstay, Resp, clients::curl, files};
 use mainstay_testkit::{saw, until};
 use serde_json::json;
@@ -8,7 +8,7 @@ use std::io::Write;
 
 fn cache(flags: &[&str]) -> Mainstay {
     let m = Mainstay::start();
-    m.cli(&[&["cluster", "create", "shop", "--engine", m.kv()], flags].concat());
+    m.cli(&[&["cluster", "create", "shop", "--engine", m.redis_engine()], flags].concat());
     m
 }
 
@@ -29,7 +29,7 @@ fn zeros_at_the_end_of_the_append_only_file_are_removed() {
         .find(|file| file.to_string_lossy().ends_with(".incr.aof"))
         .unwrap();
     std::fs::OpenOptions::new().append(true).open(log).unwrap().write_all(&[0; 4096]).unwrap();
-    crate::support::clients::kill(&m, &id);
+    crate::support::clients::kill_node(&m, &id);
     until("the repair is told", || {
         saw(m.cli(&["node", "list", "shop"]).to_string()).contains("appendonly.before-repair")
     });
@@ -45,7 +45,7 @@ fn a_memory_limit_below_the_data_is_warned_of() {
     };
     assert!(plan("maxmemory=20MB").contains("writes are refused"));
     assert!(!plan("maxmemory=200MB").contains("writes are refused"));
-    let lowered = m.say(&["cluster", "settings", "shop", "--set", "maxmemory=20MB"]);
+    let lowered = m.try_cli(&["cluster", "settings", "shop", "--set", "maxmemory=20MB"]);
     assert!(lowered.code == 0, "{lowered:?}");
     assert!(lowered.err.contains("writes are refused"), "{lowered:?}");
 }
@@ -56,13 +56,13 @@ fn users_are_held_to_their_commands_and_keys() {
     let reader = create_user(&m, "Zoë\"'", "read-only", &[]);
     // The last word is one more pattern, and no rule that allows all commands.
     let web = create_user(&m, "web", "read-write", &["--keys", "cart:*,session:* +@all"]);
-    is_refused(&m, &["db-user", "create", "shop", "a b", "--access", "owner"], "spaces");
+    assert_refused(&m, &["db-user", "create", "shop", "a b", "--access", "owner"], "spaces");
     let token = std::fs::read_to_string(m.data().join("admin.token")).unwrap();
     let body = json!({ "name": "x", "access": "owner", "keys": ["a* +@all"] }).to_string();
     let flags = ["--no-fail", "--oauth2-bearer", token.trim(), "--json", &body];
     let refusal = curl(&m.url, "POST", "/api/v1/clusters/shop/users", &flags).unwrap();
     assert!(refusal.to_string().contains("is not a valid key pattern"), "{refusal}");
-    is_refused(&m, &["database", "create", "shop", "x"], "databases");
+    assert_refused(&m, &["database", "create", "shop", "x"], "databases");
     let backup = m.cli(&["backup", "create", "shop"]);
     let holds = |web: &Credentials| {
         let commands = [
@@ -115,7 +115,7 @@ fn keys_sessions_and_slow_commands_are_found() {
     }
     let listed = m.cli(&["cluster", "browse", "shop", "--pattern", "s:*"]);
     let before = m.peak_mib();
-    assert_eq!(each(&listed["items"], "name"), ["s:<b>", "s:h"]);
+    assert_eq!(field_values(&listed["items"], "name"), ["s:<b>", "s:h"]);
     assert!(listed["items"][0]["ttl_seconds"].as_u64() > Some(800), "{listed}");
     assert!(listed["items"][1]["kind"] == "hash", "{listed}");
     let rows = |key: &str| m.cli(&["cluster", "browse", "shop", key])["rows"].clone();
@@ -124,8 +124,12 @@ fn keys_sessions_and_slow_commands_are_found() {
         .iter()
         .for_each(|key| assert!((3..1_000_000).contains(&rows(key).to_string().len()), "{key}"));
     assert!(m.peak_mib() < before + 50);
-    is_refused(&m, &["cluster", "browse", "shop", "gone"], "gone");
-    is_refused(&m, &["cluster", "browse", "shop", "gone", "--sort", "value"], "cannot be sorted");
+    assert_refused(&m, &["cluster", "browse", "shop", "gone"], "gone");
+    assert_refused(
+        &m,
+        &["cluster", "browse", "shop", "gone", "--sort", "value"],
+        "cannot be sorted",
+    );
 
     m.redis(
         "shop",
@@ -140,7 +144,7 @@ fn keys_sessions_and_slow_commands_are_found() {
     let shown = m.cli(&["cluster", "activity", "shop"]);
     assert_eq!(shown["largest"]["items"][0]["name"], "huge", "{shown}");
     assert!(
-        each(&shown["top_queries"]["queries"], "query")
+        field_values(&shown["top_queries"]["queries"], "query")
             .iter()
             .any(|query| query.eq_ignore_ascii_case("eval")),
         "{shown}"

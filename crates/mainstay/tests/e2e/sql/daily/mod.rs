@@ -17,9 +17,9 @@ mod user_changes;
 mod users;
 
 use crate::support::{
-    Credentials, Mainstay, Said, Session,
-    clients::{self, project},
-    said,
+    CommandOutput, Credentials, Mainstay, Session,
+    clients::{self, repository_root},
+    decode_output,
 };
 use serde_json::Value;
 use std::process::{Command, Stdio};
@@ -32,12 +32,14 @@ struct Shop {
 
 impl Shop {
     fn create(engine: &'static str, flags: &[&str]) -> Option<Shop> {
-        let (m, own): (_, &[&str]) = match engine {
-            "postgres" => (crate::storage::pitr::seventeen()?, &["--version", "17"]),
-            "mariadb" => (clients::with(engine)?, &["--set", "innodb_log_file_size=32MB"]),
-            _ => (clients::with(engine)?, &[]),
+        let (m, engine_flags): (_, &[&str]) = match engine {
+            "postgres" => (crate::storage::pitr::start_with_postgres17()?, &["--version", "17"]),
+            "mariadb" => {
+                (clients::start_with_engine(engine)?, &["--set", "innodb_log_file_size=32MB"])
+            }
+            _ => (clients::start_with_engine(engine)?, &[]),
         };
-        m.cli(&[&["cluster", "create", "shop", "--engine", engine], own, flags].concat());
+        m.cli(&[&["cluster", "create", "shop", "--engine", engine], engine_flags, flags].concat());
         Some(Shop { m, engine })
     }
 
@@ -50,7 +52,7 @@ impl Shop {
             return login.psql_command();
         }
         let mut client =
-            Command::new(project().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
+            Command::new(repository_root().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
         client.args([
             "--no-defaults",
             "--default-character-set=utf8mb4",
@@ -68,8 +70,9 @@ impl Shop {
         client
     }
 
-    fn say(&self, login: &Credentials, sql: &str) -> Said {
-        said(
+    /// Runs SQL as `login`. The statement may fail.
+    fn try_sql_as(&self, login: &Credentials, sql: &str) -> CommandOutput {
+        decode_output(
             self.client(login)
                 .args([if self.is_postgres() { "-c" } else { "-e" }, sql])
                 .stdin(Stdio::null())
@@ -78,16 +81,18 @@ impl Shop {
         )
     }
 
+    /// Runs SQL that must succeed as `login`, and returns its output.
     #[track_caller]
-    fn may(&self, login: &Credentials, sql: &str) -> String {
-        let said = self.say(login, sql);
-        assert_eq!(said.code, 0, "{} in {}: {sql}: {said:?}", login.user, login.database);
-        said.out.trim().into()
+    fn sql_as(&self, login: &Credentials, sql: &str) -> String {
+        let output = self.try_sql_as(login, sql);
+        assert_eq!(output.code, 0, "{} in {}: {sql}: {output:?}", login.user, login.database);
+        output.out.trim().into()
     }
 
+    /// Asserts that the SQL fails because `login` lacks the right to run it.
     #[track_caller]
-    fn may_not(&self, login: &Credentials, sql: &str) {
-        let said = self.say(login, sql);
+    fn assert_denied(&self, login: &Credentials, sql: &str) {
+        let output = self.try_sql_as(login, sql);
         let is_refused = [
             "denied",
             "must be owner",
@@ -98,19 +103,19 @@ impl Shop {
             "locked",
         ]
         .iter()
-        .any(|why| said.err.contains(why));
-        assert!(said.code != 0, "{} in {}: {sql}: {said:?}", login.user, login.database);
-        assert!(is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
+        .any(|reason| output.err.contains(reason));
+        assert!(output.code != 0, "{} in {}: {sql}: {output:?}", login.user, login.database);
+        assert!(is_refused, "{} in {}: {sql}: {output:?}", login.user, login.database);
     }
 
-    /// As the cluster's user.
+    /// Runs SQL that must succeed as the cluster's user.
     #[track_caller]
     fn sql(&self, sql: &str) -> String {
-        self.may(&self.m.credentials("shop"), sql)
+        self.sql_as(&self.m.credentials("shop"), sql)
     }
 
     fn session(&self, login: &Credentials) -> Session {
-        Session::of(self.client(login))
+        Session::spawn(self.client(login))
     }
 }
 
@@ -135,8 +140,8 @@ fn create_user(m: &Mainstay, name: &str, access: &str, flags: &[&str]) -> Creden
     login(&shown)
 }
 
-/// The field of each item.
-fn each(items: &Value, field: &str) -> Vec<String> {
+/// Returns the value of `field` in each item.
+fn field_values(items: &Value, field: &str) -> Vec<String> {
     items
         .as_array()
         .unwrap_or_else(|| panic!("{items}"))
@@ -146,10 +151,10 @@ fn each(items: &Value, field: &str) -> Vec<String> {
 }
 
 #[track_caller]
-fn is_refused(m: &Mainstay, args: &[&str], why: &str) {
-    let said = m.say(args);
-    assert!(said.code != 0, "{args:?}: {said:?}");
-    assert!(said.err.contains(why), "{args:?}: {said:?}");
+fn assert_refused(m: &Mainstay, args: &[&str], reason: &str) {
+    let output = m.try_cli(args);
+    assert!(output.code != 0, "{args:?}: {output:?}");
+    assert!(output.err.contains(reason), "{args:?}: {output:?}");
 }
 
 /// A test for each SQL engine.

@@ -1,6 +1,6 @@
 //! Rotations after which the old password works for a while.
 
-use super::{Shop, create_user, for_sql_engines, is_refused, login};
+use super::{Shop, assert_refused, create_user, for_sql_engines, login};
 use crate::support::{Credentials, Mainstay, Resp};
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
@@ -12,13 +12,14 @@ fn sql_passwords_overlap(engine: &'static str) {
     shop.sql("create table t (n int primary key)");
     let old = create_user(&shop.m, "web", "read-write", &[]);
     let backup = shop.m.cli(&["backup", "create", "shop"]);
-    let new = rotate_under_logins(&shop.m, || shop.say(&old, "select 1").code == 0);
+    let new = rotate_under_logins(&shop.m, || shop.try_sql_as(&old, "select 1").code == 0);
     assert_eq!(new.user, if shop.is_postgres() { "web_alt" } else { "web" });
 
     shop.m.kill();
     shop.m.up();
     shop.m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
-    let both_work = || [&old, &new].iter().for_each(|user| drop(shop.may(user, "delete from t")));
+    let both_work =
+        || [&old, &new].iter().for_each(|user| drop(shop.sql_as(user, "delete from t")));
     both_work();
     let with_both = shop.m.cli(&["backup", "create", "shop"]);
     restore(&shop, &backup);
@@ -27,13 +28,13 @@ fn sql_passwords_overlap(engine: &'static str) {
     let newest = replace_for_a_moment(&shop.m);
     assert_eq!(newest.user, "web");
     restore(&shop, &with_both);
-    [&old, &new].iter().for_each(|user| shop.may_not(user, "select 1"));
-    shop.may(&newest, "delete from t");
+    [&old, &new].iter().for_each(|user| shop.assert_denied(user, "select 1"));
+    shop.sql_as(&newest, "delete from t");
 }
 
 fn restore(shop: &Shop, backup: &Value) {
     shop.m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
-    until("it answers", || shop.say(&shop.m.credentials("shop"), "select 1").code == 0);
+    until("it answers", || shop.try_sql_as(&shop.m.credentials("shop"), "select 1").code == 0);
 }
 
 /// Returns the new login. `logs_in` uses the old one, and must never fail.
@@ -49,7 +50,7 @@ fn rotate_under_logins(m: &Mainstay, logs_in: impl Fn() -> bool) -> Credentials 
     });
     assert!(logs_in(), "a login failed after the rotation");
     assert!(old_password_until(m).is_string());
-    is_refused(m, &["db-user", "rotate", "shop", "web", "--overlap", "1h"], "end-overlap");
+    assert_refused(m, &["db-user", "rotate", "shop", "web", "--overlap", "1h"], "end-overlap");
     login(&m.cli(&["db-user", "credentials", "shop", "web"]))
 }
 
@@ -73,8 +74,8 @@ fn old_password_until(m: &Mainstay) -> Value {
 #[test]
 fn redis_family() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "shop", "--engine", m.kv()]);
-    is_refused(
+    m.cli(&["cluster", "create", "shop", "--engine", m.redis_engine()]);
+    assert_refused(
         &m,
         &["db-user", "create", "shop", "web", "--access", "owner", "--connection-limit", "5"],
         "maxclients",
@@ -109,15 +110,15 @@ fn the_second_login_acts_as_the_user_also_through_the_pooler() {
     let m = &shop.m;
     m.cli(&["database", "create", "shop", "other"]);
     let old = create_user(m, "web", "owner", &["--database", "shop", "--statement-timeout", "7s"]);
-    shop.may(&old, "alter role web set search_path = public, extra");
+    shop.sql_as(&old, "alter role web set search_path = public, extra");
     let port = m.cli(&["cluster", "pooling", "shop", "session"])["pooling"]["endpoint"]["port"]
         .as_u64()
         .unwrap() as u16;
     let pooled = |user: &Credentials| Credentials { port, ..user.clone() };
-    until("the pooler admits the user", || shop.say(&pooled(&old), "select 1").code == 0);
+    until("the pooler admits the user", || shop.try_sql_as(&pooled(&old), "select 1").code == 0);
     // A session that ends its own server connection makes the pooler log in again.
     let logs_in = || {
-        shop.say(&pooled(&old), "select pg_terminate_backend(pg_backend_pid())")
+        shop.try_sql_as(&pooled(&old), "select pg_terminate_backend(pg_backend_pid())")
             .err
             .contains("administrator command")
     };
@@ -125,20 +126,22 @@ fn the_second_login_acts_as_the_user_also_through_the_pooler() {
 
     let session =
         "select current_user, current_setting('statement_timeout'), current_setting('search_path')";
-    until("the pooler admits the new login", || shop.say(&pooled(&new), "select 1").code == 0);
+    until("the pooler admits the new login", || {
+        shop.try_sql_as(&pooled(&new), "select 1").code == 0
+    });
     for user in [&new, &pooled(&new)] {
-        assert_eq!(shop.may(user, session), "web|7s|public, extra");
+        assert_eq!(shop.sql_as(user, session), "web|7s|public, extra");
     }
     assert_eq!(
-        shop.may(
+        shop.sql_as(
             &new,
             "create table t (n int); select tableowner from pg_tables where tablename = 't'"
         ),
         "web"
     );
-    shop.may_not(&Credentials { database: "other".into(), ..new.clone() }, "select 1");
+    shop.assert_denied(&Credentials { database: "other".into(), ..new.clone() }, "select 1");
     m.cli(&["db-user", "disable", "shop", "web"]);
-    [&old, &new].iter().for_each(|user| shop.may_not(user, "select 1"));
+    [&old, &new].iter().for_each(|user| shop.assert_denied(user, "select 1"));
     m.cli(&["db-user", "delete", "shop", "web", "--yes"]);
     assert_eq!(shop.sql("select count(*) from pg_roles where rolname in ('web', 'web_alt')"), "0");
 }

@@ -1,6 +1,6 @@
 //! Resizing under a steady writer.
 
-use super::{Shop, for_sql_engines, is_refused};
+use super::{Shop, assert_refused, for_sql_engines};
 use crate::support::{Load, Mainstay, redis_load};
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn no_write_is_lost(engine: &'static str) {
             writer.session(login.get_or_init(|| writer.m.credentials("shop")))
         });
         let is_acknowledged =
-            open.ask(&format!("insert into w values ({n}); select {n}")) == Some(n.to_string());
+            open.query(&format!("insert into w values ({n}); select {n}")) == Some(n.to_string());
         session = session.take().filter(|_| is_acknowledged);
         is_acknowledged
     });
@@ -31,14 +31,14 @@ fn no_write_is_lost(engine: &'static str) {
         })
     };
     let caches = ["1GB", "2GB"].map(|memory| {
-        load.more(20);
+        load.wait_for_writes(20);
         m.cli(&[
             "cluster", "resize", "shop", "--cpus", "1", "--memory", memory, "--disk", "5GB",
             "--yes",
         ]);
         cache().parse::<u64>().unwrap()
     });
-    load.more(20);
+    load.wait_for_writes(20);
     let written = BTreeSet::from_iter(load.end());
     let stored: BTreeSet<u64> =
         shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
@@ -48,13 +48,13 @@ fn no_write_is_lost(engine: &'static str) {
     let shown = m.cli(&["cluster", "show", "shop"]);
     assert!(shown["status"] == "running", "{shown}");
     assert!(shown["size"]["cpus"] == 1, "{shown}");
-    is_refused(m, &["cluster", "resize", "shop", "--cpus", "9999", "--yes"], "too small");
+    assert_refused(m, &["cluster", "resize", "shop", "--cpus", "9999", "--yes"], "too small");
 }
 
 #[test]
 fn keys_must_fit_and_a_window_is_waited_for() {
     let m = Mainstay::start_with(&["--task-period=maintenance=1s"]);
-    m.cli(&["cluster", "create", "shop", "--engine", m.kv(), "--replicas", "1"]);
+    m.cli(&["cluster", "create", "shop", "--engine", m.redis_engine(), "--replicas", "1"]);
     let maxmemory = || {
         m.redis("shop", &["INFO", "memory"])
             .lines()
@@ -65,7 +65,7 @@ fn keys_must_fit_and_a_window_is_waited_for() {
         [&["cluster", "resize", "shop", "--cpus", "1", "--disk", "5GB", "--yes"], flags].concat()
     };
     m.redis("shop", &["SETRANGE", "huge", "200000000", "x"]);
-    is_refused(&m, &resize(&["--memory", "256MiB"]), "memory");
+    assert_refused(&m, &resize(&["--memory", "256MiB"]), "memory");
     m.redis("shop", &["DEL", "huge"]);
 
     let load = redis_load(m.credentials("shop"));
@@ -103,7 +103,7 @@ fn keys_must_fit_and_a_window_is_waited_for() {
             && now["maintenance"].is_null()
             && now["status"] == "running"
     });
-    load.more(20);
+    load.wait_for_writes(20);
     let written = load.end();
     let stored = m.redis("shop", &["KEYS", "w:*"]);
     let stored = BTreeSet::from_iter(stored.lines());

@@ -1,7 +1,7 @@
 //! Sorting and filtering rows. The engine's own client says what is right.
 
-use super::{Shop, for_sql_engines, is_refused};
-use crate::support::said;
+use super::{Shop, assert_refused, for_sql_engines};
+use crate::support::decode_output;
 
 for_sql_engines!(rows_are_sorted_and_filtered);
 
@@ -19,7 +19,7 @@ fn rows_are_sorted_and_filtered(engine: &'static str) {
     values_are_found_as_they_are_shown(&shop);
     mistakes_are_refused(&shop);
     let shown = |filter: &str| {
-        said(
+        decode_output(
             shop.m
                 .command(&["cluster", "browse", "shop", "orders", "--filter", filter])
                 .output()
@@ -30,7 +30,7 @@ fn rows_are_sorted_and_filtered(engine: &'static str) {
     assert!(shown("n = 1").contains(" NULL "));
     assert!(shown("n = 2").contains(" 'NULL' "));
     shop.sql("create view endless as select a.n + b.n + c.n + d.n + e.n as n from orders a, orders b, orders c, orders d, orders e");
-    is_refused(
+    assert_refused(
         &shop.m,
         &["cluster", "browse", "shop", "endless", "--filter", "n < 0"],
         "took too long",
@@ -116,6 +116,6 @@ fn mistakes_are_refused(shop: &Shop) {
         ("--filter", "due > soon", "soon"),
         ("--filter", "n = 1 or n = 2", "is not a condition"),
     ] {
-        is_refused(&shop.m, &["cluster", "browse", "shop", "orders", flag, text], why);
+        assert_refused(&shop.m, &["cluster", "browse", "shop", "orders", flag, text], why);
     }
 }

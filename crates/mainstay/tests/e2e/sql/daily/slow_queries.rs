@@ -1,7 +1,9 @@
 //! From a top query to its missing index, plans that change nothing, and advice on indexes.
 
-use super::{Shop, each, is_refused};
-use crate::support::{Credentials, Mainstay, Said, durability::signal, said, unpacked_dir};
+use super::{Shop, assert_refused, field_values};
+use crate::support::{
+    CommandOutput, Credentials, Mainstay, decode_output, durability::signal, unpacked_dir,
+};
 use mainstay_testkit::{saw, until};
 use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
@@ -113,7 +115,7 @@ fn findings(advice: &Value, problem: &str, table: &str) -> Vec<Value> {
 
 /// Their names, without a schema.
 fn indexes(advice: &Value, problem: &str, table: &str) -> Vec<String> {
-    let names = each(&json!(findings(advice, problem, table)), "index");
+    let names = field_values(&json!(findings(advice, problem, table)), "index");
     names.iter().map(|name| name.trim_start_matches("public.").to_string()).collect()
 }
 
@@ -132,11 +134,11 @@ fn a_missing_index_is_found_and_cured(shop: &Shop) -> String {
     shop.sql(&SLOW.repeat(15));
     let id = top_query(m, "select", "spent");
     if !shop.is_postgres() {
-        is_refused(m, &explain(&id, &[]), "give one --value for each");
+        assert_refused(m, &explain(&id, &[]), "give one --value for each");
     }
-    is_refused(m, &explain(&id, &["--value", "1", "--value", "2"]), "1 parameter, but got 2");
+    assert_refused(m, &explain(&id, &["--value", "1", "--value", "2"]), "1 parameter, but got 2");
 
-    let printed = said(m.command(&explain(&id, &["--value", "7"])).output().unwrap());
+    let printed = decode_output(m.command(&explain(&id, &["--value", "7"])).output().unwrap());
     let line = |part: &str| {
         let found = printed.out.lines().find(|line| line.contains(part));
         found.unwrap_or_else(|| panic!("no {part}: {printed:?}")).trim().to_string()
@@ -176,11 +178,11 @@ fn plans_change_nothing(shop: &Shop, id: &str) {
     } else {
         "delimiter //\ncreate function wipe() returns int deterministic begin delete from marks; return 1; end//"
     });
-    let harmless = |args: &[&str]| -> Said {
-        let said = m.say(args);
+    let harmless = |args: &[&str]| -> CommandOutput {
+        let output = m.try_cli(args);
         let rows = shop.sql("select (select count(*) from orders) + (select count(*) from marks)");
-        assert_eq!(rows, "100001", "{args:?}: {said:?}");
-        said
+        assert_eq!(rows, "100001", "{args:?}: {output:?}");
+        output
     };
 
     shop.sql("delete from orders where status = 'gone'");
@@ -193,9 +195,9 @@ fn plans_change_nothing(shop: &Shop, id: &str) {
         "1; delete from orders",
         "*/ $1 ? \n delete from orders",
     ] {
-        let said = harmless(&explain(&delete, &["--value", value]));
-        assert_eq!(said.code, 0, "{value}: {said:?}");
-        assert!(said.json()["steps"].to_string().contains("orders"), "{value}: {said:?}");
+        let output = harmless(&explain(&delete, &["--value", value]));
+        assert_eq!(output.code, 0, "{value}: {output:?}");
+        assert!(output.json()["steps"].to_string().contains("orders"), "{value}: {output:?}");
     }
 
     let planned = |statement: &str| harmless(&explain(id, &["--statement", statement]));
@@ -230,19 +232,19 @@ fn planning_has_time_limits(shop: &Shop, id: &str) {
     let m = &shop.m;
     let mut holder = shop.session(&m.credentials("shop"));
     let lock = if shop.is_postgres() { "begin; lock orders" } else { "lock tables orders write" };
-    assert_eq!(holder.ask(&format!("{lock}; select 1")).as_deref(), Some("1"));
-    is_refused(m, &explain(id, &["--value", "7"]), "another session has locked");
+    assert_eq!(holder.query(&format!("{lock}; select 1")).as_deref(), Some("1"));
+    assert_refused(m, &explain(id, &["--value", "7"]), "another session has locked");
     drop(holder);
     if shop.is_postgres() {
         shop.sql(
             "create function slow() returns int immutable language plpgsql as 'begin perform pg_sleep(600); return 1; end'",
         );
-        is_refused(m, &explain(id, &["--statement", "select slow()"]), "cancelled after 10 s");
+        assert_refused(m, &explain(id, &["--statement", "select slow()"]), "cancelled after 10 s");
     } else {
         // An interrupted SLEEP returns a value, so there may be a plan.
-        let said =
-            m.say(&explain(id, &["--statement", "select * from (select sleep(600) as n) d"]));
-        assert!(said.code == 0 || said.err.contains("cancelled after 10 s"), "{said:?}");
+        let output =
+            m.try_cli(&explain(id, &["--statement", "select * from (select sleep(600) as n) d"]));
+        assert!(output.code == 0 || output.err.contains("cancelled after 10 s"), "{output:?}");
     }
 }
 
@@ -254,7 +256,7 @@ fn values_need_the_role_admin(shop: &Shop, id: &str) {
     });
     let [viewer, operator] = &tokens;
     let run = |token: &str, args: &[&str]| {
-        said(m.command(args).env("MAINSTAY_TOKEN", token).output().unwrap())
+        decode_output(m.command(args).env("MAINSTAY_TOKEN", token).output().unwrap())
     };
     let trend = run(viewer, &["cluster", "trend", "shop", id]);
     assert!(trend.code == 0 && !trend.out.contains("spent"), "{trend:?}");
@@ -268,7 +270,7 @@ fn values_need_the_role_admin(shop: &Shop, id: &str) {
         // The normalised text, `interval $1`, is no valid SQL.
         shop.sql("select now() - interval '1 day' as earlier, count(*) from orders");
         let untyped = top_query(m, "select", "earlier");
-        is_refused(m, &explain(&untyped, &[]), "interval $1");
+        assert_refused(m, &explain(&untyped, &[]), "interval $1");
         m.cli(&explain(&untyped, &["--value", "2 days"]));
     } else {
         // This query has no placeholder, but its plan has a value of the last order.
@@ -301,7 +303,7 @@ fn indexes_are_judged_on_all_nodes(shop: &Shop) {
     // On the primary the statement finds no row, and reads no index.
     let on_replica = if shop.is_postgres() { "pg_is_in_recovery()" } else { "@@read_only" };
     let found = until("the use on the replica counts", || {
-        saw(shop.say(&reader, &format!("select c from items where d = 5 and {on_replica}")));
+        saw(shop.try_sql_as(&reader, &format!("select c from items where d = 5 and {on_replica}")));
         let found = saw(advice(m));
         let unused = indexes(&found, "unused", "items");
         (unused.len() == 1 && unused[0].contains("Odd")).then_some(found)
@@ -315,19 +317,19 @@ fn indexes_are_judged_on_all_nodes(shop: &Shop) {
     if shop.is_postgres() {
         let login = m.credentials("shop");
         assert_ne!(
-            shop.say(&login, "create unique index concurrently broken on items (a)").code,
+            shop.try_sql_as(&login, "create unique index concurrently broken on items (a)").code,
             0
         );
         let invalid = findings(&advice(m), "invalid", "items");
         assert_eq!(
-            each(&json!(invalid), "statement"),
+            field_values(&json!(invalid), "statement"),
             ["REINDEX INDEX CONCURRENTLY public.broken;"]
         );
     } else {
         a_silent_replica_leaves_no_index_unused(m);
     }
     for problem in ["duplicate", "unused"] {
-        for statement in each(&json!(findings(&found, problem, "items")), "statement") {
+        for statement in field_values(&json!(findings(&found, problem, "items")), "statement") {
             shop.sql(&statement);
         }
     }
@@ -340,10 +342,10 @@ fn a_silent_replica_leaves_no_index_unused(m: &Mainstay) {
     let processes = m.processes().into_iter().filter(|(_, line)| line.contains(id));
     let pids = Vec::from_iter(processes.filter_map(|(pid, _)| Pid::from_raw(pid)));
     signal(&pids, Signal::STOP);
-    let said = m.say(&["cluster", "index-advice", "shop"]);
+    let output = m.try_cli(&["cluster", "index-advice", "shop"]);
     signal(&pids, Signal::CONT);
-    let found = said.json();
-    assert_eq!(found["uses_are_known"], false, "{said:?}");
-    assert!(findings(&found, "unused", "").is_empty(), "{said:?}");
-    assert!(said.err.contains("shop-2 is left out"), "{said:?}");
+    let found = output.json();
+    assert_eq!(found["uses_are_known"], false, "{output:?}");
+    assert!(findings(&found, "unused", "").is_empty(), "{output:?}");
+    assert!(output.err.contains("shop-2 is left out"), "{output:?}");
 }

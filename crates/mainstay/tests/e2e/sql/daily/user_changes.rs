@@ -1,6 +1,6 @@
 //! `db-user set`, judged by what the servers allow.
 
-use super::{Shop, create_user, for_sql_engines, is_refused};
+use super::{Shop, assert_refused, create_user, for_sql_engines};
 use crate::support::Credentials;
 use mainstay_testkit::until;
 
@@ -14,18 +14,18 @@ fn a_user_changes_in_place(engine: &'static str) {
     shop.sql("create table t (n int primary key); insert into t values (1), (2)");
     let user = create_user(m, "analyst", "read-only", &[]);
     set(&["--access", "read-write"]);
-    shop.may(&user, "insert into t values (3)");
+    shop.sql_as(&user, "insert into t values (3)");
     let mut open = shop.session(&user);
-    assert_eq!(open.ask("select 1").as_deref(), Some("1"));
+    assert_eq!(open.query("select 1").as_deref(), Some("1"));
     set(&["--access", "read-only"]);
-    assert!(open.ask("select 1").is_none(), "a session keeps its earlier rights");
-    assert_ne!(shop.say(&user, "insert into t values (4)").code, 0);
+    assert!(open.query("select 1").is_none(), "a session keeps its earlier rights");
+    assert_ne!(shop.try_sql_as(&user, "insert into t values (4)").code, 0);
 
-    is_refused(m, &["db-user", "set", "shop", "analyst", "--database", "nowhere"], "nowhere");
+    assert_refused(m, &["db-user", "set", "shop", "analyst", "--database", "nowhere"], "nowhere");
     set(&["--database", "other"]);
-    shop.may_not(&user, "select n from t");
+    shop.assert_denied(&user, "select n from t");
     set(&["--all-databases"]);
-    assert_eq!(shop.may(&user, "select count(*) from t"), "3");
+    assert_eq!(shop.sql_as(&user, "select count(*) from t"), "3");
 
     limits_hold(&shop, &user);
     if shop.is_postgres() {
@@ -36,15 +36,15 @@ fn a_user_changes_in_place(engine: &'static str) {
 fn limits_hold(shop: &Shop, user: &Credentials) {
     let timeout = ["db-user", "set", "shop", "analyst", "--statement-timeout", "1s"];
     if shop.engine == "mysql" {
-        is_refused(&shop.m, &timeout, "no statement timeout");
+        assert_refused(&shop.m, &timeout, "no statement timeout");
     } else {
         shop.m.cli(&timeout);
         let slow =
             if shop.is_postgres() { "select pg_sleep(20)" } else { "select sleep(20) from t" };
-        let said = shop.say(user, slow);
+        let output = shop.try_sql_as(user, slow);
         assert!(
-            said.err.contains("statement timeout") || said.err.contains("max_statement_time"),
-            "{said:?}"
+            output.err.contains("statement timeout") || output.err.contains("max_statement_time"),
+            "{output:?}"
         );
     }
     assert_eq!(
@@ -53,12 +53,12 @@ fn limits_hold(shop: &Shop, user: &Credentials) {
     );
     let _open = until("the one connection is open", || {
         let mut session = shop.session(user);
-        session.ask("select 1").map(|_| session)
+        session.query("select 1").map(|_| session)
     });
-    let said = shop.say(user, "select 1");
+    let output = shop.try_sql_as(user, "select 1");
     assert!(
-        said.err.contains("too many connections") || said.err.contains("max_user_connections"),
-        "{said:?}"
+        output.err.contains("too many connections") || output.err.contains("max_user_connections"),
+        "{output:?}"
     );
     shop.m.cli(&[
         "db-user",
@@ -70,7 +70,7 @@ fn limits_hold(shop: &Shop, user: &Credentials) {
         "--statement-timeout",
         "none",
     ]);
-    shop.may(
+    shop.sql_as(
         user,
         if shop.is_postgres() { "select pg_sleep(1.2)" } else { "select sleep(0.4) from t" },
     );
@@ -82,7 +82,7 @@ fn policies_stay(shop: &Shop, user: &Credentials) {
          create policy only_one on t as restrictive to analyst using (n = 1)",
     );
     shop.m.cli(&["db-user", "set", "shop", "analyst", "--access", "read-write"]);
-    assert_eq!(shop.may(user, "select count(*) from t"), "1");
+    assert_eq!(shop.sql_as(user, "select count(*) from t"), "1");
     let plan = shop.m.cli(&["db-user", "delete", "shop", "analyst", "--dry-run"]).to_string();
     assert!(plan.contains("only_one on public.t in database shop is deleted"), "{plan}");
     assert!(!plan.contains("everybody"), "{plan}");

@@ -2,7 +2,7 @@
 //! step. The copy is then masked, or serves nothing.
 
 use super::{MARKER, SCRIPT, Shop};
-use crate::support::{clients::change, said};
+use crate::support::{clients::run_when_unlocked, decode_output};
 use mainstay_control::ops::restores::{restore_in_place::RestoreInPlace, restore_new::RestoreNew};
 use mainstay_operations::{Operation, Step, StepKind};
 use mainstay_testkit::{saw, until};
@@ -43,7 +43,7 @@ impl Trial {
     fn start(engine: &'static str, way: Way) -> Option<Trial> {
         let pause_dir = tempfile::tempdir().unwrap();
         let shop = Shop::create(engine, &["--pause-dir", pause_dir.path().to_str().unwrap()])?;
-        change(&shop.m, &["backup", "create", "shop"]);
+        run_when_unlocked(&shop.m, &["backup", "create", "shop"]);
         Some(Trial { shop, way, pause_dir, copies: 0 })
     }
 
@@ -52,7 +52,7 @@ impl Trial {
     }
 
     fn is_running(&self) -> bool {
-        let shown = self.shop.m.say(&["cluster", "show", &self.name()]);
+        let shown = self.shop.m.try_cli(&["cluster", "show", &self.name()]);
         shown.code == 0 && shown.json()["status"] == "running"
     }
 
@@ -68,7 +68,7 @@ impl Trial {
             return;
         }
         // This only frees memory, so it may fail.
-        self.shop.m.say(&["cluster", "delete", &self.name(), "--skip-final-backup", "--yes"]);
+        self.shop.m.try_cli(&["cluster", "delete", &self.name(), "--skip-final-backup", "--yes"]);
         self.copies += 1;
         if self.way == Way::Refresh {
             let made = self.shop.copy(&self.name(), &self.script(), &[]);
@@ -88,7 +88,7 @@ impl Trial {
             let begun = match self.way {
                 Way::Copy => self.shop.copy(&name, &self.script(), &["--no-wait"]),
                 Way::Refresh => {
-                    self.shop.m.say(&["cluster", "refresh", &name, "--yes", "--no-wait"])
+                    self.shop.m.try_cli(&["cluster", "refresh", &name, "--yes", "--no-wait"])
                 }
             };
             (begun.code == 0).then(|| begun.json()["id"].as_str().unwrap().to_string())
@@ -121,9 +121,9 @@ impl Trial {
     fn assert_no_marker(&self, when: &str) -> bool {
         const SQL: &str = "SELECT mail FROM people";
         let name = self.name();
-        let browsed = self.shop.m.say(&["cluster", "browse", &name, "people"]);
+        let browsed = self.shop.m.try_cli(&["cluster", "browse", &name, "people"]);
         assert!(!browsed.out.contains(MARKER), "{when}: {browsed:?}");
-        if self.shop.m.say(&["cluster", "credentials", &name]).code != 0 {
+        if self.shop.m.try_cli(&["cluster", "credentials", &name]).code != 0 {
             return false;
         }
         let login = self.shop.m.credentials(&name);
@@ -133,7 +133,7 @@ impl Trial {
         // An endpoint that pauses its clients would let them wait much longer.
         let answer = if self.shop.is_postgres() {
             let mut psql = login.psql_command();
-            said(psql.env("PGCONNECT_TIMEOUT", "2").args(["-c", SQL]).output().unwrap())
+            decode_output(psql.env("PGCONNECT_TIMEOUT", "2").args(["-c", SQL]).output().unwrap())
         } else {
             self.shop.send(&login, SQL, &["--connect-timeout=2"])
         };
@@ -161,7 +161,7 @@ impl Trial {
             None
         });
         // A user would try this next. It is refused if the copy is gone or has to stay closed.
-        self.shop.m.say(&["cluster", "start", &self.name(), "--timeout", "20"]);
+        self.shop.m.try_cli(&["cluster", "start", &self.name(), "--timeout", "20"]);
         let serves = self.assert_no_marker(&when);
         eprintln!("{when}: {}; the copy serves: {serves}", ended["status"]);
     }
@@ -211,7 +211,7 @@ fn interrupt_the_script(engine: &'static str, way: Way) {
         trial.prepare();
     }
     trial.shop.run(&trial.shop.m.credentials("shop"), "UPDATE people SET runs = 15");
-    change(&trial.shop.m, &["backup", "create", "shop"]);
+    run_when_unlocked(&trial.shop.m, &["backup", "create", "shop"]);
     for action in ["skip", "abandon"] {
         let operation = trial.begin(&[]);
         until("the script runs", || {

@@ -2,7 +2,7 @@
 //! these searches can find the marker.
 
 use super::{MARKER, SCRIPT, Shop};
-use crate::support::{Credentials, clients::change, said};
+use crate::support::{Credentials, clients::run_when_unlocked, decode_output};
 use mainstay_testkit::until;
 use serde_json::Value;
 use std::path::Path;
@@ -35,7 +35,7 @@ impl Shop {
         let program = if self.engine == "mysql" { "mysqlbinlog" } else { "mariadb-binlog" };
         let mut client = self.client(program, login);
         client.args(["--read-from-remote-server", "--to-last-log", "--verbose", first]);
-        let events = said(client.output().unwrap());
+        let events = decode_output(client.output().unwrap());
         assert_eq!(events.code, 0, "{}", events.err);
         assert!(events.out.contains("'person'"), "the binary log has no row");
         events.out.lines().filter(|line| line.contains(MARKER)).map(String::from).collect()
@@ -49,12 +49,12 @@ impl Shop {
         let create = ["db-user", "create", "staging", &made, "--access", access];
         let is_replication = access == "replication";
         if is_replication && self.is_postgres() {
-            for refused in [self.m.say(&enable), self.m.say(&create)] {
+            for refused in [self.m.try_cli(&enable), self.m.try_cli(&create)] {
                 assert!(refused.err.contains("masked copy"), "{refused:?}");
             }
         } else {
-            change(&self.m, &enable);
-            change(&self.m, &create);
+            run_when_unlocked(&self.m, &enable);
+            run_when_unlocked(&self.m, &create);
             for user in [&inherited, &made] {
                 let login = self.login_to_copy("staging", user);
                 findings.push((user.clone(), self.search_as(&login, false)));
@@ -69,11 +69,11 @@ impl Shop {
 
     /// Searches through the read-only endpoint and the pooler.
     fn search_other_ports(&self, findings: &mut Findings) {
-        change(&self.m, &["node", "add", "staging"]);
+        run_when_unlocked(&self.m, &["node", "add", "staging"]);
         let shown = self.m.cli(&["cluster", "show", "staging"]);
         let mut ports = vec![("read-only endpoint", shown["endpoints"]["read_only"].clone())];
         if self.is_postgres() && Path::new("/usr/sbin/pgbouncer").exists() {
-            change(&self.m, &["cluster", "pooling", "staging", "on"]);
+            run_when_unlocked(&self.m, &["cluster", "pooling", "staging", "on"]);
             let shown = self.m.cli(&["cluster", "show", "staging"]);
             ports.push(("pooler", shown["pooling"]["endpoint"].clone()));
         } else if self.is_postgres() {
@@ -94,9 +94,9 @@ fn search_as_each_login(engine: &'static str, script: &str) {
     let Some(shop) = Shop::create(engine, &[]) else { return };
     for access in ACCESS_LEVELS {
         let user = user_name("old", access);
-        change(&shop.m, &["db-user", "create", "shop", &user, "--access", access]);
+        run_when_unlocked(&shop.m, &["db-user", "create", "shop", &user, "--access", access]);
     }
-    change(&shop.m, &["backup", "create", "shop"]);
+    run_when_unlocked(&shop.m, &["backup", "create", "shop"]);
     let made = shop.copy("staging", script, &["--allow-no-changes"]);
     assert_eq!(made.code, 0, "{made:?}");
     // The binary log gets the whole row.

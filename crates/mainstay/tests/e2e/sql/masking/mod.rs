@@ -7,9 +7,9 @@ mod tokens;
 mod ways;
 
 use crate::support::{
-    Credentials, Mainstay, Said,
-    clients::{change, project},
-    files, said, unpacked_dir,
+    CommandOutput, Credentials, Mainstay,
+    clients::{repository_root, run_when_unlocked},
+    decode_output, files, unpacked_dir,
 };
 use std::{fs::File, process::Command};
 
@@ -65,14 +65,16 @@ struct Shop {
 impl Shop {
     /// Creates and fills the cluster `shop`, which has no backup yet. `up_flags` are for Mainstay.
     fn create(engine: &'static str, up_flags: &[&str]) -> Option<Shop> {
-        let (m, own) = if engine == "postgres" {
+        let (m, engine_flags) = if engine == "postgres" {
             (Mainstay::start_with(up_flags), ["--version", "15"])
         } else {
             let dir = unpacked_dir(engine)?;
             let flags = [up_flags, &["--engine-dir", dir.to_str().unwrap()]].concat();
             (Mainstay::start_with(&flags), ["--set", "sql_mode=ANSI_QUOTES,STRICT_ALL_TABLES"])
         };
-        m.cli(&[&["cluster", "create", "shop", "--engine", engine][..], &own[..]].concat());
+        m.cli(
+            &[&["cluster", "create", "shop", "--engine", engine][..], &engine_flags[..]].concat(),
+        );
         let shop = Shop { m, engine };
         shop.fill();
         Some(shop)
@@ -88,28 +90,28 @@ impl Shop {
         let login_flag =
             if self.engine == "mysql" { "--get-server-public-key" } else { "--skip-ssl" };
         let program = format!(".deps/{}/usr/bin/{program}", self.engine);
-        let mut client = Command::new(project().join(program));
+        let mut client = Command::new(repository_root().join(program));
         client.args(["--no-defaults", login_flag, "-u", user, "-h", host, "-P", &port.to_string()]);
         client.arg(format!("--password={password}"));
         client
     }
 
-    /// `flags` are for the client of MariaDB or MySQL.
-    fn send(&self, login: &Credentials, sql: &str, flags: &[&str]) -> Said {
+    /// Runs SQL that may fail. `flags` are for the client of MariaDB or MySQL.
+    fn send(&self, login: &Credentials, sql: &str, flags: &[&str]) -> CommandOutput {
         if self.is_postgres() {
             return login.psql(sql);
         }
         let mut client = self.client(self.engine, login);
         client.arg("-N").args(flags).arg(&login.database);
         client.stdin(File::open(self.file("input.sql", sql)).unwrap());
-        said(client.output().unwrap())
+        decode_output(client.output().unwrap())
     }
 
     #[track_caller]
     fn run(&self, login: &Credentials, sql: &str) -> String {
-        let answer = self.send(login, sql, &[]);
-        assert_eq!(answer.code, 0, "{sql}: {answer:?}");
-        answer.out.trim().to_string()
+        let response = self.send(login, sql, &[]);
+        assert_eq!(response.code, 0, "{sql}: {response:?}");
+        response.out.trim().to_string()
     }
 
     fn payroll(&self, cluster: &str) -> Credentials {
@@ -162,12 +164,12 @@ impl Shop {
         let sql = format!("{}{SEARCH_POSTGRES}", if is_privileged { READ_ALL } else { "" });
         let mut found = vec![];
         for name in self.run(login, "SELECT datname FROM pg_database WHERE datallowconn").lines() {
-            let answer = Credentials { database: name.into(), ..login.clone() }.psql(&sql);
+            let response = Credentials { database: name.into(), ..login.clone() }.psql(&sql);
             if is_privileged || name == login.database {
-                assert_eq!(answer.code, 0, "{} in {name}: {answer:?}", login.user);
+                assert_eq!(response.code, 0, "{} in {name}: {response:?}", login.user);
             }
-            eprint!("{}", answer.err);
-            found.extend(answer.out.split_whitespace().map(|hit| format!("{name}: {hit}")));
+            eprint!("{}", response.err);
+            found.extend(response.out.split_whitespace().map(|hit| format!("{name}: {hit}")));
         }
         found
     }
@@ -190,17 +192,17 @@ impl Shop {
     }
 
     #[track_caller]
-    fn assert_masked(&self, cluster: &str, way: &str) {
-        assert_eq!(self.search(cluster), [""; 0], "{way}");
+    fn assert_masked(&self, cluster: &str, method: &str) {
+        assert_eq!(self.search(cluster), [""; 0], "{method}");
     }
 
-    fn copy(&self, name: &str, script: &str, flags: &[&str]) -> Said {
+    fn copy(&self, name: &str, script: &str, flags: &[&str]) -> CommandOutput {
         let script = self.file("mask.sql", script);
         let command = ["cluster", "copy", "shop", "--new", name, "--run", &script];
-        self.m.say(&[&command[..], flags].concat())
+        self.m.try_cli(&[&command[..], flags].concat())
     }
 
     fn delete(&self, cluster: &str) {
-        change(&self.m, &["cluster", "delete", cluster, "--skip-final-backup", "--yes"]);
+        run_when_unlocked(&self.m, &["cluster", "delete", cluster, "--skip-final-backup", "--yes"]);
     }
 }

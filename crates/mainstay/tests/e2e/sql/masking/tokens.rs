@@ -2,7 +2,7 @@
 //! an admin, who may read the source and the files of any backup, tries the routes of the copy.
 
 use super::{MARKER, SCRIPT, Shop};
-use crate::support::{Credentials, Said, clients::change, said};
+use crate::support::{CommandOutput, Credentials, clients::run_when_unlocked, decode_output};
 use serde_json::{Value, json};
 use std::{fs::File, process::Command};
 
@@ -25,7 +25,8 @@ impl Shop {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--noproxy", "*", "--max-time", "60", "--oauth2-bearer", token]);
         curl.args(["--write-out", "\n%{http_code}"]).args(flags);
-        let answer = said(curl.arg(format!("{}{API}{path}", self.m.url)).output().unwrap());
+        let answer =
+            decode_output(curl.arg(format!("{}{API}{path}", self.m.url)).output().unwrap());
         let (body, status) = answer.out.rsplit_once('\n').unwrap();
         assert_ne!(status, "000", "{path} gave no answer");
         (status.parse().unwrap(), body.into())
@@ -60,10 +61,12 @@ impl Shop {
         routes
     }
 
-    fn command_with(&self, token: &str, args: &[&str], input: &str) -> Said {
+    fn command_with(&self, token: &str, args: &[&str], input: &str) -> CommandOutput {
         let mut command = self.m.command(args);
         command.env("MAINSTAY_TOKEN", token);
-        said(command.stdin(File::open(self.file("input.sql", input)).unwrap()).output().unwrap())
+        decode_output(
+            command.stdin(File::open(self.file("input.sql", input)).unwrap()).output().unwrap(),
+        )
     }
 
     /// Returns the requests whose answer has the marker. `targets` gets the path of a route up to
@@ -165,7 +168,7 @@ impl Shop {
 
 fn no_answer_has_the_marker(engine: &'static str) {
     let Some(shop) = Shop::create(engine, &[]) else { return };
-    change(&shop.m, &["backup", "create", "shop"]);
+    run_when_unlocked(&shop.m, &["backup", "create", "shop"]);
 
     // A token cannot have an empty script.
     let token = shop.copy_with_token("plain", "SELECT 1");
@@ -177,7 +180,7 @@ fn no_answer_has_the_marker(engine: &'static str) {
 
     let token = shop.copy_with_token("masked", SCRIPT);
     let copy = "shop-pr-masked";
-    change(&shop.m, &["backup", "create", copy]);
+    run_when_unlocked(&shop.m, &["backup", "create", copy]);
     let open = json!({ "backup": shop.m.cli(&["backup", "list", "shop"])[0]["id"] }).to_string();
     let opened = shop.request(&shop.admin_token(), "/opened-backups", &["--json", &open]);
     assert_eq!(opened.0, 202, "{opened:?}");

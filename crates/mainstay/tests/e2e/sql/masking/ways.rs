@@ -1,7 +1,7 @@
 //! The copy's most privileged login searches after each way in which the copy can get its data.
 
 use super::{MARKER, Shop};
-use crate::{storage::pitr, support::clients::change};
+use crate::{storage::pitr, support::clients::run_when_unlocked};
 use mainstay_testkit::until;
 use std::{thread::sleep, time::Duration};
 
@@ -27,8 +27,8 @@ impl Shop {
         let moment = jiff::Timestamp::now().as_microsecond();
         sleep(Duration::from_millis(1100));
         self.run(&login, &format!("INSERT INTO people VALUES (4, 'person', '{MARKER}', 0)"));
-        pitr::reaches(&self.m, "shop", moment);
-        pitr::text(moment)
+        pitr::wait_until_restorable(&self.m, "shop", moment);
+        pitr::format_micros(moment)
     }
 
     /// The script works only in the second database, and Mainstay is killed after it has committed.
@@ -56,7 +56,7 @@ fn no_way_leaves_the_marker(engine: &'static str) {
     let Some(mut shop) = Shop::create(engine, &[]) else { return };
     shop.m.cli(&["cluster", "pitr", "on", "shop"]);
     shop.prepare_transaction();
-    change(&shop.m, &["backup", "create", "shop"]);
+    run_when_unlocked(&shop.m, &["backup", "create", "shop"]);
 
     assert_eq!(shop.copy("plain", "", &[]).code, 2);
     let idle = shop.copy("plain", "SELECT 1; UPDATE people SET mail = '' WHERE id < 0", &[]);
@@ -79,17 +79,17 @@ fn no_way_leaves_the_marker(engine: &'static str) {
 
     let moment = shop.archived_moment();
     let until_moment = ["--until", &moment, "--from-cluster", "shop", "--to", "staging", "--yes"];
-    change(&shop.m, &[&["restore", "run"][..], &until_moment[..]].concat());
+    run_when_unlocked(&shop.m, &[&["restore", "run"][..], &until_moment[..]].concat());
     shop.assert_masked("staging", "a point in time");
 
     let backup = shop.m.cli(&["backup", "list", "shop"])[0]["id"].as_str().unwrap().to_string();
-    change(&shop.m, &["restore", "run", &backup, "--to", "staging", "--delta", "--yes"]);
+    run_when_unlocked(&shop.m, &["restore", "run", &backup, "--to", "staging", "--delta", "--yes"]);
     shop.assert_masked("staging", "a delta restore");
 
-    change(&shop.m, &["node", "add", "staging"]);
-    change(&shop.m, &["cluster", "refresh", "staging", "--yes"]);
+    run_when_unlocked(&shop.m, &["node", "add", "staging"]);
+    run_when_unlocked(&shop.m, &["cluster", "refresh", "staging", "--yes"]);
     shop.assert_masked("staging", "a refresh");
-    change(&shop.m, &["node", "promote", "staging", "staging-2", "--yes"]);
+    run_when_unlocked(&shop.m, &["node", "promote", "staging", "staging-2", "--yes"]);
     shop.assert_masked("staging", "a replica");
     shop.delete("staging");
 

@@ -1,7 +1,7 @@
 //! A database as its engine's own client and dump tool see it, and a server that Mainstay does not
 //! run.
 
-use crate::support::{Credentials, Said, said};
+use crate::support::{CommandOutput, Credentials, decode_output};
 use mainstay_testkit::until;
 use std::{
     fs::File,
@@ -61,7 +61,7 @@ impl Database {
         command
     }
 
-    pub fn try_run(&self, sql: &str) -> Said {
+    pub fn try_run(&self, sql: &str) -> CommandOutput {
         let (flags, session): (&[&str], _) = match self.engine {
             Engine::Postgres => (&["-XAtq", "-v", "ON_ERROR_STOP=1"], ""),
             _ => (
@@ -71,7 +71,7 @@ impl Database {
         };
         let mut input = tempfile::tempfile().unwrap();
         write!(input, "{session}{sql}").and_then(|()| input.rewind()).unwrap();
-        said(
+        decode_output(
             self.tool(["psql", "mariadb", "mysql"])
                 .args(flags)
                 .arg(&self.login.database)
@@ -82,9 +82,9 @@ impl Database {
     }
 
     pub fn run(&self, sql: &str) -> String {
-        let said = self.try_run(sql);
-        assert_eq!(said.code, 0, "{}", said.err);
-        said.out
+        let outcome = self.try_run(sql);
+        assert_eq!(outcome.code, 0, "{}", outcome.err);
+        outcome.out
     }
 
     /// As a person would make it, with further flags.
@@ -174,7 +174,7 @@ impl Server {
         } else {
             mysql(engine, home, dir, port)
         };
-        let made = said(initialize.stdin(Stdio::null()).output().unwrap());
+        let made = decode_output(initialize.stdin(Stdio::null()).output().unwrap());
         assert_eq!(made.code, 0, "{made:?}");
         let log = File::create(dir.join("log")).unwrap();
         let process = serve

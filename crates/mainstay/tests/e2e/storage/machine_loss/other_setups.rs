@@ -1,7 +1,7 @@
 //! Recoveries from SFTP and Borg, and to a machine that differs from the lost one.
 
 use super::{add_offsite, kit, offsite_point, recover, row, wait_for_wal};
-use crate::support::{Mainstay, binary, lose, said, storage_servers::SshHost};
+use crate::support::{Mainstay, binary, decode_output, lose_data_dir, storage_servers::SshHost};
 use mainstay_testkit::{Disk, saw, until};
 use std::{os::unix::fs::PermissionsExt, process::Command};
 
@@ -30,13 +30,13 @@ fn rehearses_and_recovers(flags: fn(&SshHost) -> Vec<String>) {
         saw(m.cli(&["cluster", "show", "shop"]))["offsite"]["obstacle"] == "storage_unreachable"
     });
     assert_eq!(offsite_point(&m, "shop"), None);
-    assert!(m.say(&["doctor"]).out.contains("storage check far"));
+    assert!(m.try_cli(&["doctor"]).out.contains("storage check far"));
     assert!(host.listen());
     m.cli(&["storage", "check", "far"]);
     wait_for_wal(&m, "shop");
 
     let shop = m.credentials("shop");
-    lose(&mut m);
+    lose_data_dir(&mut m);
     let rehearsed = recover(&m, &["--rehearse"]);
     assert_eq!(
         (rehearsed.code, &row(&rehearsed, "shop")["result"]),
@@ -70,14 +70,14 @@ fn a_storage_is_left_out_and_the_endpoints_get_another_address() {
         &["--kind", "local", "--path", second.to_str().unwrap()].map(String::from),
     );
     add_offsite(&m, None);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     m.redis("cache", &["SET", "greeting", "hello"]);
     m.cli(&["backup", "create", "cache", "--storage", "cloud,second"]);
     m.cli(&["backup", "control-plane", "--now"]);
     m.cli(&["backup", "control-plane", "--delete-earlier", "--yes"]);
     m.cli(&["storage", "retire", "second", "--dry-run"]);
     assert_eq!(m.cli(&["storage", "list"]).as_array().unwrap().len(), 3);
-    lose(&mut m);
+    lose_data_dir(&mut m);
     std::fs::remove_dir_all(second).unwrap();
 
     let unread = recover(&m, &["--yes"]);
@@ -106,7 +106,7 @@ fn a_disk_that_is_too_small_is_named_and_the_same_command_continues() {
     m.cli(&["backup", "create", "shop"]);
     m.cli(&["backup", "control-plane", "--now"]);
     let shop = m.credentials("shop");
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let data = disk.path().join("data");
     let filler = disk.path().join("filler");
@@ -118,7 +118,9 @@ fn a_disk_that_is_too_small_is_named_and_the_same_command_continues() {
         .unwrap();
     assert!(filled.success());
     let run = |args: &[&str]| {
-        said(Command::new(binary()).args(args).arg("--data-dir").arg(&data).output().unwrap())
+        decode_output(
+            Command::new(binary()).args(args).arg("--data-dir").arg(&data).output().unwrap(),
+        )
     };
     let key = kit(&m);
     let recover = || run(&["recover", "--all", "--yes", "--key", key.to_str().unwrap()]);

@@ -22,7 +22,7 @@ fn it_changes_no_object_and_fails_without_a_pack() {
         "--expect",
         "at least 1",
     ]);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     let without_cache = minio.keys();
     let cache = m.cli(&["backup", "create", "cache"])["cluster_id"].as_str().unwrap().to_string();
     m.cli(&["backup", "control-plane", "--now"]);
@@ -30,7 +30,7 @@ fn it_changes_no_object_and_fails_without_a_pack() {
 
     // Beside a Mainstay that replaces the newest part of its WAL archive every few seconds.
     let load = sql_load(m.credentials("shop"));
-    load.more(10);
+    load.wait_for_writes(10);
     wait_for_wal(&m, "shop");
     m.cli(&["rehearsal", "schedule", "weekly"]);
     let report = until("the scheduled rehearsal ends", || {
@@ -39,7 +39,7 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     assert_eq!(report["passed"], true, "{report}");
     assert!(report["clusters"][1]["checks"].to_string().contains("has-rows"), "{report}");
     assert!(report["clusters"][1]["loss_seconds"].as_f64().unwrap() < 60.0, "{report}");
-    load.more(10);
+    load.wait_for_writes(10);
     load.end();
 
     m.kill();
@@ -68,6 +68,6 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     );
 
     m.up();
-    assert_eq!(m.say(&["rehearsal", "run"]).code, 1);
+    assert_eq!(m.try_cli(&["rehearsal", "run"]).code, 1);
     assert!(m.cli(&["alert", "list"]).to_string().contains("rehearsal_failed"));
 }

@@ -1,7 +1,7 @@
 //! A second thing goes wrong during the recovery.
 
 use super::{add_offsite, kit, now, recover, recover_command, row, time, wait_for_wal};
-use crate::support::{Mainstay, files, lose};
+use crate::support::{Mainstay, files, lose_data_dir};
 use mainstay_testkit::until;
 use std::{
     io::{BufRead, BufReader},
@@ -13,7 +13,7 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
     let mut m = Mainstay::start();
     add_offsite(&m, None);
     for cluster in ["damaged", "fine", "unsaved"] {
-        m.cli(&["cluster", "create", cluster, "--engine", m.kv()]);
+        m.cli(&["cluster", "create", cluster, "--engine", m.redis_engine()]);
         m.redis(cluster, &["SET", "version", "1"]);
     }
     m.cli(&["backup", "create", "unsaved", "--storage", "local"]);
@@ -30,7 +30,7 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
     let packs: Vec<_> = files(&m.dir.join("cloud")).into_iter().filter(is_new_pack).collect();
     m.cli(&["backup", "control-plane", "--now"]);
     let logins = ["damaged", "fine", "unsaved"].map(|cluster| m.credentials(cluster));
-    lose(&mut m);
+    lose_data_dir(&mut m);
     packs.iter().for_each(|pack| std::fs::remove_file(pack).unwrap());
 
     std::fs::rename(m.dir.join("cloud"), m.dir.join("unmounted")).unwrap();
@@ -61,7 +61,7 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
     );
     m.up();
     assert_eq!(recover(&m, &["--yes"]).code, 4, "Mainstay is running there");
-    assert_eq!(m.say(&["cluster", "start", "fine", "--empty", "--yes"]).code, 4);
+    assert_eq!(m.try_cli(&["cluster", "start", "fine", "--empty", "--yes"]).code, 4);
     m.cli(&["cluster", "start", "unsaved", "--empty", "--yes"]);
     assert_eq!(
         logins.map(|login| login.redis(&["GET", "version"]).out.trim().to_string()),
@@ -89,7 +89,7 @@ fn a_killed_recovery_continues_and_a_group_matches() {
     // The member without writes must not hold the group back.
     wait_for_wal(&m, "orders");
     let orders = m.credentials("orders");
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let newest = recover(&m, &["--dry-run"]);
     assert!(time(&row(&newest, "orders")["data_as_of"]) > Some(wanted), "{newest:?}");
@@ -122,15 +122,15 @@ fn a_killed_recovery_continues_and_a_group_matches() {
 fn no_run_takes_other_data_than_was_asked_for() {
     let mut m = Mainstay::start_with(&["--disable-task=drill"]);
     add_offsite(&m, None);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     m.redis("cache", &["EVAL", "for i = 1, 2000 do redis.call('SET', i, i) end", "0"]);
     let before_backup = now().plus_seconds(-2).format_for_flag();
     m.cli(&["backup", "create", "cache"]);
     m.redis("cache", &["FLUSHALL"]);
-    let suspicious = m.say(&["backup", "create", "cache"]).json()["id"].clone();
+    let suspicious = m.try_cli(&["backup", "create", "cache"]).json()["id"].clone();
     m.cli(&["backup", "control-plane", "--now"]);
     let login = m.credentials("cache");
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     let asked = recover(&m, &["--yes"]);
     assert_eq!(asked.code, 1, "{asked:?}");
@@ -156,7 +156,7 @@ fn a_named_backup_gets_its_wal_on_request() {
     wait_for_wal(&m, "shop");
     let key = m.dir.join("project.kit").display().to_string();
     m.cli(&["project", "recovery-key", "default", "--with-storages", "--file", &key]);
-    lose(&mut m);
+    lose_data_dir(&mut m);
 
     m.up();
     let recover = ["recover", "--key", &key, "--cluster", "shop", "--backup", &backup];
@@ -192,23 +192,25 @@ fn a_wrong_kit_is_named() {
 fn a_lost_off_site_storage_fails_nothing_that_did_not_name_it_and_can_be_retired() {
     let m = Mainstay::start();
     add_offsite(&m, None);
-    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
     m.redis("cache", &["SET", "version", "1"]);
     let first = m.cli(&["backup", "create", "cache"])["id"].as_str().unwrap().to_string();
     std::fs::remove_dir_all(m.dir.join("cloud")).unwrap();
 
-    let unnamed = m.say(&["backup", "create", "cache"]);
+    let unnamed = m.try_cli(&["backup", "create", "cache"]);
     assert!(unnamed.code == 0, "{unnamed:?}");
     assert!(unnamed.json()["status"] == "partial", "{unnamed:?}");
     assert!(unnamed.err.contains("will be retried"), "{unnamed:?}");
-    assert_eq!(m.say(&["backup", "create", "cache", "--storage", "local,cloud"]).code, 1);
+    assert_eq!(m.try_cli(&["backup", "create", "cache", "--storage", "local,cloud"]).code, 1);
     m.cli(&["restore", "run", &first, "--to", "cache", "--yes"]);
     until("the missing copy is an alert", || {
         m.cli(&["alert", "list"]).to_string().contains("cloud")
     });
 
-    assert_eq!(m.say(&["storage", "remove", "cloud", "--yes"]).code, 4);
-    until("the storage is retired", || m.say(&["storage", "retire", "cloud", "--yes"]).code == 0);
+    assert_eq!(m.try_cli(&["storage", "remove", "cloud", "--yes"]).code, 4);
+    until("the storage is retired", || {
+        m.try_cli(&["storage", "retire", "cloud", "--yes"]).code == 0
+    });
     let shown = m.cli(&["cluster", "storages", "cache"]);
     assert_eq!(
         (&shown["storages"], &shown["offsite"]["obstacle"]),

@@ -3,13 +3,13 @@
 
 use super::{add_offsite, kit, now, offsite_point, row, time};
 use crate::support::{
-    Credentials, Load, Mainstay, Said, Session, binary,
-    clients::{Client, project},
+    CommandOutput, Credentials, Load, Mainstay, Session, binary,
+    clients::{Client, repository_root},
+    decode_output,
     fleet::Fleet,
-    lose,
+    lose_data_dir,
     minio::Minio,
-    said,
-    sharded::Follower,
+    sharded::ClusterClient,
 };
 use mainstay_model::Time;
 use mainstay_testkit::{saw, until};
@@ -51,14 +51,14 @@ impl Application {
         let login = self.login.clone();
         let acknowledged = self.acknowledged.clone();
         let mariadb = self.mariadb();
-        let mut follower = Follower::with(login.clone());
+        let mut follower = ClusterClient::new(login.clone());
         let mut session = None::<Session>;
         Load::start(move |n| {
             let n = round * 1_000_000 + n;
             let is_acknowledged = match cluster {
                 "shop" => session
                     .get_or_insert_with(|| login.session())
-                    .ask(&format!("insert into numbers values ({n}) returning n"))
+                    .query(&format!("insert into numbers values ({n}) returning n"))
                     .is_some(),
                 "billing" => mariadb.write(n),
                 _ => follower
@@ -86,7 +86,7 @@ impl Application {
         match self.cluster {
             "shop" => {
                 let found = until("it answers", || {
-                    Some(self.login.psql("select n from numbers")).filter(|said| said.code == 0)
+                    Some(self.login.psql("select n from numbers")).filter(|output| output.code == 0)
                 });
                 let found: BTreeSet<u64> =
                     found.out.split_whitespace().map(|n| n.parse().unwrap()).collect();
@@ -96,10 +96,9 @@ impl Application {
                     "promised and lost"
                 );
             }
-            "billing" => self.mariadb().has(&self.promised),
-            _ => {
-                Follower::with(self.login.clone()).has("w", &Vec::from_iter(self.promised.clone()))
-            }
+            "billing" => self.mariadb().assert_contains(&self.promised),
+            _ => ClusterClient::new(self.login.clone())
+                .assert_contains("w", &Vec::from_iter(self.promised.clone())),
         }
     }
 }
@@ -108,20 +107,20 @@ fn engine_dirs() -> [String; 3] {
     ["etcd", "mariadb", "valkey"].map(|engine| {
         format!(
             "--engine-dir={}",
-            project().join(".deps").join(engine).canonicalize().unwrap().display()
+            repository_root().join(".deps").join(engine).canonicalize().unwrap().display()
         )
     })
 }
 
 /// On the first host, with its view of the disks.
-fn recover(m: &Mainstay) -> Said {
-    let mut command = m.on_its_machine(binary());
+fn recover(m: &Mainstay) -> CommandOutput {
+    let mut command = m.wrapped_command(binary());
     command
         .args(["recover", "--all", "--yes", "--output", "json", "--key"])
         .arg(kit(m))
         .arg("--data-dir")
         .arg(m.data());
-    said(command.args(engine_dirs()).output().unwrap())
+    decode_output(command.args(engine_dirs()).output().unwrap())
 }
 
 /// With only the defaults and `--pitr`, and without the flags that other tests have.
@@ -147,12 +146,12 @@ fn write_until_loss(
 ) -> [Time; 3] {
     let loads: Vec<Load> =
         applications.iter().map(|application| application.write(round)).collect();
-    loads.iter().for_each(|load| load.more(10));
+    loads.iter().for_each(|load| load.wait_for_writes(10));
     // Valkey notes the time of a backup in whole seconds.
     let began = now();
     until("the next second has begun", || now() > began.plus_seconds(1));
     until("the cache has a backup with writes", || {
-        saw(m.say(&["backup", "create", "cache"])).code == 0
+        saw(m.try_cli(&["backup", "create", "cache"])).code == 0
     });
     for cluster in CLUSTERS {
         until("the writes reach the bucket", || offsite_point(m, cluster) >= Some(began));
@@ -174,7 +173,7 @@ fn write_until_loss(
     points
 }
 
-fn all_are_restored(back: &Said, points: [Time; 3]) {
+fn all_are_restored(back: &CommandOutput, points: [Time; 3]) {
     assert_eq!(back.code, 0, "{back:?}");
     eprintln!("the recovery took {:.0} s", back.json()["seconds"].as_f64().unwrap());
     for (cluster, point) in CLUSTERS.into_iter().zip(points) {
@@ -191,13 +190,13 @@ fn one_machine_is_lost_five_times() {
     let mut m = Mainstay::start_with(&engine_dirs().each_ref().map(String::as_str));
     let mut applications = deploy(&mut m, &minio, &[]);
     for round in 0..5 {
-        let points = write_until_loss(&mut m, &mut applications, round, lose);
+        let points = write_until_loss(&mut m, &mut applications, round, lose_data_dir);
         all_are_restored(&recover(&m), points);
         m.up();
         applications.iter().for_each(Application::check);
     }
     // Before it has stored anything new.
-    lose(&mut m);
+    lose_data_dir(&mut m);
     assert_eq!(recover(&m).code, 0);
     applications.iter().for_each(Application::check);
 }
@@ -210,9 +209,9 @@ fn on_three_hosts_the_first_is_lost_and_then_all() {
     let Some(minio) = Minio::start() else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
     let mut applications = deploy(m, &minio, &["--replicas", "2", "--host", "a,b,c"]);
-    crate::support::durability::is_ready(m, "shop", 2);
+    crate::support::durability::wait_for_candidates(m, "shop", 2);
     let is_billing_lost = m.nodes("billing")[0]["host"] == "a";
-    write_until_loss(m, &mut applications, 0, lose);
+    write_until_loss(m, &mut applications, 0, lose_data_dir);
     let back = recover(m);
     assert_eq!(back.code, 0, "{back:?}");
     let results =
@@ -235,7 +234,7 @@ fn on_three_hosts_the_first_is_lost_and_then_all() {
             machine.cut_power();
             std::fs::remove_dir_all(&machine.data).unwrap();
         }
-        lose(m);
+        lose_data_dir(m);
     });
     all_are_restored(&recover(m), points);
     m.up();

@@ -3,7 +3,9 @@
 use super::time;
 use crate::{
     faults::walk::client::{Client, Engine},
-    support::{Credentials, Mainstay, Said, binary, minio::Minio, said, unpacked_dir},
+    support::{
+        CommandOutput, Credentials, Mainstay, binary, decode_output, minio::Minio, unpacked_dir,
+    },
 };
 use mainstay_testkit::{
     machine_loss::{
@@ -69,18 +71,18 @@ impl Site {
     /// A command that is refused for a conflict is repeated when no operation runs any more.
     fn run(&self, project: &str, line: &str) -> Result<Value, Failure> {
         let words: Vec<&str> = line.split(' ').chain(["--project", project, "--yes"]).collect();
-        let mut said = self.m.say(&words);
-        if said.code == 4 {
+        let mut outcome = self.m.try_cli(&words);
+        if outcome.code == 4 {
             until("no operation runs", || {
                 let operations = self.m.cli(&["operation", "list", "--project", project]);
                 items(&operations).iter().all(|operation| operation["status"] != "running")
             });
-            said = self.m.say(&words);
+            outcome = self.m.try_cli(&words);
         }
-        match said.code {
-            0 => Ok(serde_json::from_str(&said.out).unwrap_or_default()),
-            2..=4 => Err(Failure::Refused(format!("{said:?}"))),
-            _ => Err(Failure::Failed(format!("{said:?}"))),
+        match outcome.code {
+            0 => Ok(serde_json::from_str(&outcome.out).unwrap_or_default()),
+            2..=4 => Err(Failure::Refused(format!("{outcome:?}"))),
+            _ => Err(Failure::Failed(format!("{outcome:?}"))),
         }
     }
 
@@ -137,7 +139,7 @@ impl Site {
         command.args(attempt.keeps_groups.then_some("--groups=together"));
         command
             .args(attempt.allow_data_loss.iter().map(|name| format!("--allow-data-loss={name}")));
-        report(&said(command.stdin(Stdio::null()).output().unwrap()))
+        report(&decode_output(command.stdin(Stdio::null()).output().unwrap()))
     }
 
     fn power_off(&mut self) {
@@ -156,9 +158,9 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().into()
 }
 
-fn report(said: &Said) -> Report {
-    let shown: Value = serde_json::from_str(&said.out).unwrap_or_default();
-    let mut report = Report { is_success: said.code == 0, ..Report::default() };
+fn report(outcome: &CommandOutput) -> Report {
+    let shown: Value = serde_json::from_str(&outcome.out).unwrap_or_default();
+    let mut report = Report { is_success: outcome.code == 0, ..Report::default() };
     for cluster in items(&shown["clusters"]) {
         let name = text(&cluster["cluster"]);
         if cluster["result"] == "failed" {
@@ -167,7 +169,7 @@ fn report(said: &Said) -> Report {
             report.restored.insert(name, at);
         }
     }
-    report.error = (!report.is_success && report.failed.is_empty()).then(|| format!("{said:?}"));
+    report.error = (!report.is_success && report.failed.is_empty()).then(|| format!("{outcome:?}"));
     report
 }
 
@@ -321,7 +323,7 @@ impl Installation for Site {
         self.m.spawn();
         until("it leads", || {
             // It is refused while Mainstay starts, and if that was not replaced.
-            self.m.say(&["host", "take-over", "--yes"]);
+            self.m.try_cli(&["host", "take-over", "--yes"]);
             self.m.is_ready()
         });
     }

@@ -136,7 +136,7 @@ pub fn restore_database(walk: &mut Walk) -> Option<()> {
         walk.client.login.database
     ))?;
     data.compare(&walk.client.in_database("earlier").rows().unwrap()).unwrap();
-    walk.insist("database delete shop earlier --skip-backup");
+    walk.run_until_accepted("database delete shop earlier --skip-backup");
     Some(())
 }
 
@@ -167,7 +167,7 @@ fn check_new_cluster(walk: &mut Walk, line: &str, data: &Data) -> Option<()> {
 
 fn check_and_delete_other(walk: &mut Walk, data: &Data) {
     check_data(&Client { login: walk.m.credentials("other"), ..walk.client }, data);
-    walk.insist("cluster delete other --skip-final-backup");
+    walk.run_until_accepted("cluster delete other --skip-final-backup");
 }
 
 /// Also notes a moment for a later restore. MariaDB knows only whole seconds, so the writer pauses

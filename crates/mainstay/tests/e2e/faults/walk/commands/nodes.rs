@@ -2,7 +2,7 @@
 
 use crate::{
     faults::{
-        nodes::{family, signal},
+        nodes::{node_processes, signal},
         walk::{Walk, text},
     },
     sql::rewind::{last_rebuild, wait_for_verification},
@@ -53,7 +53,7 @@ pub fn stop_and_start(walk: &mut Walk) -> Option<()> {
         walk.step(command);
     }
     if walk.model.stopped {
-        walk.insist("cluster start shop");
+        walk.run_until_accepted("cluster start shop");
         walk.model.stopped = false;
     }
     Some(())
@@ -114,7 +114,7 @@ pub fn rewind(walk: &mut Walk) -> Option<()> {
         walk.first("failover")?;
     }
     replace_frozen_primary(walk, &replica);
-    walk.insist(REWIND);
+    walk.run_until_accepted(REWIND);
     wait_for_verification(walk.m);
     walk.note(format!("  rebuilt: {}", last_rebuild(walk.m)));
     Some(())
@@ -124,9 +124,10 @@ pub fn rewind(walk: &mut Walk) -> Option<()> {
 fn replace_frozen_primary(walk: &mut Walk, replica: &str) {
     walk.note(format!("the primary freezes, and {replica} is promoted with --allow-data-loss"));
     let primary = walk.m.nodes("shop").into_iter().find(|node| node["role"] == "primary").unwrap();
-    signal(&family(walk.m, &primary), Signal::STOP);
+    signal(&node_processes(walk.m, &primary), Signal::STOP);
     until("the replica is promoted", || {
-        saw(walk.m.say(&["node", "promote", "shop", replica, "--allow-data-loss", "--yes"])).code
+        saw(walk.m.try_cli(&["node", "promote", "shop", replica, "--allow-data-loss", "--yes"]))
+            .code
             == 0
     });
 }

@@ -8,10 +8,10 @@ pub fn allow_list(walk: &mut Walk) -> Option<()> {
     walk.run("cluster allow shop --set 192.0.2.0/24")?;
     assert!(walk.client.try_read().is_err(), "a client that is not in the allow-list connects");
     if walk.rng.random() {
-        walk.insist("cluster allow shop --clear");
+        walk.run_until_accepted("cluster allow shop --clear");
         walk.model.allow_list.clear();
     } else {
-        walk.insist("cluster allow shop --add 127.0.0.0/8,10.77.0.0/24");
+        walk.run_until_accepted("cluster allow shop --add 127.0.0.0/8,10.77.0.0/24");
         walk.model.allow_list =
             ["192.0.2.0/24", "127.0.0.0/8", "10.77.0.0/24"].map(String::from).into();
     }
@@ -27,7 +27,7 @@ pub fn require_tls(walk: &mut Walk) -> Option<()> {
         walk.client.engine == Engine::Postgres && !walk.model.stopped,
         "{read:?}"
     );
-    walk.insist("cluster tls shop allow");
+    walk.run_until_accepted("cluster tls shop allow");
     Some(())
 }
 
@@ -66,7 +66,7 @@ pub fn maintenance_window(walk: &mut Walk) -> Option<()> {
         format!("daily {times}")
     );
     if walk.rng.random() {
-        walk.insist("cluster maintenance shop --window off");
+        walk.run_until_accepted("cluster maintenance shop --window off");
         assert!(walk.m.cli(&["cluster", "show", "shop"])["maintenance_window"].is_null());
     }
     Some(())
