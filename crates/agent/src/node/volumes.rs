@@ -42,7 +42,7 @@ const SOCKET_PATH_BYTES: usize = 90;
 const SOCKET_NAME_BYTES: usize = 14;
 const PRIVATE_MODE: Mode = Mode::RWXU;
 const OPEN_DIRECTORY: OFlags =
-    OFlags::RDONLY.union(OFlags::OPEN_DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The name of a directory next to `data`. It is neither a path nor one of Mainstay's own names.
 #[derive(Debug, Clone, PartialEq, Eq)]

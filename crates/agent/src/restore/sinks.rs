@@ -26,7 +26,7 @@ use std::{
 };
 
 const OPEN_DIRECTORY: OFlags =
-    OFlags::RDONLY.union(OFlags::OPEN_DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 const NEW_FILE: OFlags = OFlags::RDWR
     .union(OFlags::CREATE)
     .union(OFlags::EXCL)

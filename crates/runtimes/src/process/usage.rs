@@ -16,7 +16,7 @@ use procfs::{
 };
 
 pub(crate) fn measure(families: &[Family]) -> ResourceUsage {
-    let members: Vec<_> = families.iter().flat_map(Family::near).collect();
+    let members: Vec<_> = families.iter().flat_map(Family::direct_members).collect();
     let memory: Vec<StatM> = members
         .iter()
         .filter_map(|stat| StatM::from_file(format!("/proc/{}/statm", stat.pid)).ok())
