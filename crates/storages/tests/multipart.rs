@@ -51,7 +51,7 @@ fn spawn_uploader(journal_dir: &Path, reference: &RepositoryRef) -> Child {
 
 /// Returns the key and the ID of each unfinished multipart upload.
 fn unfinished_uploads(server: &Moto) -> Vec<(String, String)> {
-    let response = server.ask("GET", "parts?uploads");
+    let response = server.request("GET", "parts?uploads");
     let element_text = |text: &str, tag: &str| {
         text.split_once(&format!("<{tag}>")).unwrap().1.split_once('<').unwrap().0.to_owned()
     };
@@ -68,7 +68,7 @@ async fn wait_for_first_part(server: &Moto, child: &mut Child) {
     loop {
         assert!(child.try_wait().unwrap().is_none(), "it came to its end");
         for (key, id) in unfinished_uploads(server) {
-            let parts = server.ask("GET", &format!("parts/{key}?uploadId={id}"));
+            let parts = server.request("GET", &format!("parts/{key}?uploadId={id}"));
             if parts.contains("<PartNumber>") {
                 return;
             }

@@ -11,13 +11,13 @@ use std::{net::SocketAddr, sync::Arc};
 
 /// The behaviour of the channels whose URL is `ok`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Mood {
+pub enum NotifierBehavior {
     #[default]
-    Fine,
+    Healthy,
     /// The server is unreachable.
-    Away,
+    Unreachable,
     /// The server receives messages and never acknowledges them.
-    Mute,
+    NeverReplies,
     /// The server accepts messages for all recipients but one.
     RefusesOne,
 }
@@ -25,14 +25,14 @@ pub enum Mood {
 #[derive(Default)]
 pub struct FakeNotifiers {
     sent: Arc<Mutex<Vec<(String, Notification)>>>,
-    behavior: Arc<Mutex<Mood>>,
+    behavior: Arc<Mutex<NotifierBehavior>>,
 }
 
 struct FakeNotifier {
     name: String,
     url: String,
     sent: Arc<Mutex<Vec<(String, Notification)>>>,
-    behavior: Arc<Mutex<Mood>>,
+    behavior: Arc<Mutex<NotifierBehavior>>,
 }
 
 impl FakeNotifiers {
@@ -47,7 +47,7 @@ impl FakeNotifiers {
     }
 
     /// Sets the behaviour of all channels whose URL is `ok`.
-    pub fn are(&self, behavior: Mood) {
+    pub fn set_behavior(&self, behavior: NotifierBehavior) {
         *self.behavior.lock() = behavior;
     }
 }
@@ -99,15 +99,16 @@ impl Notifier for FakeNotifier {
 impl FakeNotifier {
     async fn receive(&self, notice: &Notification) -> Result<SendReceipt> {
         let behavior = *self.behavior.lock();
-        if behavior == Mood::Away {
+        if behavior == NotifierBehavior::Unreachable {
             return Err(Error::unavailable("away".into(), "nobody answers"));
         }
         self.sent.lock().push((self.name.clone(), notice.clone()));
-        if behavior == Mood::Mute {
+        if behavior == NotifierBehavior::NeverReplies {
             std::future::pending::<()>().await;
         }
         let refusals = Vec::from_iter(
-            (behavior == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()),
+            (behavior == NotifierBehavior::RefusesOne)
+                .then(|| "gone@example.com: no such user".to_string()),
         );
         Ok(SendReceipt { response: "taken".into(), refusals })
     }

@@ -29,7 +29,7 @@ pub mod wait;
 pub use disk::Disk;
 pub use fake_endpoint::FakeEndpoint;
 pub use fake_engine::{FakeEngine, Style};
-pub use fake_notifiers::{FakeNotifiers, Mood};
+pub use fake_notifiers::{FakeNotifiers, NotifierBehavior};
 pub use fake_runtime::FakeRuntime;
 pub use fake_sealer::FakeSealer;
 pub use fake_storage::FakeStorages;

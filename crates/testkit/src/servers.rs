@@ -111,7 +111,7 @@ impl Moto {
     }
 
     /// Sends a request without a body, and returns the whole response with its headers.
-    pub fn ask(&self, method: &str, path: &str) -> String {
+    pub fn request(&self, method: &str, path: &str) -> String {
         self.request_with_header(method, path, "")
     }
 

@@ -14,7 +14,7 @@ use mainstay_control::{
 };
 use mainstay_model::{ErrorCode, ErrorKind, backup::BackupStatus};
 use mainstay_store as store;
-use mainstay_testkit::{Mood, eventually, saw};
+use mainstay_testkit::{NotifierBehavior, eventually, saw};
 use mainstay_world::{World, test_actor};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,7 @@ async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
     let row = notifier(&desk.app, "ops", "ok", &["all"]).await;
     let open_alerts =
         async || store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
-    world.notifiers.are(Mood::RefusesOne);
+    world.notifiers.set_behavior(NotifierBehavior::RefusesOne);
     assert_eq!(
         notifiers::test(&desk.app, &row).await.unwrap(),
         "taken; gone@example.com: no such user"
@@ -100,11 +100,11 @@ async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
     assert!(view(&desk.app, &row).await.undelivered.is_empty());
     assert_eq!(open_alerts().await.len(), 1);
 
-    world.notifiers.are(Mood::Fine);
+    world.notifiers.set_behavior(NotifierBehavior::Healthy);
     notifiers::test(&desk.app, &row).await.unwrap();
     assert!(open_alerts().await.is_empty());
 
-    world.notifiers.are(Mood::RefusesOne);
+    world.notifiers.set_behavior(NotifierBehavior::RefusesOne);
     notifiers::test(&desk.app, &row).await.unwrap();
     notifiers::remove(&desk.app, &row).await.unwrap();
     assert!(open_alerts().await.is_empty());
@@ -252,14 +252,14 @@ async fn what_was_committed_is_delivered_after_a_death() {
     desk.close().await;
     let desk = world.desk().await.unwrap();
     // It is taken, and the control plane dies before it knows.
-    world.notifiers.are(Mood::Mute);
+    world.notifiers.set_behavior(NotifierBehavior::NeverReplies);
     let dying = tokio::spawn(deliver::run(desk.app.clone(), CancellationToken::new()));
     eventually("it is sent", async || !saw(world.notifiers.sent("ops")).is_empty()).await;
     dying.abort();
     assert_eq!(view(&desk.app, &ops).await.counts.pending, 1);
     desk.close().await;
     let desk = world.desk().await.unwrap();
-    world.notifiers.are(Mood::Fine);
+    world.notifiers.set_behavior(NotifierBehavior::Healthy);
     desk.deliver().await.unwrap();
     // At least once: twice, under one id, by which it can be dropped.
     let sent = world.notifiers.sent("ops");
@@ -320,7 +320,7 @@ async fn nobody_there_keeps_all_in_order_until_somebody_is() {
     let desk = world.desk().await.unwrap();
     let ops = notifier(&desk.app, "ops", "ok", &["backup_succeeded"]).await;
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.notifiers.are(Mood::Away);
+    world.notifiers.set_behavior(NotifierBehavior::Unreachable);
     let mut made = vec![];
     for _ in 0..3 {
         made.push(desk.back_up(&cluster).await.unwrap().id.to_string());
@@ -332,7 +332,7 @@ async fn nobody_there_keeps_all_in_order_until_somebody_is() {
         (3, Some(1)),
         "only the first is tried"
     );
-    world.notifiers.are(Mood::Fine);
+    world.notifiers.set_behavior(NotifierBehavior::Healthy);
     assert_eq!(notifiers::test(&desk.app, &ops).await.unwrap(), "taken");
     desk.deliver().await.unwrap();
     let objects: Vec<String> =

@@ -85,7 +85,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     assert!(all.len() >= 5, "config, keys, pack, index and record: {all:?}");
     assert!(probes > 0, "config, keys, pack, index and record: {all:?}");
     for (key, version) in &all {
-        let answer = server.ask("DELETE", &format!("vault/{key}?versionId={version}"));
+        let answer = server.request("DELETE", &format!("vault/{key}?versionId={version}"));
         assert!(answer.starts_with("HTTP/1.1 403"), "{key}: {answer}");
     }
     // A lock is only ever extended, and a newer backup locks the older packs that it reuses.
@@ -94,7 +94,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
         Some(true)
     );
     let held = |key: &str| {
-        let head = server.ask("HEAD", &format!("vault/{key}")).to_ascii_lowercase();
+        let head = server.request("HEAD", &format!("vault/{key}")).to_ascii_lowercase();
         let until = head
             .lines()
             .find_map(|line| line.strip_prefix("x-amz-object-lock-retain-until-date: "));
@@ -156,7 +156,7 @@ async fn a_longer_lock_keeps_the_mode_of_its_object() {
 
     storage.locks().unwrap().lock(&stored.snapshot, 3 * DAY).await.unwrap();
     for (part, mode) in [("/config", "compliance"), ("/data/", "governance")] {
-        let head = server.ask("HEAD", find(part)).to_ascii_lowercase();
+        let head = server.request("HEAD", find(part)).to_ascii_lowercase();
         assert!(head.contains(&format!("x-amz-object-lock-mode: {mode}")), "{part}: {head}");
     }
 }

@@ -24,7 +24,7 @@ impl Moto {
     /// Returns the key and the version ID of every object version in the bucket, without delete
     /// markers.
     pub fn versions(&self, bucket: &str) -> Vec<(String, String)> {
-        let response = self.ask("GET", &format!("{bucket}?versions"));
+        let response = self.request("GET", &format!("{bucket}?versions"));
         let element_text = |text: &str, tag: &str| {
             let rest =
                 text.split_once(&format!("<{tag}>")).unwrap_or_else(|| panic!("{tag}: {text}")).1;

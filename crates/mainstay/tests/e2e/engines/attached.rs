@@ -501,7 +501,7 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
     let m = Mainstay::start();
     let dir = camunda.dir.path();
     moto.bucket("camunda", false);
-    moto.ask("PUT", "camunda/store/");
+    moto.request("PUT", "camunda/store/");
     let settings = refuses_what_it_cannot_read(&m, &camunda, &format!("http://{}", moto.address));
     let attach = |more: &[&str]| {
         camunda.attach(
@@ -552,7 +552,7 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
     m.cli(&["backup", "create", "flows"]);
     std::fs::remove_file(dir.join("state")).unwrap();
     std::fs::write(dir.join(".curlrc"), "user = backup:s3cret").unwrap();
-    moto.ask("PUT", "camunda/repository/notes");
+    moto.request("PUT", "camunda/repository/notes");
     let own = "for name in ${!AWS_@}; do unset $name; done; export AWS_SHARED_CREDENTIALS_FILE=$PWD/key AWS_CONFIG_FILE=/dev/null \
                AWS_EC2_METADATA_DISABLED=true";
     follow_steps(&m, &backup, dir, own, "");

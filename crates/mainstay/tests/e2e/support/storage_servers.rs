@@ -49,7 +49,7 @@ impl Bucket {
 
     /// Returns the number of multipart uploads that were neither completed nor aborted.
     pub fn unfinished_uploads(&self) -> usize {
-        self.server.ask("GET", &format!("{BUCKET}?uploads")).matches("<UploadId>").count()
+        self.server.request("GET", &format!("{BUCKET}?uploads")).matches("<UploadId>").count()
     }
 
     /// Returns the flags of `storage add` and of `recover`.

@@ -89,7 +89,7 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
         let before = now_and_wait().await;
         let name = if part.starts_with('/') { part } else { &newest.snapshot };
         for (key, _) in server.versions(&bucket).iter().filter(|(key, _)| key.contains(name)) {
-            server.ask("DELETE", &format!("{bucket}/{key}"));
+            server.request("DELETE", &format!("{bucket}/{key}"));
         }
         for found in deletions(&reference, &[&older, &newest]).await {
             assert!(!found.is_empty(), "{part}: {found:?}");
