@@ -2,6 +2,7 @@
 //! lengths. Run them with `cargo run -p xtask -- check`, which takes seconds and has no
 //! dependencies.
 
+mod advice;
 mod crate_dependencies;
 mod imports;
 mod lengths;
@@ -20,6 +21,7 @@ fn main() {
     let files = source::read(&root.join("crates"));
     faults.extend(imports::check(&files));
     faults.extend(restricted_code::check(&files));
+    faults.extend(advice::check(&files));
     faults.extend(lengths::check(&files));
     for fault in &faults {
         eprintln!("{fault}");

@@ -1,6 +1,6 @@
 //! Alerts.
 
-use mainstay_model::{Time, alert::AlertKind, open_enum::OpenEnum};
+use mainstay_model::{Action, Time, alert::AlertKind, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -26,6 +26,12 @@ pub struct Alert {
     pub cluster: Option<String>,
     /// Description of the problem in one sentence.
     pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// The RFC 3339 times in `sentence`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<String>,
     /// When the alert was raised.
     #[schema(value_type = String, format = DateTime)]
     pub raised_at: Time,

@@ -33,6 +33,10 @@ pub struct AuditEntry {
     pub from: Option<String>,
     /// Error message, request body and started operation as text. Secrets are left out.
     pub detail: String,
+    /// The parts of `detail` by name, such as `message`, `asked` and `operation`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object)]
+    pub detail_parts: BTreeMap<String, Value>,
     /// Fields that the request set, with their values. Empty if no field was set. Secrets are left
     /// out.
     #[serde(default)]

@@ -1,7 +1,7 @@
 //! Backups.
 
 use mainstay_model::{
-    Time,
+    Action, Time,
     backup::{BackupKind, BackupStatus, Check, ReadPreference, RestoreTest, Verification},
 };
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,16 @@ pub struct Backup {
     pub expires_at: Option<Time>,
     /// The retention rule or setting that keeps the backup, as text.
     pub keep_reason: String,
+    /// What `keep_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `keep_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_reason_times: Vec<String>,
+    /// `keep_reason` without its time, if it is a rule that keeps the backup until then, such as
+    /// `7 days`. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_rule: Option<String>,
     /// Time until which the deletion of the backup can be undone. `null` if the backup is not being
     /// deleted.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -93,6 +103,12 @@ pub struct Backup {
     pub group_backup: Option<String>,
     /// Why the backup failed or is incomplete. `null` if it succeeded.
     pub error: Option<String>,
+    /// What `error` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
+    /// The RFC 3339 times in `error`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_times: Vec<String>,
     /// Copies of the backup, one for each backup storage.
     pub copies: Vec<BackupCopy>,
 }
@@ -112,6 +128,12 @@ pub struct BackupCopy {
     pub verified_at: Option<Time>,
     /// Why the copy failed. `null` if it succeeded.
     pub error: Option<String>,
+    /// What `error` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
+    /// The RFC 3339 times in `error`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_times: Vec<String>,
     /// ID of the snapshot in the repository, as `restic` expects it. `null` if the copy does not
     /// exist.
     pub snapshot: Option<String>,
@@ -134,6 +156,12 @@ pub struct BackupCopy {
     /// Why a copy still exists after `expires_at`, or why it was removed. `null` for other copies.
     #[serde(default)]
     pub keep_reason: Option<String>,
+    /// What `keep_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `keep_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_reason_times: Vec<String>,
 }
 
 /// Options of a new backup.

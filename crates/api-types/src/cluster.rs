@@ -2,9 +2,11 @@
 
 use crate::{ExtraLogin, Node};
 use mainstay_model::{
-    AllowEntry, Time,
+    Action, AllowEntry, Message, Time,
+    alert::AlertKind,
     cluster::{ClusterMode, ClusterStatus},
     maintenance::PendingUpdate,
+    open_enum::OpenEnum,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -76,6 +78,17 @@ pub struct Cluster {
     /// Why the cluster has this status and what to do about it. `null` if the status needs no
     /// explanation.
     pub status_reason: Option<String>,
+    /// What `status_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `status_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_times: Vec<String>,
+    /// Kinds of alerts that repeat `status_reason`: if the cluster has an active alert of each,
+    /// they say all that it says. Absent if no alerts do.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<AlertKind>)]
+    pub status_alert_kinds: Vec<OpenEnum<AlertKind>>,
     /// Whether the cluster runs without Mainstay, which only backs it up. It has no nodes, and
     /// `endpoints` has its own address.
     #[serde(default)]
@@ -137,10 +150,16 @@ pub struct Cluster {
     /// Warnings about the cluster, one sentence each.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The texts of `warnings` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warning_messages: Vec<Message>,
     /// `warnings` without those about schedules, shared hosts and the allow-list, which
     /// `GET /doctor` reports.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// The texts of `notes` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub note_messages: Vec<Message>,
     /// Open alerts of the cluster, newest first.
     #[serde(default)]
     pub alerts: Vec<crate::Alert>,
@@ -458,6 +477,9 @@ pub struct Settings {
     /// Warnings about the settings, one sentence each.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The texts of `warnings` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warning_messages: Vec<Message>,
 }
 
 /// Credentials and address for connecting to a cluster.
@@ -498,6 +520,9 @@ pub struct Credentials {
     /// What clients of this engine need besides the URL. Absent if the URL is enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// What `note` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub note_actions: Vec<Action>,
 }
 
 /// Which replicas to rebuild from the primary.

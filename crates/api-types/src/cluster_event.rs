@@ -1,6 +1,6 @@
 //! What happened to a cluster lately.
 
-use mainstay_model::Time;
+use mainstay_model::{Action, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,4 +30,10 @@ pub struct ClusterEvent {
     pub seconds: Option<f64>,
     /// Description of the event in one sentence.
     pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// The RFC 3339 times in `sentence`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<String>,
 }

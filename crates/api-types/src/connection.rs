@@ -3,7 +3,7 @@
 pub use mainstay_model::connection::{
     ConnectionOutcome, EndpointKind, PlainTextClient, SessionClient,
 };
-use mainstay_model::{Time, open_enum::OpenEnum};
+use mainstay_model::{Message, Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -18,6 +18,9 @@ pub struct ClusterTls {
     pub plain_text_clients: Vec<PlainTextClient>,
     /// Hosts that do not enforce the setting, or whose clients are unknown, one sentence each.
     pub warnings: Vec<String>,
+    /// The texts of `warnings` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warning_messages: Vec<Message>,
 }
 
 /// The new TLS setting of a cluster.

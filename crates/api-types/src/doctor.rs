@@ -1,6 +1,6 @@
 //! The production readiness checks of `mainstay doctor`.
 
-use mainstay_model::Time;
+use mainstay_model::{Action, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -58,6 +58,12 @@ pub struct FindingObject {
     pub project: Option<String>,
     /// What was found on this object, or why it could not be checked.
     pub detail: String,
+    /// What `detail` advises, and the action of `command`. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// The RFC 3339 times in `detail`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<String>,
     /// Command for the next step. Words in capitals are placeholders. For a host, a command of the
     /// operating system runs on that host.
     pub command: Option<String>,

@@ -1,7 +1,7 @@
 //! Hosts.
 
 use crate::Operation;
-use mainstay_model::{Time, fleet::HostStatus, gateway::GatewayState};
+use mainstay_model::{Action, Message, Time, fleet::HostStatus, gateway::GatewayState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -17,6 +17,12 @@ pub struct Host {
     pub status: HostStatus,
     /// What is wrong with the host and what to do. `null` if nothing is.
     pub status_reason: Option<String>,
+    /// What `status_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `status_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_times: Vec<String>,
     /// Whether this is the first host, which runs the API, the endpoints and the backup storages.
     pub first: bool,
     /// Whether the host becomes the first host if that one fails.
@@ -162,6 +168,9 @@ pub struct HostDrain {
     pub moves: Vec<HostMove>,
     /// Why the nodes of a cluster stay on the host, one sentence for each such cluster.
     pub refused: Vec<String>,
+    /// The texts of `refused` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_messages: Vec<Message>,
 }
 
 /// The move of one cluster's nodes off a host.
@@ -194,6 +203,9 @@ pub struct HostReplacement {
     pub moves: Vec<HostMove>,
     /// What is left to do, one sentence for each cluster or node.
     pub refused: Vec<String>,
+    /// The texts of `refused` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_messages: Vec<Message>,
     /// Whether the old host was removed. A host that answers is only drained; remove it when the
     /// operations have succeeded.
     pub removed: bool,
@@ -225,6 +237,9 @@ pub struct RemoveHost {
 pub struct HostRemoved {
     /// What to do about each node that was on the host, one sentence each.
     pub lost: Vec<String>,
+    /// The texts of `lost` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_messages: Vec<Message>,
     /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand.
     /// Absent if there is nothing to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -251,6 +266,9 @@ pub struct Coordination {
     pub available: bool,
     /// The state in words, with what to do if something is wrong.
     pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
     /// Members of etcd: three, none, or those of an external etcd.
     pub members: Vec<EtcdMember>,
     /// How long the host of a primary may be silent before the primary stops serving and a replica
@@ -293,6 +311,9 @@ pub struct HostFailover {
     pub replication_in_force: Option<mainstay_model::leader::ReplicationMode>,
     /// What would happen, or why no replica would take over.
     pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
     /// All nodes except the primary. Empty in the modes `multi-primary` and `sharded`.
     pub nodes: Vec<FailoverCandidate>,
     /// The failover that is in progress, or else the last one. `null` if there was none.
@@ -335,4 +356,7 @@ pub struct FailoverCandidate {
     pub can_take_over: bool,
     /// Why it could, or why not.
     pub reason: String,
+    /// What `reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reason_actions: Vec<Action>,
 }

@@ -102,6 +102,7 @@ pub use storage::*;
 pub use token::*;
 pub use workload::*;
 
+use mainstay_model::Message;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -122,10 +123,16 @@ pub struct Plan {
     pub kind: String,
     /// What would happen, one sentence each.
     pub summary: Vec<String>,
+    /// The texts of `summary` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub summary_messages: Vec<Message>,
     /// Steps that would run, in order.
     pub steps: Vec<PlannedStep>,
     /// Risks to consider before running the request, one sentence each.
     pub warnings: Vec<String>,
+    /// The texts of `warnings` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warning_messages: Vec<Message>,
     /// Expected impact. Only the relevant keys are present: `connections_cut`, `bytes_to_copy`,
     /// `replicas_left`, `backups_left`, `backups_removed`, `slots_to_move`, `keys_to_move` (an
     /// estimate), `primaries_without_room`, `bytes_lost` and `seconds_unseen`. `bytes_lost` is how

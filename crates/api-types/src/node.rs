@@ -2,7 +2,7 @@
 
 pub use mainstay_model::node_limit::{LimitEffect, LimitName, NodeLimit};
 use mainstay_model::{
-    Time,
+    Action, Time,
     node::{NodeRole, PositionUnit},
 };
 use serde::{Deserialize, Serialize};
@@ -67,6 +67,12 @@ pub struct Node {
     pub verifying: bool,
     /// Why the node has this status. `null` if the status needs no explanation.
     pub status_reason: Option<String>,
+    /// What `status_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `status_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_times: Vec<String>,
     /// Name of the machine that the node runs on.
     pub host: String,
     /// Size of this node. Absent if it shares the whole machine.

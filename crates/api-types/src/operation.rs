@@ -1,6 +1,6 @@
 //! Operations: tasks that run in the background.
 
-use mainstay_model::{Error, Time};
+use mainstay_model::{Action, Error, Time};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use utoipa::ToSchema;
 
@@ -21,6 +21,12 @@ pub struct Operation {
     pub percent: u8,
     /// What the operation is doing, in one sentence.
     pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// The RFC 3339 times in `sentence`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<String>,
     /// Only while a live migration waits for its cutover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cutover: Option<mainstay_model::migration::CutoverState>,
@@ -38,6 +44,12 @@ pub struct Operation {
     /// is stuck.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// What `failure` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failure_actions: Vec<Action>,
+    /// The RFC 3339 times in `failure`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failure_times: Vec<String>,
     /// Steps of the operation, in order.
     pub steps: Vec<Step>,
     /// ID of the operation that started this one. `null` if there is none.
@@ -91,6 +103,12 @@ pub struct Step {
     pub finished_at: Option<Time>,
     /// Why the step failed. `null` if there was no error.
     pub error: Option<String>,
+    /// What `error` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
+    /// The RFC 3339 times in `error`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_times: Vec<String>,
 }
 
 /// Why an operation failed.
@@ -100,6 +118,12 @@ pub struct OperationError {
     pub code: String,
     /// Error message.
     pub message: String,
+    /// What `message` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// The RFC 3339 times in `message`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<String>,
     /// Category of the error, such as `unavailable` or `no_space`. It determines the exit code of
     /// the CLI.
     #[schema(value_type = String)]

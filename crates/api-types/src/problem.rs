@@ -1,5 +1,6 @@
 //! Errors as `application/problem+json` (RFC 9457).
 
+use mainstay_model::Action;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -14,6 +15,12 @@ pub struct Problem {
     pub status: u16,
     /// Error message.
     pub detail: String,
+    /// What `detail` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// The RFC 3339 times in `detail`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<String>,
     /// Error code, for scripts. It does not change between versions.
     pub code: String,
     /// ID of the request, as in the server's log and the `x-request-id` header.

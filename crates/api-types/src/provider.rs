@@ -1,7 +1,7 @@
 //! Providers, their machines, and hosts that Mainstay sets up.
 
 pub use mainstay_model::provider::{MachinePlan, MachineStatus, Price, ProviderRegion};
-use mainstay_model::{Secret, Time};
+use mainstay_model::{Action, Secret, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -148,6 +148,12 @@ pub struct Machine {
     pub status: MachineStatus,
     /// What is wrong with the machine and what to do. `null` if nothing is.
     pub status_reason: Option<String>,
+    /// What `status_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `status_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_times: Vec<String>,
     /// The provider's ID for the machine. `null` until the provider has told it.
     pub remote_id: Option<String>,
     /// Public IP address of the machine. `null` until it has one.

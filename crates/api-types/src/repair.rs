@@ -1,7 +1,7 @@
 //! Repairing a cluster.
 
 pub use mainstay_model::remedy::{Remedy, RemedyAction, RemedyLoss};
-use mainstay_model::{Time, cluster::ClusterStatus};
+use mainstay_model::{Action, Time, cluster::ClusterStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -14,6 +14,12 @@ pub struct Repair {
     pub status: ClusterStatus,
     /// Why the cluster has this status. `null` if it is running.
     pub status_reason: Option<String>,
+    /// What `status_reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_actions: Vec<Action>,
+    /// The RFC 3339 times in `status_reason`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub status_reason_times: Vec<String>,
     /// Possible next steps. Those that lose nothing come first. Empty if the cluster is healthy.
     pub remedies: Vec<Remedy>,
 }

@@ -1,6 +1,6 @@
 //! Restores.
 
-use mainstay_model::{Time, restore::RestoreStatus};
+use mainstay_model::{Action, Message, Time, restore::RestoreStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -36,6 +36,12 @@ pub struct Restore {
     pub until: Option<Time>,
     /// Why the restore failed. `null` if there was no error.
     pub error: Option<String>,
+    /// What `error` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
+    /// The RFC 3339 times in `error`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_times: Vec<String>,
     /// Counts that differ from those of the backup and were accepted with `accept_differences`.
     /// Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -233,7 +239,13 @@ pub struct RestorePlan {
     pub expected_outage_seconds: Option<u64>,
     /// Risks to consider before the restore, one sentence each.
     pub warnings: Vec<String>,
+    /// The texts of `warnings` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warning_messages: Vec<Message>,
     /// Further facts that are not risks, one sentence each.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// The texts of `notes` in the same order, each with its actions and times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub note_messages: Vec<Message>,
 }

@@ -1,7 +1,7 @@
 //! Schedules.
 
 use mainstay_model::{
-    Time,
+    Action, Time,
     backup::BackupStatus,
     retention::Retention,
     schedule::{OverlapPolicy, RunStatus, TimeOfDay, Weekday},
@@ -59,6 +59,12 @@ pub struct Schedule {
     pub last_runs: Vec<ScheduleRun>,
     /// Why a run that is due has not started. `null` if no run is waiting.
     pub waiting: Option<String>,
+    /// What `waiting` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_actions: Vec<Action>,
+    /// The RFC 3339 times in `waiting`, exactly as written there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_times: Vec<String>,
     /// When the schedule was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,

@@ -130,6 +130,7 @@ fn backup(
         lock: None,
         expires_at: None,
         deleting_until: None,
+        error_actions: vec![],
     };
     Backup {
         part_of: None,
@@ -161,6 +162,7 @@ fn backup(
         restore_test: None,
         error: failed.then(|| "local: it does not answer".into()),
         copies: vec![copy],
+        error_actions: vec![],
     }
 }
 
@@ -219,6 +221,7 @@ fn schedule(
         stop_nodes: false,
         waiting: None,
         created_at: app.now().plus_days(-400),
+        waiting_actions: vec![],
     })
 }
 

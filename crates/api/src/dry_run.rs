@@ -1,7 +1,7 @@
 //! A dry run is refused whenever the request itself would be: its handler also runs without
 //! `dry_run`, up to its first effect.
 
-use crate::{Endpoint, problem};
+use crate::{Endpoint, problem, views};
 use axum::{
     Json,
     body::{Body, Bytes},
@@ -9,7 +9,7 @@ use axum::{
     http::request::Parts,
     response::{IntoResponse, Response},
 };
-use mainstay_api_types::Plan;
+
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use mainstay_store::dry_run::until_effect;
 
@@ -50,13 +50,5 @@ fn is_dry_run(pair: &str) -> bool {
 }
 
 fn immediate(endpoint: &Endpoint) -> Response {
-    let summary = vec![endpoint.summary.into()];
-    Json(Plan {
-        kind: "immediate".into(),
-        summary,
-        steps: vec![],
-        warnings: vec![],
-        numbers: Default::default(),
-    })
-    .into_response()
+    Json(views::dry_run_plan("immediate", vec![endpoint.summary.into()], vec![])).into_response()
 }

@@ -79,7 +79,7 @@ pub fn router(shared: ApiState) -> Router {
 /// Ready when operations of the previous process are resumed and both the store and the agent
 /// respond.
 async fn ready(State(shared): State<ApiState>) -> problem::Answer<&'static str> {
-    shared.app.leadership.require_active().map_err(|e| Error::unavailable(e.code, e.message))?;
+    shared.app.leadership.require_active().map_err(|e| Error::unavailable(e.code.clone(), e))?;
     if !shared.app.runner.has_recovered() {
         let why = "operations of the previous process are being resumed; try again in a moment";
         return Err(Error::unavailable(ErrorCode::Recovering, why).into());

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types::{Problem, Remedy};
-use mainstay_model::{Error, ErrorCode, ErrorKind, remedy};
+use mainstay_model::{Action, Error, ErrorCode, ErrorKind, Message, remedy};
 
 pub fn fault(response: &Response) -> Option<&Error> {
     response.extensions().get::<ErrorExtension>().map(|c| &c.0)
@@ -97,14 +97,21 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
     }
     // That message already says what to do about the operation.
     let advice = remedy::advice(&remedies).filter(|_| error.code != ErrorCode::OperationInProgress);
+    let mut parts = vec![Message::from(error)];
+    if let Some(advice) = advice {
+        let offered: Vec<_> = remedies.iter().flat_map(|remedy| remedy.actions.clone()).collect();
+        parts.push(Message::quoting(advice, &offered));
+    }
+    let whole = Message::join(&parts, "; ");
+    let Message { text: detail, actions, times } =
+        Message::new(plain(&whole), whole.actions.into_iter().map(plain_action)).with_times();
     let problem = Problem {
         r#type: format!("about:blank#{}", error.code),
         title: status.canonical_reason().unwrap_or("Error").into(),
         status: status.as_u16(),
-        detail: plain(&advice.map_or_else(
-            || error.message.clone(),
-            |advice| format!("{}; {advice}", error.message),
-        )),
+        detail,
+        actions,
+        times,
         code: error.code.to_string(),
         request_id: request_id.into(),
         field: error.field.as_deref().map(plain),
@@ -137,6 +144,15 @@ fn plain(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() && c != '\n' || is_steering(c) { '\u{fffd}' } else { c })
         .collect()
+}
+
+fn plain_action(action: Action) -> Action {
+    Action {
+        cluster: action.cluster.as_deref().map(plain),
+        target: action.target.as_deref().map(plain),
+        command: plain(&action.command),
+        ..action
+    }
 }
 
 /// Characters that change the text direction.

@@ -84,13 +84,21 @@ pub fn redact_cluster(actor: &Actor, mut cluster: dto::Cluster) -> dto::Cluster 
         return cluster;
     }
     cluster.allow_list.iter_mut().for_each(|entry| entry.note.clear());
-    cluster.nodes.iter_mut().for_each(|node| node.status_reason = None);
+    for node in &mut cluster.nodes {
+        (node.status_reason, node.status_reason_actions, node.status_reason_times) =
+            Default::default();
+    }
     dto::Cluster {
         status_reason: None,
+        status_reason_actions: vec![],
+        status_reason_times: vec![],
+        status_alert_kinds: vec![],
         last_maintenance: None,
         host_failover: None,
         warnings: vec![],
+        warning_messages: vec![],
         notes: vec![],
+        note_messages: vec![],
         alerts: vec![],
         ..cluster
     }

@@ -1,6 +1,7 @@
 //! Converts objects to their format in responses.
 
 mod cluster;
+mod message;
 
 pub use cluster::*;
 use mainstay_api_types as dto;
@@ -17,7 +18,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::storage::{DiscoveredBackup, DiscoveredRepository, StorageLocation};
 use mainstay_model::{
-    AuditEntry, BackupId, StorageId,
+    Action, ActionKind, AuditEntry, BackupId, Error, Message, StorageId,
     backup::{Backup, BackupKind},
     build::{plain_version, split_version},
     group::MemberBackup,
@@ -26,10 +27,14 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, OperationView, operation::CANCELLED};
 use mainstay_store::{storages::StorageRow, tokens::TokenRow};
+pub use message::*;
 use std::collections::BTreeMap;
 
 pub fn backup(b: Backup, why: RetentionExplanation) -> dto::Backup {
     let data_as_of = b.metadata.is_some().then(|| b.data_as_of());
+    let (error, error_actions, error_times) = stored_text(b.error.as_deref(), &b.error_actions);
+    let undelete = [ActionKind::UndeleteBackup.target(&b.id).short()];
+    let keep_reason = Message::quoting(why.keep_reason, &undelete).with_times();
     dto::Backup {
         shards: b.shard_count(),
         id: b.id.to_string(),
@@ -41,7 +46,10 @@ pub fn backup(b: Backup, why: RetentionExplanation) -> dto::Backup {
         status: b.status,
         cancelled: b.error.as_deref() == Some(CANCELLED),
         proof: b.verification,
-        keep_reason: why.keep_reason,
+        keep_reason: keep_reason.text,
+        keep_reason_actions: keep_reason.actions,
+        keep_reason_times: keep_reason.times,
+        keep_rule: why.keep_rule,
         deleting_until: why.deleting_until,
         description: b.description,
         created_at: b.created_at,
@@ -59,24 +67,34 @@ pub fn backup(b: Backup, why: RetentionExplanation) -> dto::Backup {
         drill: b.restore_test,
         pinned: b.pinned,
         group_backup: b.part_of.map(|g| g.to_string()),
-        error: b.error,
-        copies: b.copies.into_iter().map(|c| copy(c, &why.copies)).collect(),
+        error,
+        error_actions,
+        error_times,
+        copies: b.copies.into_iter().map(|c| copy(c, &why.copies, &undelete)).collect(),
     }
 }
 
 fn copy(
     c: mainstay_model::backup::StoredCopy,
     why: &BTreeMap<StorageId, String>,
+    undelete: &[Action],
 ) -> dto::BackupCopy {
+    let (error, error_actions, error_times) = stored_text(c.error.as_deref(), &c.error_actions);
+    let (keep_reason, keep_reason_actions, keep_reason_times) =
+        stored_text(why.get(&c.storage).map(String::as_str), undelete);
     dto::BackupCopy {
         expires_at: c.expires_at,
         deleting_until: c.deleting_until,
-        keep_reason: why.get(&c.storage).cloned(),
+        keep_reason,
+        keep_reason_actions,
+        keep_reason_times,
         storage: c.storage_name,
         status: c.status,
         added_bytes: c.added_bytes,
         verified_at: c.verified_at,
-        error: c.error,
+        error,
+        error_actions,
+        error_times,
         snapshot: c.snapshot,
         locked_until: c.lock.as_ref().and_then(|l| l.until),
         lock_error: c.lock.and_then(|l| l.error),
@@ -146,6 +164,7 @@ pub fn group_backup(v: GroupBackupView) -> dto::GroupBackup {
 }
 
 pub fn restore(r: Restore) -> dto::Restore {
+    let (error, error_actions, error_times) = stored_text(r.error.as_deref(), &r.error_actions);
     dto::Restore {
         id: r.id.to_string(),
         backup: r.backup.to_string(),
@@ -157,7 +176,9 @@ pub fn restore(r: Restore) -> dto::Restore {
         previous_data_until: r.previous_until,
         safety_backup: r.safety_backup.map(|b| b.to_string()),
         until: r.until,
-        error: r.error,
+        error,
+        error_actions,
+        error_times,
         differences: r.differences,
         undoes: r.undoes.map(|id| id.to_string()),
     }
@@ -168,6 +189,8 @@ pub fn plan(p: PlannedRestore) -> dto::RestorePlan {
         .ok()
         .and_then(|v| v.as_str().map(String::from))
         .unwrap_or_default();
+    let (warnings, warning_messages) = text_list(p.plan.warnings);
+    let (notes, note_messages) = text_list(p.plan.notes);
     dto::RestorePlan {
         hash: p.hash,
         backup: p.plan.backup.to_string(),
@@ -186,30 +209,53 @@ pub fn plan(p: PlannedRestore) -> dto::RestorePlan {
         gaps: p.plan.gaps.into_iter().map(gap).collect(),
         space_needed_bytes: p.plan.space_needed_bytes,
         expected_outage_seconds: p.plan.expected_outage_seconds,
-        warnings: p.plan.warnings,
-        notes: p.plan.notes,
+        warnings,
+        warning_messages,
+        notes,
+        note_messages,
+    }
+}
+
+/// The answer to a dry run, without steps and numbers.
+pub fn dry_run_plan(kind: &str, summary: Vec<Message>, warnings: Vec<Message>) -> dto::Plan {
+    let (summary, summary_messages) = text_list(summary);
+    let (warnings, warning_messages) = text_list(warnings);
+    dto::Plan {
+        kind: kind.into(),
+        summary,
+        summary_messages,
+        steps: vec![],
+        warnings,
+        warning_messages,
+        numbers: BTreeMap::new(),
     }
 }
 
 pub fn operation(v: OperationView) -> dto::Operation {
+    let (failure, failure_actions, failure_times) = optional_text(v.failure_message());
+    // A migration's progress advises its cutover.
+    let mut advised = v.actions();
+    advised.extend(v.cluster.iter().map(|cluster| ActionKind::CutOver.on(cluster)));
+    let Message { text: sentence, actions, times } =
+        Message::quoting(v.sentence, &advised).with_times();
     dto::Operation {
-        failure: v.failure_message(),
+        failure,
+        failure_actions,
+        failure_times,
         id: v.id.to_string(),
         kind: v.kind,
         cluster: v.cluster,
         status: status(v.status),
         step: v.step,
         percent: v.percent,
-        sentence: v.sentence,
+        sentence,
+        actions,
+        times,
         cutover: serde_json::from_value(v.facts).ok(),
         requested_by: v.requested_by,
         created_at: v.created_at,
         finished_at: v.finished_at,
-        error: v.error.map(|e| dto::OperationError {
-            code: e.code.to_string(),
-            message: e.message,
-            kind: e.kind,
-        }),
+        error: v.error.map(operation_error),
         steps: v.steps.into_iter().map(step).collect(),
         parent: v.parent.map(|p| p.to_string()),
         output: v.output,
@@ -219,18 +265,26 @@ pub fn operation(v: OperationView) -> dto::Operation {
     }
 }
 
+fn operation_error(e: Error) -> dto::OperationError {
+    let Message { text: message, actions, times } = Message::from(&e).with_times();
+    dto::OperationError { code: e.code.to_string(), message, actions, times, kind: e.kind }
+}
+
 fn step(s: mainstay_operations::StepView) -> dto::Step {
     let status = serde_json::to_value(s.status)
         .ok()
         .and_then(|v| v.as_str().map(String::from))
         .unwrap_or_default();
+    let (error, error_actions, error_times) = optional_text(s.error);
     dto::Step {
         name: s.name,
         title: s.title,
         status,
         started_at: s.started_at,
         finished_at: s.finished_at,
-        error: s.error.map(|e| e.message),
+        error,
+        error_actions,
+        error_times,
     }
 }
 
@@ -334,6 +388,7 @@ pub fn audit(e: AuditEntry) -> dto::AuditEntry {
         result: e.result.as_str().into(),
         from: e.from,
         detail: in_words(&e.detail),
+        detail_parts: detail_parts(&e.detail),
         changes: e.detail["asked"]
             .as_object()
             .map(|asked| asked.clone().into_iter().collect())
@@ -356,6 +411,13 @@ fn in_words(detail: &serde_json::Value) -> String {
     let (messages, others): (Vec<_>, Vec<_>) =
         parts.iter().partition(|(name, _)| *name == "message");
     messages.into_iter().chain(others).filter_map(part).collect::<Vec<_>>().join("; ")
+}
+
+/// The parts that [`in_words`] joins, by name.
+fn detail_parts(detail: &serde_json::Value) -> BTreeMap<String, serde_json::Value> {
+    let parts = detail.as_object().into_iter().flatten();
+    let shown = parts.filter(|(name, _)| !matches!(name.as_str(), "code" | "cluster"));
+    shown.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 pub fn found(r: DiscoveredRepository) -> dto::FoundRepositoryView {

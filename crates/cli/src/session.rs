@@ -104,6 +104,8 @@ impl Session {
                 steps: vec![],
                 warnings: vec!["the server has not checked this request, and may refuse it".into()],
                 numbers: Default::default(),
+                summary_messages: vec![],
+                warning_messages: vec![],
             };
             self.show(&plan)?;
             return Ok(None);

@@ -87,6 +87,7 @@ pub(crate) fn login_refused(node: &Node, name: &str) -> EngineWarning {
             "the server refuses the password that Mainstay shows for the user {name}; set a new \
              one with `mainstay {command}`"
         ),
+        actions: vec![],
     }
 }
 

@@ -2,7 +2,7 @@
 //! reported, and cleared when the condition ends.
 
 use crate::{
-    AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node,
+    Action, AlertId, ClusterId, Message, ProjectId, Time, cluster::Cluster, node::Node,
     notification::NotificationKind,
 };
 use serde::{Deserialize, Serialize};
@@ -280,6 +280,9 @@ pub struct AlertCondition {
     pub clusters: Vec<ClusterId>,
     /// The message: the problem and when it began. It has no numbers that change over time.
     pub sentence: String,
+    /// What `sentence` advises.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
 }
 
 /// The stored alert: a problem, and when it was raised, acknowledged and cleared.
@@ -301,7 +304,12 @@ pub struct Alert {
 
 impl AlertCondition {
     /// A condition whose affected object is the cluster.
-    pub fn for_cluster(cluster: &Cluster, kind: AlertKind, sentence: String) -> AlertCondition {
+    pub fn for_cluster(
+        cluster: &Cluster,
+        kind: AlertKind,
+        sentence: impl Into<Message>,
+    ) -> AlertCondition {
+        let Message { text: sentence, actions, .. } = sentence.into();
         AlertCondition {
             project: cluster.project.clone(),
             kind,
@@ -312,6 +320,7 @@ impl AlertCondition {
             cluster_name: Some(cluster.name.to_string()),
             clusters: vec![],
             sentence,
+            actions,
         }
     }
 
@@ -320,7 +329,7 @@ impl AlertCondition {
         cluster: &Cluster,
         node: &Node,
         kind: AlertKind,
-        sentence: String,
+        sentence: impl Into<Message>,
     ) -> AlertCondition {
         let of_cluster = AlertCondition::for_cluster(cluster, kind, sentence);
         AlertCondition {
@@ -336,8 +345,9 @@ impl AlertCondition {
         project: &ProjectId,
         kind: AlertKind,
         (object_kind, object, name): (&str, &str, &str),
-        sentence: String,
+        sentence: impl Into<Message>,
     ) -> AlertCondition {
+        let Message { text: sentence, actions, .. } = sentence.into();
         let object_kind = object_kind.into();
         let object = object.into();
         let object_name = name.into();
@@ -351,7 +361,13 @@ impl AlertCondition {
             cluster_name: None,
             clusters: vec![],
             sentence,
+            actions,
         }
+    }
+
+    /// The sentence with its actions.
+    pub fn message(&self) -> Message {
+        Message::new(&self.sentence, self.actions.clone())
     }
 
     /// Whether the condition has this kind and is about this object.

@@ -1,7 +1,8 @@
 //! A backup: one recovery point of one cluster, with one or more copies.
 
 use crate::{
-    BackupId, ClusterId, ClusterName, GroupBackupId, ProjectId, ScheduleId, StorageId, Time,
+    Action, ActionKind, BackupId, ClusterId, ClusterName, GroupBackupId, Message, ProjectId,
+    ScheduleId, StorageId, Time,
     node::WalPosition,
     retention::{KEEP_FAILED_DAYS, Retention},
     shard::{HashSlots, ShardMetadata},
@@ -95,6 +96,9 @@ pub struct Check {
     pub optional: bool,
     /// What was found.
     pub detail: String,
+    /// What `detail` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
     /// Name of the backup storage whose copy was checked. Only for the check named `verify`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<String>,
@@ -112,13 +116,14 @@ impl Check {
     }
 
     /// A required check with its result.
-    pub fn new(name: &str, ok: bool, detail: impl Into<String>) -> Self {
-        Check { name: name.into(), ok, optional: false, detail: detail.into(), storage: None }
+    pub fn new(name: &str, ok: bool, detail: impl Into<Message>) -> Self {
+        let Message { text: detail, actions, .. } = detail.into();
+        Check { name: name.into(), ok, optional: false, detail, actions, storage: None }
     }
 
     /// A check that could not run, or that does not apply here. It is not a failure.
-    pub fn skipped(name: &str, detail: impl Into<String>) -> Self {
-        Check { name: name.into(), ok: false, optional: true, detail: detail.into(), storage: None }
+    pub fn skipped(name: &str, detail: impl Into<Message>) -> Self {
+        Check { optional: true, ..Check::new(name, false, detail) }
     }
 
     /// Whether the check is required and did not pass.
@@ -149,8 +154,12 @@ pub fn ensure_checks_passed(checks: &[Check]) -> crate::Result<()> {
         "the restored data failed the check {}: {}",
         bad.name, bad.detail
     ));
-    let way_out = "the files are intact and the server starts, so to use this data anyway, run `mainstay restore run` with \
-                   --accept-differences";
+    let restore = ActionKind::Restore.action();
+    let way_out = format!(
+        "the files are intact and the server starts, so to use this data anyway, run {restore} \
+         with --accept-differences"
+    );
+    let way_out = Message::new(way_out, [restore]);
     Err(if bad.compares_counts() { error.with_hint(way_out) } else { error })
 }
 
@@ -430,6 +439,9 @@ pub struct Backup {
     pub restore_test: Option<RestoreTest>,
     /// Why the backup failed or is incomplete.
     pub error: Option<String>,
+    /// What `error` advises. It may also have the actions of an earlier error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
     /// The backup's copy in each of its storages.
     pub copies: Vec<StoredCopy>,
 }
@@ -455,6 +467,9 @@ pub struct StoredCopy {
     pub verified_at: Option<Time>,
     /// Why the copy failed or is damaged.
     pub error: Option<String>,
+    /// What `error` advises. It may also have the actions of an earlier error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
     /// How often Mainstay has retried this copy automatically after it failed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tries: u32,

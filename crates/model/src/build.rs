@@ -4,7 +4,7 @@
 //! backups store that form, so the version always names the build too. A version without an ID
 //! means a system package of the machine.
 
-use crate::{Error, Result, error::sanitize};
+use crate::{ActionKind, Error, Result, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::{
     cmp::{Ordering, Reverse},
@@ -140,12 +140,10 @@ impl EngineBuild {
     /// A warning with the build's advisories and how to get a newer build. `None` if it has no
     /// advisories.
     pub fn warning(&self) -> Option<String> {
+        let update = ActionKind::UpdateEngines.target(&self.name);
         let remedy = match &self.replaced_by {
             Some(id) => format!("The newer build {id} is available"),
-            None => format!(
-                "No newer build is known; `mainstay engine update {}` searches the channel",
-                self.name
-            ),
+            None => format!("No newer build is known; {update} searches the channel"),
         };
         (!self.advisories.is_empty()).then(|| {
             format!("{} has known problems: {}. {remedy}", self.label(), self.advisories.join("; "))

@@ -1,6 +1,8 @@
 //! The catalogue entry of an engine as users see it.
 
-use crate::{amount, build::EngineBuild, cluster::ClusterMode, migration::MigrationProfile};
+use crate::{
+    Action, amount, build::EngineBuild, cluster::ClusterMode, migration::MigrationProfile,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +68,9 @@ pub struct EngineEntry {
     /// What a backup of this engine contains and lacks. `null` if every backup contains all data.
     #[serde(default)]
     pub backup_note: Option<String>,
+    /// What `backup_note` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backup_note_actions: Vec<Action>,
     /// Features that the engine supports. Possible values: `failover`, `synchronous`, `sessions`,
     /// `pooling`, `backups`, `stopped_backups` (a stopped cluster can be backed up, and a backup
     /// accepts `stop_nodes`), `accounts`,

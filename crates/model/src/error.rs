@@ -2,7 +2,7 @@
 //!
 //! An [`ErrorKind`] is all that HTTP statuses and exit codes are derived from, each in one place.
 
-use crate::{ErrorCode, build::InstallOffer};
+use crate::{Action, ErrorCode, Message, build::InstallOffer};
 use serde::{Deserialize, Serialize};
 
 /// The category of an error. The list is short on purpose: a new kind needs an HTTP status in `api`
@@ -96,6 +96,9 @@ pub struct Error {
     /// The builds to install, after which the same call may succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<Box<InstallOffer>>,
+    /// What `message` advises.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
 }
 
 /// The result type of all of Mainstay, with `Error` as its default error.
@@ -118,28 +121,30 @@ impl<T> OptionalExtension<T> for Result<T> {
 }
 
 impl Error {
-    pub fn new(kind: ErrorKind, code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, code: ErrorCode, message: impl Into<Message>) -> Self {
+        let Message { text, actions, .. } = message.into();
         Error {
             kind,
             code,
-            message: message.into(),
+            message: text,
             internal_detail: None,
             field: None,
             operation: None,
             retry_after: None,
             choices: vec![],
             install: None,
+            actions,
         }
     }
     /// An error for a request field with an invalid value.
-    pub fn invalid(field: &str, message: impl Into<String>) -> Self {
+    pub fn invalid(field: &str, message: impl Into<Message>) -> Self {
         Error {
             field: Some(field.into()),
             ..Error::new(ErrorKind::Invalid, ErrorCode::InvalidField, message)
         }
     }
     /// An error for input that cannot be parsed.
-    pub fn malformed(message: impl Into<String>) -> Self {
+    pub fn malformed(message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::Malformed, ErrorCode::Malformed, message)
     }
     /// An error for a missing object. `noun` is its type, such as `cluster`, and `name` what the
@@ -151,33 +156,35 @@ impl Error {
             format!("{noun} \"{}\" not found", sanitize(name)),
         )
     }
-    /// A not-found error for an object that has only an ID. `verb` is the CLI command that lists
-    /// the IDs.
-    pub fn no_such_id(noun: &str, id: &str, verb: &str) -> Self {
-        Error::not_found(noun, id).with_hint(format!("`mainstay {verb}` shows the IDs"))
+    /// A not-found error for an object that has only an ID. `list` is the command that lists
+    /// the IDs, in backticks.
+    pub fn no_such_id(noun: &str, id: &str, list: impl Into<Message>) -> Self {
+        let list = list.into();
+        Error::not_found(noun, id)
+            .with_hint(Message::new(format!("{list} shows the IDs"), list.actions))
     }
     /// An error for an object that is locked or in use, or whose state does not allow the action.
-    pub fn conflict(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn conflict(code: ErrorCode, message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::Conflict, code, message)
     }
     /// An error for a caller that lacks the permission.
-    pub fn forbidden(message: impl Into<String>) -> Self {
+    pub fn forbidden(message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::Forbidden, ErrorCode::Forbidden, message)
     }
     /// A transient error: something is not reachable now, and a retry may work.
-    pub fn unavailable(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn unavailable(code: ErrorCode, message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::Unavailable, code, message)
     }
     /// An error for stored or restored data that is corrupt or fails a check.
-    pub fn integrity(message: impl Into<String>) -> Self {
+    pub fn integrity(message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::Integrity, ErrorCode::Integrity, message)
     }
     /// An error for a tool or an engine that failed at its job.
-    pub fn failed(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn failed(code: ErrorCode, message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::Failed, code, message)
     }
     /// A transient error for a call or a wait that did not end in time.
-    pub fn timed_out(message: impl Into<String>) -> Self {
+    pub fn timed_out(message: impl Into<Message>) -> Self {
         Error::new(ErrorKind::TimedOut, ErrorCode::TimedOut, message)
     }
     /// An error for a bug or an impossible state. The caller sees a generic message, and only the
@@ -222,10 +229,22 @@ impl Error {
         self.message = format!("{doing}: {}", self.message);
         self
     }
-    /// Appends a hint to the message.
-    pub fn with_hint(mut self, hint: impl std::fmt::Display) -> Self {
+    /// Appends a hint to the message, and adds its actions.
+    pub fn with_hint(mut self, hint: impl Into<Message>) -> Self {
+        let hint = hint.into();
         self.message = format!("{}; {hint}", self.message);
+        self.with_actions(hint.actions)
+    }
+    /// Adds an action that the message advises.
+    pub fn with_action(mut self, action: Action) -> Self {
+        if !self.actions.contains(&action) {
+            self.actions.push(action);
+        }
         self
+    }
+    /// Adds the actions that the message advises, such as those of a text that it embeds.
+    pub fn with_actions(self, actions: impl IntoIterator<Item = Action>) -> Self {
+        actions.into_iter().fold(self, Error::with_action)
     }
     /// Whether the same call may succeed later without any change.
     pub fn is_transient(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The gateway processes of one host after an upgrade of Mainstay.
 
-use crate::text::pluralize;
+use crate::{ActionKind, Message, text::pluralize};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -27,16 +27,23 @@ pub struct DrainingGateway {
 impl GatewayState {
     /// A message about the gateways of other versions that still run on this host, and how to end
     /// them. `None` if there are none.
-    pub fn advice(&self, host: &str) -> Option<String> {
-        let command = format!("`mainstay host replace-gateway {host}`");
-        if let Some(why) = &self.outdated {
-            return Some(format!(
-                "the gateway on host {host} is of another version: {why}; to replace it now, run {command}"
-            ));
-        }
-        let open = self.draining_connections();
-        let connections = pluralize(open, "connection");
-        (open > 0).then(|| format!("a replaced gateway on host {host} still holds {connections}; to close them now, run {command}"))
+    pub fn advice(&self, host: &str) -> Option<Message> {
+        let replace = ActionKind::ReplaceGateway.target(host);
+        let text = match (&self.outdated, self.draining_connections()) {
+            (Some(why), _) => {
+                format!(
+                    "the gateway on host {host} is of another version: {why}; to replace it now, \
+                     run {replace}"
+                )
+            }
+            (None, 0) => return None,
+            (None, open) => format!(
+                "a replaced gateway on host {host} still holds {}; to close them now, run \
+                 {replace}",
+                pluralize(open, "connection")
+            ),
+        };
+        Some(Message::new(text, [replace]))
     }
 
     /// The total number of connections that replaced gateways still hold.

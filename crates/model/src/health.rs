@@ -1,6 +1,6 @@
 //! How well a running server serves its applications.
 
-use crate::{node_limit::NodeLimit, workload::PreparedTransaction};
+use crate::{Action, node_limit::NodeLimit, workload::PreparedTransaction};
 use serde::{Deserialize, Serialize};
 
 /// Damage is reported for this many seconds after the server last read a damaged page.
@@ -62,6 +62,9 @@ pub struct EngineWarning {
     pub kind: EngineWarningKind,
     /// Names what is affected, such as the first few queues, and says what to do.
     pub sentence: String,
+    /// What `sentence` advises.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
 }
 
 /// The kinds of [`EngineWarning`].

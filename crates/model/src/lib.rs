@@ -3,6 +3,7 @@
 //! Everything here is serialisable, and what a user can see keeps the field names of the REST
 //! contract. Words mean what `docs/reference/glossary.md` says they mean.
 
+pub mod action;
 pub mod alert;
 pub mod allow_list;
 pub mod amount;
@@ -38,6 +39,7 @@ pub mod leader;
 pub mod locale;
 pub mod maintenance;
 pub mod manual;
+pub mod message;
 pub mod metrics;
 pub mod migration;
 pub mod name;
@@ -78,11 +80,13 @@ pub mod user;
 pub mod wal;
 pub mod workload;
 
+pub use action::{Action, ActionKind};
 pub use allow_list::AllowEntry;
 pub use audit::{AuditEntry, AuditResult};
 pub use error::{Error, ErrorKind, OptionalExtension, Result};
 pub use error_code::ErrorCode;
 pub use ids::*;
+pub use message::Message;
 pub use name::{ClusterName, Name};
 pub use project::Project;
 pub use role::Role;

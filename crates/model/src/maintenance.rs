@@ -1,6 +1,6 @@
 //! A cluster's maintenance window, what Mainstay did in it, and the updates that wait.
 
-use crate::{NodeId, OperationId, Time, cluster::VersionConfig, timing::RecurringWindow};
+use crate::{Action, NodeId, OperationId, Time, cluster::VersionConfig, timing::RecurringWindow};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -135,4 +135,7 @@ pub struct PendingUpdate {
     pub kind: PendingUpdateKind,
     /// What waits, and how to apply it.
     pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
 }

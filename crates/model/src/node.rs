@@ -1,7 +1,7 @@
 //! A node: one running engine instance of a cluster.
 
 use crate::{
-    ClusterId, HostId, NodeId, Time,
+    Action, ClusterId, HostId, Message, NodeId, Time,
     cluster::SocketAddress,
     engine::{PendingSetting, RefusedSettings},
     health::HealthFindings,
@@ -276,6 +276,9 @@ pub struct NodeObservation {
     pub slow: bool,
     /// One sentence that describes the problem, if there is one.
     pub detail: Option<String>,
+    /// What `detail`, `blocked` and `post_start_problem` advise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
     /// Why the node answers but refuses writes, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
@@ -366,8 +369,16 @@ impl NodeObservation {
         self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
     }
 
+    /// What any text of this observation advises, also those of its limits and warnings.
+    pub fn all_actions(&self) -> Vec<Action> {
+        let of_limits = self.health.all_limits().flat_map(|limit| &limit.advice_actions);
+        let of_warnings = self.health.warnings().iter().flat_map(|warning| &warning.actions);
+        self.actions.iter().chain(of_limits).chain(of_warnings).cloned().collect()
+    }
+
     /// A probe result for a node whose state could not be determined, with the reason.
-    pub fn unknown(at: Time, why: impl Into<String>) -> Self {
+    pub fn unknown(at: Time, why: impl Into<Message>) -> Self {
+        let why = why.into();
         NodeObservation {
             at,
             state: EngineState::Unknown,
@@ -386,7 +397,8 @@ impl NodeObservation {
             is_data_set_aside: false,
             is_unverified: false,
             slow: false,
-            detail: Some(why.into()),
+            detail: Some(why.text),
+            actions: why.actions,
             blocked: None,
             health: HealthFindings::default(),
             post_start_problem: None,

@@ -1,7 +1,7 @@
 //! The resources that a database server can exhaust: connections, memory, transaction IDs, the
 //! values of a sequence, its disk.
 
-use crate::amount;
+use crate::{Action, amount};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -47,6 +47,9 @@ pub struct NodeLimit {
     pub effect: LimitEffect,
     /// What helps.
     pub advice: String,
+    /// What `advice` advises. Absent if it quotes no command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advice_actions: Vec<Action>,
     /// Days until the limit is reached at the current rate. Absent if there is no trend, and for
     /// all but `disk`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -118,8 +121,14 @@ impl NodeLimit {
             max,
             effect,
             advice,
+            advice_actions: vec![],
             days_to_full: None,
         }
+    }
+
+    /// Sets the actions that the advice quotes.
+    pub fn with_actions(self, advice_actions: Vec<Action>) -> NodeLimit {
+        NodeLimit { advice_actions, ..self }
     }
 
     /// How much of the limit is used, from 0 to 100.

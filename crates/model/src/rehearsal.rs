@@ -1,7 +1,7 @@
 //! The report of a rehearsal: a disaster recovery from the kit and the off-site storages, whose
 //! result is checked and deleted.
 
-use crate::{RehearsalId, Time, backup::Check};
+use crate::{Action, RehearsalId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -41,6 +41,9 @@ pub struct Rehearsal {
     /// Why the rehearsal failed as a whole, for example because Mainstay's own data could not be
     /// restored. Otherwise `null`.
     pub error: Option<String>,
+    /// What `error` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
     /// Name of the machine that the rehearsal ran on.
     pub host: String,
     /// Version of Mainstay that ran the rehearsal.
@@ -80,6 +83,9 @@ pub struct RehearsedCluster {
     pub result: RehearsalResult,
     /// Why the cluster failed or was skipped. `null` if it passed.
     pub reason: Option<String>,
+    /// What `reason` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reason_actions: Vec<Action>,
     /// ID of the backup that was restored. `null` if there is none.
     pub backup: Option<String>,
     /// Time up to which the restored data is complete. `null` unless the cluster passed.

@@ -1,7 +1,7 @@
 //! Remedies: the next steps that bring an unhealthy cluster back. They are computed on demand and
 //! never stored.
 
-use crate::Time;
+use crate::{Action, ActionKind, Message, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -90,6 +90,9 @@ pub struct Remedy {
     pub loses_after: Option<Time>,
     /// The command that performs the remedy. `null` for manual work and most waits.
     pub command: Option<String>,
+    /// The actions that `title`, `reason` and `command` quote. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
 }
 
 impl Remedy {
@@ -144,8 +147,9 @@ pub fn advice(remedies: &[Remedy]) -> Option<String> {
 
 /// A pointer to `cluster repair`. Stored messages end with it instead of a remedy, which could be
 /// outdated when they are read.
-pub fn repair_hint(cluster: &str) -> String {
-    format!("`mainstay cluster repair {cluster}` shows what to do")
+pub fn repair_hint(cluster: &str) -> Message {
+    let repair = ActionKind::RepairCluster.on(cluster);
+    Message::new(format!("{repair} shows what to do"), [repair])
 }
 
 /// The next step for `cluster repair --yes`: the first that loses no writes, and needs neither
@@ -175,6 +179,7 @@ mod tests {
             loss,
             loses_after: loses_after.map(Time),
             command: Some("mainstay node promote shop shop-2".into()),
+            actions: vec![],
         }
     }
 

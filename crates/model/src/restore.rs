@@ -1,6 +1,6 @@
 //! The record of a restore from a backup.
 
-use crate::{BackupId, ClusterId, RestoreId, Time};
+use crate::{Action, BackupId, ClusterId, RestoreId, Time};
 use serde::{Deserialize, Serialize};
 
 /// Whether the text stands for the newest good backup of a cluster, in place of an ID.
@@ -55,6 +55,9 @@ pub struct Restore {
     pub safety_backup: Option<BackupId>,
     /// Why the restore failed.
     pub error: Option<String>,
+    /// What `error` advises.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub error_actions: Vec<Action>,
     /// The target time of a point-in-time recovery. `None` restores the backup as it is.
     #[serde(default)]
     pub until: Option<Time>,

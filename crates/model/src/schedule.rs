@@ -3,7 +3,7 @@
 
 pub use crate::timing::{RecurringWindow, TimeOfDay, Timing, Weekday};
 use crate::{
-    BackupId, ClusterId, ClusterName, GroupBackupId, GroupId, Name, ProjectId, ScheduleId,
+    Action, BackupId, ClusterId, ClusterName, GroupBackupId, GroupId, Name, ProjectId, ScheduleId,
     StorageId, Time, cluster::Cluster, group::Group, retention::Retention,
 };
 use serde::{Deserialize, Serialize};
@@ -129,6 +129,9 @@ pub struct Schedule {
     /// Why a run that is due has not begun yet.
     #[serde(default)]
     pub waiting: Option<String>,
+    /// What `waiting` advises. It may also have the actions of an earlier wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_actions: Vec<Action>,
     pub created_at: Time,
 }
 

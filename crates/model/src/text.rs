@@ -114,13 +114,32 @@ pub fn operation_title(kind: &str) -> String {
 
 /// Replaces every RFC 3339 time in `text` that ends with `Z` by what `shown` returns for it.
 pub fn reformat_times(text: &str, shown: impl Fn(Time) -> String) -> String {
-    let end = |c: char| c.is_whitespace() || matches!(c, '(' | ')' | ',' | ';');
-    let told = |piece: &str| {
-        let word = piece.trim_end_matches(|c: char| end(c) || c == '.' || c == ':');
-        let at = word.ends_with('Z').then(|| Time::parse(word)).flatten();
-        at.map_or_else(|| piece.into(), |at| shown(at) + &piece[word.len()..])
+    let reformat = |piece: &str| match time_in(piece) {
+        Some((word, at)) => shown(at) + &piece[word.len()..],
+        None => piece.into(),
     };
-    text.split_inclusive(end).map(told).collect()
+    text.split_inclusive(ends_word).map(reformat).collect()
+}
+
+/// The times that [`reformat_times`] replaces, as they are written, each once.
+pub fn times_in(text: &str) -> Vec<String> {
+    let mut times: Vec<String> = vec![];
+    for (word, _) in text.split_inclusive(ends_word).filter_map(time_in) {
+        if times.iter().all(|time| time != word) {
+            times.push(word.into());
+        }
+    }
+    times
+}
+
+fn ends_word(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '(' | ')' | ',' | ';')
+}
+
+/// The word without its punctuation, if it is a time that ends with `Z`.
+fn time_in(piece: &str) -> Option<(&str, Time)> {
+    let word = piece.trim_end_matches(|c: char| ends_word(c) || c == '.' || c == ':');
+    Some((word, word.ends_with('Z').then(|| Time::parse(word))??))
 }
 
 /// Splits a list at commas, semicolons, spaces and line ends.

@@ -1,8 +1,8 @@
 //! The message about an operation that did not succeed. The command line, the dashboard, events and
 //! alerts all show it.
 
-use crate::{ExecutionStatus, OperationView};
-use mainstay_model::{ErrorKind, text::operation_title};
+use crate::{ExecutionStatus, OperationView, run::stuck_hint};
+use mainstay_model::{Action, ErrorKind, Message, text::operation_title};
 
 /// What operations of these kinds are meant to do. `{}` stands for the name of the cluster or
 /// group.
@@ -71,7 +71,7 @@ const GOALS: &[(&[&str], &str)] = &[
 
 impl OperationView {
     /// What failed and why, or `None` unless the operation has failed or is stuck.
-    pub fn failure_message(&self) -> Option<String> {
+    pub fn failure_message(&self) -> Option<Message> {
         let outlook = match self.status {
             ExecutionStatus::Failed => String::new(),
             ExecutionStatus::Stuck => {
@@ -81,17 +81,29 @@ impl OperationView {
         };
         let name = self.cluster.as_deref().filter(|name| !name.is_empty()).unwrap_or("the cluster");
         let is_damage = self.error.as_ref().is_some_and(|e| e.kind == ErrorKind::Integrity);
-        Some(format!("{}: {}{outlook}", what_failed(&self.kind, name, is_damage), self.reason()))
+        let text =
+            format!("{}: {}{outlook}", what_failed(&self.kind, name, is_damage), self.reason());
+        Some(Message::quoting(text, &self.actions()))
+    }
+
+    /// What the operation's error advises, and what a user can do if it is stuck.
+    pub fn actions(&self) -> Vec<Action> {
+        let mut actions = self.error.as_ref().map(|e| e.actions.clone()).unwrap_or_default();
+        if self.status == ExecutionStatus::Stuck {
+            actions.extend(stuck_hint(&self.id).actions);
+        }
+        actions
     }
 
     /// Describes the outcome of an operation that did not succeed, as text to follow a subject such
     /// as "the backup of shop".
-    pub fn outcome_phrase(&self) -> String {
-        match self.status {
+    pub fn outcome_phrase(&self) -> Message {
+        let text = match self.status {
             ExecutionStatus::Cancelled => "was cancelled".into(),
             ExecutionStatus::Stuck => format!("is stuck{}: {}", self.at_step(), self.reason()),
             _ => format!("failed: {}", self.reason()),
-        }
+        };
+        Message::quoting(text, &self.actions())
     }
 
     fn reason(&self) -> &str {

@@ -148,9 +148,8 @@ pub(crate) fn child_message(child: &OperationView) -> String {
 pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
 pub(crate) fn child_stuck_error(child: &OperationView) -> Error {
-    Error::failed(
-        CHILD_STUCK,
-        format!("{} ({}) {}", operation_title(&child.kind), child.id, child.outcome_phrase()),
-    )
-    .with_operation(child.id.as_str())
+    let outcome = child.outcome_phrase();
+    Error::failed(CHILD_STUCK, format!("{} ({}) {outcome}", operation_title(&child.kind), child.id))
+        .with_actions(outcome.actions)
+        .with_operation(child.id.as_str())
 }

@@ -11,7 +11,7 @@
 //! for the next operation that needs its lock, such as a repair.
 
 use crate::{record::OperationRecord, run::stuck_hint, view::ExecutionStatus};
-use mainstay_model::{Error, ErrorCode, text::operation_title};
+use mainstay_model::{ActionKind, ClusterId, Error, ErrorCode, Message, text::operation_title};
 
 /// The project that an operation belongs to, and the cluster that it may lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,14 +57,17 @@ impl LockMode {
 /// The error for a request that finds the cluster locked. It names the holder, its status, and what
 /// the user can do.
 pub(crate) fn locked_error(holder: &OperationRecord) -> Error {
-    let cluster = holder.cluster.as_deref().filter(|name| !name.is_empty()).unwrap_or("it");
+    let name = holder.cluster.as_deref().filter(|name| !name.is_empty());
+    let is_cluster = holder.cluster_key.as_deref().and_then(ClusterId::parse).is_some();
+    let noun = if is_cluster { "cluster " } else { "" };
+    let cluster = name.map_or("it".into(), |name| format!("{noun}{name}"));
     let out = stuck_hint(&holder.id);
-    let cancel =
-        format!("wait for it to end, or cancel it: `mainstay operation cancel {}`", holder.id);
-    let interrupt = format!(
-        "wait for it to end, or interrupt it: `mainstay operation cancel {} --force`",
-        holder.id
-    );
+    let wait_or = |verb: &str, kind: ActionKind| {
+        let action = kind.target(&holder.id);
+        Message::new(format!("wait for it to end, or {verb} it: {action}"), [action])
+    };
+    let cancel = wait_or("cancel", ActionKind::CancelOperation);
+    let interrupt = wait_or("interrupt", ActionKind::InterruptOperation);
     let (state, mend) = match holder.status {
         ExecutionStatus::Stuck => ("is stuck", out),
         ExecutionStatus::RollingBack => ("is being rolled back", interrupt),
@@ -77,5 +80,7 @@ pub(crate) fn locked_error(holder: &OperationRecord) -> Error {
         operation_title(&holder.kind),
         holder.id
     );
-    Error::conflict(ErrorCode::OperationInProgress, message).with_operation(holder.id.as_str())
+    Error::conflict(ErrorCode::OperationInProgress, message)
+        .with_actions(mend.actions)
+        .with_operation(holder.id.as_str())
 }

@@ -7,7 +7,7 @@ use crate::{
     step_table::{StepEnum, StepTable},
 };
 use async_trait::async_trait;
-use mainstay_model::{Error, OperationId, Result};
+use mainstay_model::{Action, Error, OperationId, Result};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -286,6 +286,14 @@ impl OperationOutcome<'_> {
             OperationOutcome::Failed(e) | OperationOutcome::Stuck(e) => Some(e.message.clone()),
             OperationOutcome::Cancelled => Some(CANCELLED.into()),
             OperationOutcome::Abandoned => Some("abandoned".into()),
+        }
+    }
+
+    /// What the text of [`Self::failure`] advises.
+    pub fn failure_actions(&self) -> Vec<Action> {
+        match self {
+            OperationOutcome::Failed(e) | OperationOutcome::Stuck(e) => e.actions.clone(),
+            _ => vec![],
         }
     }
 }

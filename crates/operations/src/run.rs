@@ -17,7 +17,7 @@ use crate::{
     view::{ExecutionStatus, StepStatus},
 };
 use futures::StreamExt;
-use mainstay_model::{Error, OperationId, Time};
+use mainstay_model::{ActionKind, Error, Message, OperationId, Time};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -400,10 +400,10 @@ pub(crate) fn stuck_message(id: &OperationId, spot: StepRef, e: &Error) -> Strin
 }
 
 /// The hint that names the commands to retry or abandon a stuck operation.
-pub fn stuck_hint(id: &OperationId) -> String {
-    format!(
-        "to try again, run `mainstay operation retry {id}`; to give up, run `mainstay operation abandon {id}`"
-    )
+pub fn stuck_hint(id: &OperationId) -> Message {
+    let retry = ActionKind::RetryOperation.target(id);
+    let abandon = ActionKind::AbandonOperation.target(id);
+    Message::new(format!("to try again, run {retry}; to give up, run {abandon}"), [retry, abandon])
 }
 
 fn cancelled_message(record: &OperationRecord) -> String {

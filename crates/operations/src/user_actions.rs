@@ -17,7 +17,9 @@ use crate::{
     view::{ExecutionStatus, OperationView, StepStatus},
 };
 use futures::{FutureExt, future::BoxFuture};
-use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_title};
+use mainstay_model::{
+    ActionKind, Error, ErrorCode, Message, OperationId, Result, text::operation_title,
+};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -462,24 +464,27 @@ fn require_stuck(r: OperationRecord) -> Result<OperationRecord> {
 /// An error with the reason unless the operation can be cancelled now.
 pub(crate) fn require_cancellable(r: &OperationRecord) -> Result<()> {
     let name = format!("{} ({})", r.kind, r.id);
-    let interrupt =
-        format!("to interrupt it where it is, run `mainstay operation cancel {} --force`", r.id);
-    let refuse = |code, why| Err(Error::conflict(code, why));
+    let refuse = |code, why: String| Err(Error::conflict(code, why));
+    let refuse_with = |code, why: String, hint| Err(Error::conflict(code, why).with_hint(hint));
+    let force = ActionKind::InterruptOperation.target(&r.id);
+    let interrupt = Message::new(format!("to interrupt it where it is, run {force}"), [force]);
     match r.status {
         s if s.is_final() => refuse(
             ErrorCode::AlreadyFinished,
             format!("{name} has already finished: it {}", past_tense(s)),
         ),
         ExecutionStatus::Stuck => {
-            refuse(ErrorCode::Stuck, format!("{name} is stuck; {}", stuck_hint(&r.id)))
+            refuse_with(ErrorCode::Stuck, format!("{name} is stuck"), stuck_hint(&r.id))
         }
-        _ if r.rollback_cause == Some(RollbackCause::Failed) => refuse(
+        _ if r.rollback_cause == Some(RollbackCause::Failed) => refuse_with(
             ErrorCode::AlreadyUnwinding,
-            format!("{name} failed and is already being rolled back; {interrupt}"),
+            format!("{name} failed and is already being rolled back"),
+            interrupt,
         ),
-        _ if r.past_no_return => refuse(
+        _ if r.past_no_return => refuse_with(
             ErrorCode::PastNoReturn,
-            format!("{name} can no longer be cancelled or rolled back; {interrupt}"),
+            format!("{name} can no longer be cancelled or rolled back"),
+            interrupt,
         ),
         _ => Ok(()),
     }

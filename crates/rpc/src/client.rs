@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use hyper_util::rt::TokioIo;
 use mainstay_drivers::progress::{Progress, ProgressSample};
-use mainstay_model::{Error, ErrorCode, Result, claim::LeadershipClaim};
+use mainstay_model::{Error, ErrorCode, Message, Result, claim::LeadershipClaim};
 use parking_lot::Mutex;
 use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 use tokio::{net::UnixStream, sync::mpsc};
@@ -25,7 +25,7 @@ use tonic_prost::ProstCodec;
 pub struct AgentClient {
     inner: Grpc<Channel>,
     /// The error message for a failed connection.
-    unreachable_message: Arc<str>,
+    unreachable_message: Arc<Message>,
     claim: SharedClaim,
 }
 
@@ -68,13 +68,13 @@ impl AgentClient {
 
     /// A client for an agent on another host. `unreachable_message` is the error message if it
     /// cannot be reached.
-    pub fn remote(dial: Dialer, unreachable_message: &str) -> Self {
+    pub fn remote(dial: Dialer, unreachable_message: impl Into<Message>) -> Self {
         Self::from_channel(channel(dial)).with_unreachable_message(unreachable_message)
     }
 
     /// Sets the error message for an unreachable agent.
-    pub fn with_unreachable_message(self, message: &str) -> Self {
-        AgentClient { unreachable_message: message.into(), ..self }
+    pub fn with_unreachable_message(self, message: impl Into<Message>) -> Self {
+        AgentClient { unreachable_message: Arc::new(message.into()), ..self }
     }
 
     /// Makes every call carry this leadership claim, by which agents refuse a replaced control
@@ -88,7 +88,10 @@ impl AgentClient {
         let inner = Grpc::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let unreachable_message = "the agent on this host does not answer; databases keep running, and Mainstay will retry".into();
+        let unreachable_message = Arc::new(Message::from(
+            "the agent on this host does not answer; databases keep running, and Mainstay will \
+             retry",
+        ));
         AgentClient { inner, unreachable_message, claim: SharedClaim::default() }
     }
 
@@ -168,7 +171,7 @@ impl AgentClient {
         let next = |(mut events, progress, silent): (
             tonic::Streaming<CallEvent>,
             Progress,
-            Arc<str>,
+            Arc<Message>,
         )| async move {
             loop {
                 let Some(event) =
@@ -261,7 +264,7 @@ fn parse_reply<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
 }
 
 /// The error for a transport failure, after which it is unknown whether the verb ran.
-fn transport_error(silent: &str, why: &(dyn std::error::Error + 'static)) -> Error {
+fn transport_error(silent: &Message, why: &(dyn std::error::Error + 'static)) -> Error {
     let first = std::iter::successors(Some(why), |e| e.source()).last().unwrap_or(why);
-    Error::unavailable(ErrorCode::AgentUnreachable, silent).with_internal_detail(first)
+    Error::unavailable(ErrorCode::AgentUnreachable, silent.clone()).with_internal_detail(first)
 }

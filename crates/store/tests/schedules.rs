@@ -68,6 +68,7 @@ fn schedule(cluster: &Cluster, name: &str, next_at: Option<Time>) -> Schedule {
         stop_nodes: false,
         waiting: None,
         created_at: at(0),
+        waiting_actions: vec![],
     }
 }
 
@@ -382,13 +383,13 @@ async fn overview_queries(store: &Store) {
         acknowledged_by: None,
         cleared_at: None,
     };
-    let own = alert(AlertCondition::for_cluster(&shop, AlertKind::NodeDown, "down".into()), NOW);
+    let own = alert(AlertCondition::for_cluster(&shop, AlertKind::NodeDown, "down"), NOW);
     let cleared = Alert { cleared_at: Some(NOW), ..alert(own.condition.clone(), NOW) };
     let of_host = AlertCondition::for_object(
         &shop.project,
         AlertKind::HostUnreachable,
         ("host", "h", "h"),
-        "silent".into(),
+        "silent",
     );
     let shared = alert(AlertCondition { clusters: vec![shop.id.clone()], ..of_host }, at(1));
     for one in [&own, &cleared, &shared] {

@@ -32,6 +32,7 @@ pub fn backup(bytes: u64, facts: BackupMetadata) -> Backup {
         restore_test: None,
         error: None,
         copies: vec![],
+        error_actions: vec![],
     }
 }
 
@@ -51,5 +52,6 @@ pub fn good_copy(storage: &StorageId) -> backup::StoredCopy {
         lock: None,
         expires_at: None,
         deleting_until: None,
+        error_actions: vec![],
     }
 }

@@ -47,7 +47,7 @@ impl Hosts {
         let hosts = self.clone();
         let id = host.id.clone();
         let dial: Dialer = Arc::new(move || Box::pin(connect(hosts.link(&id), socket.clone())));
-        AgentClient::remote(dial, &format!("host {} does not answer", host.name))
+        AgentClient::remote(dial, format!("host {} does not answer", host.name))
     }
 }
 

@@ -138,6 +138,7 @@ impl Agent {
             parameters: engine.parameters(newest.map_or("", String::as_str)),
             builds,
             versions: installed.into_iter().map(|i| i.version).collect(),
+            backup_note_actions: vec![],
         }
     }
 

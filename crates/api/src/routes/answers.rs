@@ -15,7 +15,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::Actor;
-use mainstay_model::{Error, ErrorCode, ErrorKind, OperationId, text::operation_title};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Message, OperationId, text::operation_title};
 use mainstay_operations::{LockMode, Operation, OperationView, Step};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -74,13 +74,13 @@ pub(crate) struct DryRunPlan<'a> {
     lock: LockMode,
     /// ID of the cluster or backup that it locks.
     locks: Option<&'a str>,
-    summary: Vec<String>,
-    warnings: Vec<String>,
+    summary: Vec<Message>,
+    warnings: Vec<Message>,
     numbers: BTreeMap<String, Option<u64>>,
 }
 
 impl<'a> DryRunPlan<'a> {
-    pub(crate) fn of<O: Operation>(summary: impl Into<String>) -> Self {
+    pub(crate) fn of<O: Operation>(summary: impl Into<Message>) -> Self {
         DryRunPlan {
             kind: O::KIND,
             steps: O::STEPS.to_vec(),
@@ -99,12 +99,12 @@ impl<'a> DryRunPlan<'a> {
     pub(crate) fn locking(self, key: &'a str) -> Self {
         DryRunPlan { locks: Some(key), ..self }
     }
-    pub(crate) fn also(mut self, sentence: impl Into<String>) -> Self {
+    pub(crate) fn also(mut self, sentence: impl Into<Message>) -> Self {
         self.summary.push(sentence.into());
         self
     }
-    pub(crate) fn warning(mut self, warnings: Vec<String>) -> Self {
-        self.warnings.extend(warnings);
+    pub(crate) fn warning(mut self, warnings: Vec<impl Into<Message>>) -> Self {
+        self.warnings.extend(warnings.into_iter().map(Into::into));
         self
     }
 
@@ -121,14 +121,20 @@ impl<'a> DryRunPlan<'a> {
             None => None,
         };
         if let Some(h) = holder {
-            self.warnings.push(match shared.app.runner.can_preempt(&h.id).await? {
-                true => format!("the operation \"{}\" ({}) is stuck and will be abandoned", operation_title(&h.kind), h.id),
-                false => format!(
-                    "the operation \"{}\" ({}) is running; this request will be refused until it ends",
+            let warning = match shared.app.runner.can_preempt(&h.id).await? {
+                true => format!(
+                    "the operation \"{}\" ({}) is stuck and will be abandoned",
                     operation_title(&h.kind),
                     h.id
                 ),
-            });
+                false => format!(
+                    "the operation \"{}\" ({}) is running; this request will be refused until it \
+                     ends",
+                    operation_title(&h.kind),
+                    h.id
+                ),
+            };
+            self.warnings.push(warning.into());
         }
         let step = |s: &Step| dto::PlannedStep {
             name: s.name.into(),
@@ -137,7 +143,8 @@ impl<'a> DryRunPlan<'a> {
         };
         let steps = self.steps.iter().map(step).collect();
         let DryRunPlan { kind, summary, warnings, numbers, .. } = self;
-        Ok(Json(dto::Plan { kind: kind.into(), summary, steps, warnings, numbers }).into_response())
+        Ok(Json(dto::Plan { steps, numbers, ..views::dry_run_plan(kind, summary, warnings) })
+            .into_response())
     }
 }
 

@@ -18,7 +18,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::backups::assertions::{self, AssertionRequest};
-use mainstay_model::{assertion::Assertion, backup::Check, cluster::Cluster};
+use mainstay_model::{Message, assertion::Assertion, backup::Check, cluster::Cluster};
 
 fn seen(a: Assertion) -> dto::Assertion {
     dto::Assertion { name: a.name.to_string(), query: a.query, expect: a.expect.to_string() }
@@ -88,15 +88,8 @@ fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer 
         .map(|a| format!("assertion {} will be removed", a.name));
     let head =
         format!("the next restore test of {} will run {} assertions", cluster.name, all.len());
-    let summary = std::iter::once(head).chain(come).chain(go).collect();
-    Ok(Json(dto::Plan {
-        kind: "assertions".into(),
-        summary,
-        steps: vec![],
-        warnings: vec![],
-        numbers: Default::default(),
-    })
-    .into_response())
+    let summary = std::iter::once(head).chain(come).chain(go).map(Message::from).collect();
+    Ok(Json(crate::views::dry_run_plan("assertions", summary, vec![])).into_response())
 }
 
 pub(crate) async fn try_now(

@@ -46,7 +46,7 @@ pub(crate) async fn attach(
         let cluster = found.cluster;
         let what = if is_new { "can be attached" } else { "can get these settings" };
         let summary = format!(
-            "{} cluster {} at {} answers and {what}",
+            "the {} cluster {} at {} answers and {what}",
             cluster.engine, cluster.name, cluster.read_write
         );
         return DryRunPlan::of::<AttachCluster>(summary).warning(warnings).planned(&s).await;

@@ -52,7 +52,7 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    AllowEntry, Error, ErrorCode, ErrorKind, Result,
+    ActionKind, AllowEntry, Error, ErrorCode, ErrorKind, Message, Result,
     build::{plain_version, split_engine},
     cluster::Cluster,
     text::pluralize,
@@ -202,13 +202,18 @@ pub(crate) async fn show_activity(
         // The events quote failures, which a limited token must not read.
         return Ok(Json(dto::ClusterEvents { events: vec![] }).into_response());
     }
-    let event = |e: Event| dto::ClusterEvent {
-        at: e.at,
-        noun: e.noun.into(),
-        kind: e.kind,
-        status: e.status,
-        seconds: e.seconds,
-        sentence: e.sentence,
+    let event = |e: Event| {
+        let Message { text: sentence, actions, times } = e.sentence.with_times();
+        dto::ClusterEvent {
+            at: e.at,
+            noun: e.noun.into(),
+            kind: e.kind,
+            status: e.status,
+            seconds: e.seconds,
+            sentence,
+            actions,
+            times,
+        }
     };
     let events = activity::latest(&s.app, &cluster).await?.into_iter().map(event).collect();
     Ok(Json(dto::ClusterEvents { events }).into_response())
@@ -259,11 +264,9 @@ pub(crate) async fn delete(
         return copies::delete_own(&s, &c, &id, &q, &headers, b).await;
     }
     if b.now && b.destroy {
-        return Err(Error::invalid(
-            "destroy",
-            "a cluster in the recycle bin has no machines; see `mainstay provider machines`",
-        )
-        .into());
+        let list = ActionKind::ShowMachines.action();
+        let why = format!("a cluster in the recycle bin has no machines; see {list}");
+        return Err(Error::invalid("destroy", why).with_action(list).into());
     }
     if b.now {
         return retention::purge(&s, &c, &id, &q, &headers, b).await;
@@ -299,7 +302,7 @@ async fn deletion_warnings(
     cluster: &Cluster,
     b: &dto::DeleteCluster,
     machines: Option<&Machines>,
-) -> mainstay_model::Result<Vec<String>> {
+) -> mainstay_model::Result<Vec<Message>> {
     let note =
         engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
     let lacks =
@@ -307,15 +310,15 @@ async fn deletion_warnings(
     let groups = impact::broken_groups(&s.app, cluster).await?;
     let idle = match machines {
         Some(Machines { destroyed, kept }) if destroyed.is_empty() && kept.is_empty() => {
-            vec![format!(
+            vec![Message::from(format!(
                 "no machine will be destroyed, as no node of {} is on one that Mainstay rents",
                 cluster.name
-            )]
+            ))]
         }
-        Some(machines) => machines.kept.clone(),
+        Some(machines) => machines.kept.iter().map(Message::from).collect(),
         None => clusters::idle_machines(&s.app, cluster).await?,
     };
-    Ok(lacks.into_iter().chain(groups).chain(idle).collect())
+    Ok(lacks.into_iter().chain(groups).map(Message::from).chain(idle).collect())
 }
 
 async fn would_delete(
@@ -367,33 +370,35 @@ fn what_is_made(b: &dto::DeleteCluster) -> &'static str {
     if b.skip_final_backup {
         "no final backup will be made"
     } else {
-        "clients will be disconnected, and a final backup will be made and verified; if that fails, nothing is deleted and \
-         clients can connect again"
+        "clients will be disconnected, and a final backup will be made and verified; if that \
+         fails, nothing is deleted and clients can connect again"
     }
 }
 
-fn what_stays(s: &ApiState, b: &dto::DeleteCluster, left: u64, removed: u64) -> String {
+fn what_stays(s: &ApiState, b: &dto::DeleteCluster, left: u64, removed: u64) -> Message {
     let days = s.app.options.final_backup_days;
     let gone = if removed > 0 {
         format!("{} will be deleted; ", pluralize(removed, "backup"))
     } else {
         String::new()
     };
-    match left {
+    let undelete = ActionKind::UndeleteCluster.action().short();
+    let sentence = match left {
         0 => format!("{gone}no backup will be left to restore the cluster from"),
         _ if b.skip_final_backup && b.keep_backups => {
             format!(
-                "{} will be kept until a user deletes them; `cluster undelete` restores the cluster",
+                "{} will be kept until a user deletes them; {undelete} restores the cluster",
                 pluralize(left, "backup")
             )
         }
         _ => {
             format!(
-                "{gone}{} will be kept for {days} days; until then `cluster undelete` restores the cluster",
+                "{gone}{} will be kept for {days} days; until then {undelete} restores the cluster",
                 pluralize(left, "backup")
             )
         }
-    }
+    };
+    Message::quoting(sentence, &[undelete])
 }
 
 pub(crate) async fn stop(on: OnCluster) -> Answer {
@@ -548,6 +553,7 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
         pooled_url,
         extra,
     } = login;
+    let (note, note_actions, _) = views::optional_text(note);
     dto::Credentials {
         addresses: addresses.iter().map(ToString::to_string).collect(),
         all_hosts_url,
@@ -559,6 +565,7 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
         url,
         tls_url,
         note,
+        note_actions,
         pooled_url,
         extra: extra.map(|clusters::ExtraLogin { title, url, tls_url }| dto::ExtraLogin {
             title,

@@ -9,6 +9,7 @@ use crate::{
         on_cluster::{OnCluster, find, tag},
     },
     shared::ApiState,
+    views,
 };
 use axum::{
     Extension, Json,
@@ -25,7 +26,7 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    Error,
+    ActionKind, Error, Message,
     connection::{LoggedConnections, PlainTextClient},
     open_enum::OpenEnum,
     text::pluralize,
@@ -42,11 +43,14 @@ pub(crate) async fn show_tls(
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = tls::show(&s.app, &cluster).await?;
+    let left_out = view.left_out.into_iter().map(Message::from);
+    let (warnings, warning_messages) = views::text_list(view.gaps.iter().cloned().chain(left_out));
     let shown = dto::ClusterTls {
         require_tls: cluster.setup.require_tls,
         enforced: cluster.setup.require_tls && view.gaps.is_empty(),
         plain_text_clients: view.plain_text_clients,
-        warnings: [view.gaps, view.left_out].concat(),
+        warnings,
+        warning_messages,
     };
     Ok(with_etag(&tag(&cluster), Json(shown)))
 }
@@ -93,7 +97,7 @@ pub(crate) async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer
         .await
 }
 
-fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
+fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<Message> {
     let sentence = |client: &PlainTextClient| match client.last_at.filter(|_| client.open == 0) {
         Some(at) => format!(
             "{} last connected without TLS at {}, and will be refused",
@@ -106,12 +110,12 @@ fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
             pluralize(client.open, "open connection")
         ),
     };
-    let mut warnings: Vec<String> = clients.iter().take(NAMED_CLIENTS).map(sentence).collect();
+    let mut warnings: Vec<Message> =
+        clients.iter().take(NAMED_CLIENTS).map(sentence).map(Message::from).collect();
     if clients.len() > NAMED_CLIENTS {
-        warnings.push(format!(
-            "{} addresses use plain text; `mainstay cluster tls` lists them all",
-            clients.len()
-        ));
+        let list = ActionKind::ShowTls.action();
+        let warning = format!("{} addresses use plain text; {list} lists them all", clients.len());
+        warnings.push(Message::new(warning, [list]));
     }
     warnings
 }

@@ -12,7 +12,8 @@ pub(crate) async fn show(State(s): State<ApiState>) -> Answer {
     let lease_seconds = view.lease_ms as f64 / 1000.0;
     Ok(Json(dto::Coordination {
         available: view.is_available,
-        sentence: view.sentence,
+        sentence: view.sentence.text,
+        actions: view.sentence.actions,
         members,
         lease_seconds,
     })

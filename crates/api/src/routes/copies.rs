@@ -67,13 +67,7 @@ pub(crate) async fn copy(
     });
     if q.is_true("dry_run") {
         let Some(sentence) = repeated else { return plan_copy(&s, &source, &new).await };
-        let plan = dto::Plan {
-            kind: "immediate".into(),
-            summary: vec![sentence],
-            steps: vec![],
-            warnings: vec![],
-            numbers: Default::default(),
-        };
+        let plan = crate::views::dry_run_plan("immediate", vec![sentence.into()], vec![]);
         return Ok(Json(plan).into_response());
     }
     let (target, operation) =
@@ -116,7 +110,7 @@ fn new_copy(c: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
 
 async fn plan_copy(s: &ApiState, source: &Cluster, new: &NewCopy) -> Answer {
     let (planned, copy) = test_copies::plan(&s.app, source, new).await?;
-    let created = format!("{} will be created with the data of {}", new.name, source.name);
+    let created = format!("cluster {} will be created with the data of {}", new.name, source.name);
     let mut would = match copy.latest {
         true if copy.verification.is_some() => DryRunPlan::of::<RestoreNew>(format!(
             "{created} from shared disk blocks, and will be verified in the background"

@@ -77,8 +77,7 @@ pub(crate) async fn delete(
         ));
         let would = match b.skip_backup {
             true => would.without(&["back_up"]).warning(vec![
-                "no backup will be made: what was written since the last backup will be lost"
-                    .into(),
+                "no backup will be made: what was written since the last backup will be lost",
             ]),
             false => would
                 .also(format!(
@@ -86,8 +85,7 @@ pub(crate) async fn delete(
                     s.app.options.final_backup_days
                 ))
                 .warning(vec![
-                    "what is written to the database during that backup may be missing from it"
-                        .into(),
+                    "what is written to the database during that backup may be missing from it",
                 ]),
         };
         let would = would.warning(

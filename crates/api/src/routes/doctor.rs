@@ -12,7 +12,7 @@ use mainstay_control::{
     plan::monitoring::doctor::{self as planner, DoctorFinding, Object},
     requests::monitoring::doctor::{self, Target},
 };
-use mainstay_model::{Result, manual};
+use mainstay_model::{Message, Result, manual};
 
 pub(crate) async fn show(
     State(s): State<ApiState>,
@@ -74,10 +74,14 @@ fn finding(found: DoctorFinding) -> dto::Finding {
 }
 
 fn object(found: Object) -> dto::FindingObject {
+    let Message { text: detail, actions, times } =
+        Message::new(found.gap.detail, found.gap.actions).with_times();
     dto::FindingObject {
         name: found.name,
         project: found.project,
-        detail: found.gap.detail,
+        detail,
+        actions,
+        times,
         command: found.gap.command,
         accepted: found.acceptance.map(|a| dto::FindingAcceptance {
             by: a.by,

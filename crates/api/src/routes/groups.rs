@@ -23,7 +23,7 @@ use mainstay_control::{
     requests::backups::groups::{self, GroupRestoreTarget},
     services::backups::{cold::NOT_IN_GROUPS, group_backups::GroupBackupView},
 };
-use mainstay_model::{Error, Result, group::Group, role::Role};
+use mainstay_model::{Error, Message, Result, group::Group, role::Role};
 
 pub(crate) async fn list(
     State(s): State<ApiState>,
@@ -191,7 +191,10 @@ pub(crate) async fn restore(
             let warnings = plan
                 .warnings
                 .iter()
-                .map(|warning| format!("for {}, {warning}", plan.target))
+                .map(|warning| {
+                    let text = format!("for {}, {warning}", plan.target);
+                    Message::new(text, warning.actions.clone())
+                })
                 .collect();
             would = would
                 .also(format!("backup {} will be restored to {}", plan.backup, plan.target))

@@ -21,7 +21,8 @@ use mainstay_control::{
     services::hosts::providers,
 };
 use mainstay_model::{
-    Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine,
+    ActionKind, Error, Message, OperationId, Result, cluster::Cluster, fleet::Host, node::Node,
+    provider::Machine,
 };
 
 fn view(found: HostView, actor: &Actor) -> dto::Host {
@@ -57,11 +58,15 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
     );
     let protocol = seen.description.as_ref().map(|d| d.protocol);
     let (version, engines) = seen.description.map(|d| (d.version, d.engines)).unzip();
+    let (status_reason, status_reason_actions, status_reason_times) =
+        views::optional_text(status_reason);
     dto::Host {
         id: host.id.to_string(),
         name: host.name,
         status,
         status_reason,
+        status_reason_actions,
+        status_reason_times,
         first: host.member.is_none(),
         standby: host.standby && host.member.is_some(),
         drained: host.drained,
@@ -99,12 +104,10 @@ fn rented(machine: Machine, provider: String) -> dto::HostMachine {
     }
 }
 
-fn still_paid(machine: &Machine) -> String {
-    format!(
-        "its machine costs {} until you run `mainstay provider destroy-machine {}`",
-        machine.format_cost(),
-        machine.name
-    )
+fn still_paid(machine: &Machine) -> Message {
+    let destroy = ActionKind::DestroyMachine.target(&machine.name);
+    let warning = format!("its machine costs {} until you run {destroy}", machine.format_cost());
+    Message::new(warning, [destroy])
 }
 
 async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<Host> {
@@ -212,20 +215,12 @@ pub(crate) async fn replace(
             "host {} will be removed, and its certificate will no longer be accepted",
             old.name
         );
-        let summary = nodes.iter().map(one).chain([removed]).collect();
-        let numbers = Default::default();
-        return Ok(Json(dto::Plan {
-            kind: "immediate".into(),
-            summary,
-            steps: vec![],
-            warnings: vec![],
-            numbers,
-        })
-        .into_response());
+        let summary = nodes.iter().map(one).chain([removed]).map(Message::from).collect();
+        return Ok(Json(views::dry_run_plan("immediate", summary, vec![])).into_response());
     }
     let replaced =
         remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
-    let dto::HostDrain { moves, refused } = moves(&s, replaced.begun).await?;
+    let dto::HostDrain { moves, refused, refused_messages } = moves(&s, replaced.begun).await?;
     let kept = providers::machine_of(&s.app, &old.id)
         .await?
         .filter(|_| replaced.is_removed)
@@ -234,6 +229,7 @@ pub(crate) async fn replace(
     let replacement = dto::HostReplacement {
         moves,
         refused,
+        refused_messages,
         removed: replaced.is_removed,
         ssh_key_left: replaced.ssh_key_left,
     };
@@ -241,19 +237,19 @@ pub(crate) async fn replace(
 }
 
 async fn moves(s: &ApiState, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
-    let mut answer = dto::HostDrain { moves: vec![], refused: vec![] };
+    let mut moves = vec![];
+    let mut refusals = vec![];
     for (cluster, begun) in all {
         match begun {
             Ok(operation) => {
                 let operation = views::operation(s.app.runner.get(&operation).await?);
-                answer
-                    .moves
-                    .push(dto::HostMove { project: cluster.project.to_string(), operation });
+                moves.push(dto::HostMove { project: cluster.project.to_string(), operation });
             }
-            Err(e) => answer.refused.push(format!("{}: {}", cluster.name, e.message)),
+            Err(e) => refusals.push(e.context(&cluster.name)),
         }
     }
-    Ok(answer)
+    let (refused, refused_messages) = views::text_list(refusals);
+    Ok(dto::HostDrain { moves, refused, refused_messages })
 }
 
 pub(crate) async fn remove(
@@ -294,22 +290,24 @@ pub(crate) async fn remove(
             )
         }));
         if b.destroy && host.standby {
-            warnings.push("it is a standby: backups that it stored in its own directories as the first host are destroyed too".into());
+            warnings.push(
+                "it is a standby: backups that it stored in its own directories as the first host \
+                 are destroyed too"
+                    .into(),
+            );
         }
-        warnings.extend(remove::ends_failover(&s.app, &host).await?.into_iter().chain(kept));
-        return Ok(Json(dto::Plan {
-            kind: "immediate".into(),
-            summary,
-            steps: vec![],
-            warnings,
-            numbers: Default::default(),
-        })
-        .into_response());
+        warnings.extend(
+            remove::ends_failover(&s.app, &host).await?.into_iter().map(Message::from).chain(kept),
+        );
+        let summary = summary.into_iter().map(Message::from).collect();
+        return Ok(Json(views::dry_run_plan("immediate", summary, warnings)).into_response());
     }
     let remove::Removal { lost, ssh_key_left } =
         remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?;
+    let (lost, lost_messages) = views::text_list(lost);
     let mut removed = dto::HostRemoved {
         lost,
+        lost_messages,
         ssh_key_left: ssh_key_left.filter(|_| !b.destroy),
         operation: None,
     };

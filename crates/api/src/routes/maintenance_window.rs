@@ -48,15 +48,9 @@ fn plan(cluster: &str, wanted: Option<&MaintenanceWindow>, is_open: bool) -> dto
     let after =
         wanted.map_or("the cluster has no maintenance window".into(), maintenance_window::in_words);
     let summary = vec![
-        format!("the maintenance window of {cluster} will change"),
-        format!("after that, {after}"),
+        format!("the maintenance window of {cluster} will change").into(),
+        format!("after that, {after}").into(),
     ];
     let warnings = if is_open { vec![OPEN_NOW.into()] } else { vec![] };
-    dto::Plan {
-        kind: "immediate".into(),
-        summary,
-        steps: vec![],
-        warnings,
-        numbers: Default::default(),
-    }
+    crate::views::dry_run_plan("immediate", summary, warnings)
 }

@@ -44,7 +44,8 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, cluster::Cluster, leader::ReplicationMode, node::Node,
+    ActionKind, Error, ErrorCode, Message, Result, cluster::Cluster, leader::ReplicationMode,
+    node::Node,
 };
 
 pub(crate) async fn topology(s: &ApiState, cluster: &Cluster) -> Result<Topology> {
@@ -237,9 +238,11 @@ pub(crate) async fn remove(
     let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
     let leaving = nodes::find(&topology, &node)?;
     let (destroyed, mut warnings) = match b.destroy {
-        true => destruction::with_node(&s.app, &c.actor, leaving)
-            .await
-            .map(|(machines, warnings)| (Some(machines), warnings))?,
+        true => destruction::with_node(&s.app, &c.actor, leaving).await.map(
+            |(machines, warnings)| {
+                (Some(machines), warnings.into_iter().map(Message::from).collect())
+            },
+        )?,
         false => (None, machines::left_idle(&s.app, std::slice::from_ref(&leaving.id)).await?),
     };
     warnings.extend(nodes::too_few_copies(&s.app, &leaving.id));
@@ -264,7 +267,9 @@ pub(crate) async fn remove(
             None => DryRunPlan::of::<remove_node::RemoveNode>(summary),
         };
         return would
-            .warning(only_copy.into_iter().chain(alone).chain(warnings).collect())
+            .warning(
+                only_copy.into_iter().chain(alone).map(Message::from).chain(warnings).collect(),
+            )
             .number("connections_cut", clients)
             .number("replicas_left", Some(left))
             .number("backups_left", Some(impact::restorable(&s.app, &cluster.id).await?))
@@ -342,7 +347,7 @@ fn in_shard(node: &Node, how: &Promotion) -> DryRunPlan<'static> {
             .also("writes to the shard will wait until it has caught up, so no data will be lost")
             .number("bytes_lost", Some(0)),
         Promotion::Forced(_) | Promotion::Reinstated => would.warning(vec![
-            "writes that only the old primary has will be lost; how many is unknown".into(),
+            "writes that only the old primary has will be lost; how many is unknown",
         ]),
     }
 }
@@ -386,17 +391,19 @@ fn forced(topology: &Topology, node: &Node, loss: &DataLoss) -> Result<DryRunPla
     let is_strict = topology.cluster.setup.replication == Some(ReplicationMode::Strict)
         && spans_hosts(&topology.nodes);
     let waits = (is_strict && !spans_hosts(topology.replicas())).then(|| {
-        let name = &topology.cluster.name;
-        format!(
-            "replication is strict, so writes will wait for a replica on another host, or for `mainstay cluster replication {name} sync`"
-        )
+        let sync = ActionKind::UseSyncReplication.on(&topology.cluster.name);
+        let warning = format!(
+            "replication is strict, so writes will wait for a replica on another host, or for \
+             {sync}"
+        );
+        Message::new(warning, [sync])
     });
     let unseen = loss.seconds.map(|s| s.round() as u64);
+    let rewind = ActionKind::Rewind.on(&topology.cluster.name).target(old).short();
+    let fenced = format!("{old} will be stopped and fenced; {rewind} makes it a replica");
     Ok(DryRunPlan::of::<forced::ForcePromote>(summary)
-        .also(format!(
-            "{old} will be stopped and fenced; `cluster resync --rewind` makes it a replica"
-        ))
-        .warning(std::iter::once(loss.warning(&node.name)).chain(waits).collect())
+        .also(Message::new(fenced, [rewind]))
+        .warning(std::iter::once(loss.warning(&node.name).into()).chain(waits).collect())
         // The primary may have taken writes since it was last seen.
         .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))
         .number("seconds_unseen", unseen))

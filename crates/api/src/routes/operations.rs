@@ -23,12 +23,12 @@ use axum::{
 };
 use futures::{Stream, StreamExt};
 use mainstay_api_types as dto;
-use mainstay_model::{Error, OperationId, OptionalExtension, Result};
+use mainstay_model::{ActionKind, Error, OperationId, OptionalExtension, Result};
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView};
 use std::{convert::Infallible, time::Duration};
 
 async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<OperationView> {
-    let missing = || Error::no_such_id("operation", id, "operation list");
+    let missing = || Error::no_such_id("operation", id, ActionKind::ShowOperations.action());
     let view = s
         .app
         .runner

@@ -219,6 +219,8 @@ fn machine(
         })?,
     };
     let host = host.map(|host| host.name);
+    let (status_reason, status_reason_actions, status_reason_times) =
+        crate::views::optional_text(reason);
     Some(dto::Machine {
         id,
         name,
@@ -227,7 +229,9 @@ fn machine(
         plan,
         price,
         status,
-        status_reason: reason,
+        status_reason,
+        status_reason_actions,
+        status_reason_times,
         remote_id,
         address,
         host,

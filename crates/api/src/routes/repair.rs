@@ -26,10 +26,14 @@ pub(crate) async fn show(
 ) -> Answer {
     let view = clusters::show(&s.app, &find(&s, &c, &id).await?).await?;
     let remedies = remedies::find(&s.app, &view).await?;
+    let (status_reason, status_reason_actions, status_reason_times) =
+        crate::views::optional_text(view.status_reason);
     let repair = dto::Repair {
         cluster: view.cluster.name.to_string(),
         status: view.status,
-        status_reason: view.status_reason,
+        status_reason,
+        status_reason_actions,
+        status_reason_times,
         remedies,
     };
     Ok(Json(repair).into_response())

@@ -62,8 +62,7 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
         let is_planned =
             cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
         let replaced = Vec::from_iter(
-            is_planned
-                .then(|| "this cancels the resize that waits for its maintenance window".into()),
+            is_planned.then_some("this cancels the resize that waits for its maintenance window"),
         );
         return would_resize(&cluster, planned)
             .warning(replaced)

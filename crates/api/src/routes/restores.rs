@@ -245,7 +245,8 @@ pub(crate) async fn undo(
         } else {
             ("before the restore", "the restore")
         };
-        let summary = format!("{} will return to the data it had {from}", restore.target_name);
+        let summary =
+            format!("cluster {} will return to the data it had {from}", restore.target_name);
         let aside = format!(
             "data written since {since} will be kept for {} days; undo again to return to it",
             s.app.options.replaced_data_days

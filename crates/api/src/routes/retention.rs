@@ -25,7 +25,9 @@ use mainstay_control::{
         restores::recycle_bin,
     },
 };
-use mainstay_model::{Result, cluster::Cluster, retention::BackupPolicy, text::pluralize};
+use mainstay_model::{
+    ActionKind, Message, Result, cluster::Cluster, retention::BackupPolicy, text::pluralize,
+};
 
 fn seen(cluster: &Cluster, p: &BackupPolicy) -> dto::BackupPolicy {
     dto::BackupPolicy {
@@ -60,21 +62,21 @@ fn planned(summary: String, preview: &Preview) -> Answer {
     let copies = preview.copies.iter().map(|(b, c)| {
         let over = c.expires_at.map(|t| format!(" {t}")).unwrap_or_default();
         format!(
-            "the copy of backup {} in storage {} will be deleted: its retention there ended{over}; other copies are kept",
+            "the copy of backup {} in storage {} will be deleted: its retention there \
+             ended{over}; other copies are kept",
             b.id, c.storage_name
         )
     });
-    let way_back = (!preview.is_empty())
-        .then(|| "you can cancel a deletion within 72 hours with `backup undelete`".to_string());
-    let summary = std::iter::once(summary).chain(going).chain(copies).chain(way_back).collect();
-    Ok(Json(dto::Plan {
-        kind: "backup_policy".into(),
-        summary,
-        steps: vec![],
-        warnings: vec![],
-        numbers: Default::default(),
-    })
-    .into_response())
+    let undelete = ActionKind::UndeleteBackup.action().short();
+    let way_back = (!preview.is_empty()).then(|| {
+        Message::new(
+            format!("you can cancel a deletion within 72 hours with {undelete}"),
+            [undelete],
+        )
+    });
+    let effects = std::iter::once(summary).chain(going).chain(copies).map(Message::from);
+    let summary = effects.chain(way_back).collect();
+    Ok(Json(crate::views::dry_run_plan("backup_policy", summary, vec![])).into_response())
 }
 
 fn how_many(preview: &Preview) -> String {

@@ -42,6 +42,8 @@ pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
     };
     let timing = &v.schedule.timing;
     let (cluster, group) = owned(&v.schedule);
+    let (waiting, waiting_actions, waiting_times) =
+        crate::views::stored_text(v.schedule.waiting.as_deref(), &v.schedule.waiting_actions);
     dto::Schedule {
         id: v.schedule.id.to_string(),
         name: v.schedule.name.to_string(),
@@ -61,7 +63,9 @@ pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
         stop_nodes: v.schedule.stop_nodes,
         next_runs: v.next_runs,
         last_runs: v.last_runs.into_iter().map(run).collect(),
-        waiting: v.schedule.waiting,
+        waiting,
+        waiting_actions,
+        waiting_times,
         created_at: v.schedule.created_at,
     }
 }

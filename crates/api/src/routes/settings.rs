@@ -22,7 +22,7 @@ use mainstay_control::{
     services::clusters::alive,
 };
 use mainstay_model::{
-    Error,
+    ActionKind, Error, Message,
     allow_list::{self, MAX_ENTRIES},
     cluster::Cluster,
 };
@@ -67,11 +67,14 @@ pub(crate) async fn show_settings(
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = settings::view(&s.app, &cluster).await?;
+    let (warnings, warning_messages) =
+        crate::views::text_list(settings::notes(&cluster, &view.waiting));
     let shown = dto::Settings {
         settings: cluster.settings.clone(),
         parameters: view.parameters,
         in_force: view.in_force,
-        warnings: settings::notes(&cluster, &view.waiting),
+        warnings,
+        warning_messages,
         waiting: view.waiting,
         recommended: view.recommended,
         reasons: cluster.setup.reasons.clone(),
@@ -96,14 +99,13 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettin
     if on.is_dry_run() {
         let mut summary = format!("{} will be changed", names.join(", "));
         let waiting = settings::needing_restart(&s.app, &cluster, &planned).await?.join(", ");
+        let restart = ActionKind::RestartCluster.on(&cluster.name).without_names();
         if !waiting.is_empty() {
-            summary = format!(
-                "{summary}; the change of {waiting} takes effect after `mainstay cluster restart`"
-            );
+            summary = format!("{summary}; the change of {waiting} takes effect after {restart}");
         }
-        let mut would = DryRunPlan::of::<configure::Configure>(format!(
-            "in cluster {}, {summary}",
-            cluster.name
+        let mut would = DryRunPlan::of::<configure::Configure>(Message::quoting(
+            format!("in cluster {}, {summary}", cluster.name),
+            &[restart],
         ))
         .locking(cluster.id.as_str());
         if !warnings.is_empty() {

@@ -22,6 +22,7 @@ use mainstay_control::{
     requests::{clusters, storages::retire},
     services::storages,
 };
+use mainstay_model::Message;
 
 pub(crate) async fn add(
     State(s): State<ApiState>,
@@ -58,19 +59,13 @@ pub(crate) async fn retire(
             format!(
                 "Mainstay will forget storage {} and what it holds; nothing will be deleted there",
                 row.name
-            ),
+            )
+            .into(),
             "clusters, schedules and WAL archives that use it will use the storage local instead"
                 .into(),
         ];
-        let warnings = retire::plan(&s.app, &row).await?;
-        return Ok(Json(dto::Plan {
-            kind: "immediate".into(),
-            summary,
-            steps: vec![],
-            warnings,
-            numbers: Default::default(),
-        })
-        .into_response());
+        let warnings = retire::plan(&s.app, &row).await?.into_iter().map(Message::from).collect();
+        return Ok(Json(crate::views::dry_run_plan("immediate", summary, warnings)).into_response());
     }
     retire::run(&s.app, &row, b.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

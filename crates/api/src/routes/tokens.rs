@@ -28,7 +28,7 @@ use mainstay_control::{
     },
     services::people::sso,
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind, Role, TokenId};
+use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 
 /// An owner sees and revokes the tokens of the own project, an administrator all tokens.
@@ -131,11 +131,9 @@ pub(crate) async fn revoke(
 ) -> Answer {
     // The text is not repeated: it may be a token instead of an ID.
     let missing = || {
-        Error::new(
-            ErrorKind::NotFound,
-            ErrorCode::NotFound,
-            "there is no API token with this ID; `token list` shows all tokens",
-        )
+        let list = ActionKind::ShowTokens.action().short();
+        let why = format!("there is no API token with this ID; {list} shows all tokens");
+        Error::new(ErrorKind::NotFound, ErrorCode::NotFound, why).with_action(list)
     };
     let id = TokenId::parse(&id).ok_or_else(missing)?;
     let row = tokens::list(&s.app)

@@ -33,7 +33,9 @@ use mainstay_control::{
     },
     services::clusters::slots,
 };
-use mainstay_model::{Result, build::plain_version, cluster::Cluster, schedule::RecurringWindow};
+use mainstay_model::{
+    ActionKind, Message, Result, build::plain_version, cluster::Cluster, schedule::RecurringWindow,
+};
 
 pub(crate) async fn upgrade(
     State(s): State<ApiState>,
@@ -98,20 +100,34 @@ async fn would_upgrade(
         format!("cluster {name} will be upgraded from {from} to {to}")
     };
     let (effects, risks) = minor_effects(cluster, &planned);
+    let undo = ActionKind::UndoUpgrade.on(name).short();
+    let days = s.app.options.replaced_data_days;
+    let kept = format!("the old data will be kept for {days} days; return to it with {undo}");
     let would = match planned.how {
-        UpgradeMethod::Restart if rehearse_only || window.is_some() => return Err(upgrades::nothing_to_rehearse(&planned.to).into()),
-        UpgradeMethod::Restart => DryRunPlan::of::<UpdateCluster>(summary).also("the nodes will restart one by one"),
-        UpgradeMethod::Copy { backup, .. } if rehearse_only => DryRunPlan::of::<RehearseUpgrade>(format!(
-            "a temporary copy of backup {} of {name} will be upgraded to version {to} and deleted again",
-            backup.id
-        )),
+        UpgradeMethod::Restart if rehearse_only || window.is_some() => {
+            return Err(upgrades::nothing_to_rehearse(&planned.to).into());
+        }
+        UpgradeMethod::Restart => {
+            DryRunPlan::of::<UpdateCluster>(summary).also("the nodes will restart one by one")
+        }
+        UpgradeMethod::Copy { backup, .. } if rehearse_only => {
+            DryRunPlan::of::<RehearseUpgrade>(format!(
+                "a temporary copy of backup {} of {name} will be upgraded to version {to} and \
+                 deleted again",
+                backup.id
+            ))
+        }
         UpgradeMethod::Copy { backup, .. } => DryRunPlan::of::<UpgradeCluster>(summary)
-            .also(format!("the upgrade will be rehearsed with backup {} first; if that fails, nothing is changed", backup.id))
-            .also("clients will wait while a copy of the data is upgraded; the rehearsal measures how long")
             .also(format!(
-                "the old data will be kept for {} days; return to it with `cluster upgrade --undo`",
-                s.app.options.replaced_data_days
-            )),
+                "the upgrade will be rehearsed with backup {} first; if that fails, nothing is \
+                 changed",
+                backup.id
+            ))
+            .also(
+                "clients will wait while a copy of the data is upgraded; the rehearsal measures \
+                 how long",
+            )
+            .also(Message::new(kept, [undo])),
     };
     let would = match window.filter(|_| !rehearse_only) {
         Some(window) => would.also(format!(
@@ -126,24 +142,25 @@ async fn would_upgrade(
 }
 
 /// What follows an upgrade to another minor version, and its risks.
-fn minor_effects(cluster: &Cluster, planned: &CheckedUpgrade) -> (Vec<String>, Vec<String>) {
+fn minor_effects(cluster: &Cluster, planned: &CheckedUpgrade) -> (Vec<Message>, Vec<String>) {
     let mut effects = vec![];
     let mut risks = vec![];
     let Some(minor) = &planned.minor else { return (effects, risks) };
     let old = plain_version(&cluster.version);
     if let Some(level) = &minor.level {
-        effects.push(format!(
-            "the cluster will keep its {level} until you run `cluster upgrade --finalize`"
-        ));
+        let finalize = ActionKind::FinalizeUpgrade.on(&cluster.name).short();
+        let effect = format!("the cluster will keep its {level} until you run {finalize}");
+        effects.push(Message::new(effect, [finalize]));
     }
     if !minor.has_old_version {
         risks.push(format!(
             "version {old} is no longer installed, so a failed upgrade cannot be rolled back"
         ));
     } else if minor.can_downgrade {
-        effects.push(format!(
-            "until then, a failure or `cluster upgrade --undo` will return to version {old} with all data"
-        ));
+        let undo = ActionKind::UndoUpgrade.on(&cluster.name).short();
+        let effect =
+            format!("until then, a failure or {undo} will return to version {old} with all data");
+        effects.push(Message::new(effect, [undo]));
     }
     if !minor.can_downgrade {
         risks.push(
@@ -172,7 +189,7 @@ pub(crate) async fn finalize(
         let risk = "this cannot be undone: older minor versions will not run on the cluster's data";
         return DryRunPlan::of::<FinalizeUpgrade>(summary)
             .also(change)
-            .warning(vec![risk.into()])
+            .warning(vec![risk])
             .locking(cluster.id.as_str())
             .planned(&s)
             .await;

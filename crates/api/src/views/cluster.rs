@@ -1,5 +1,6 @@
 //! Clusters, their nodes and their alerts in responses.
 
+use super::message::{optional_text, text_list};
 use mainstay_api_types as dto;
 use mainstay_control::{
     plan::{
@@ -17,7 +18,7 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    NodeId,
+    ActionKind, Message, NodeId,
     build::{plain_version, split_version},
     cluster::{CopyConfig, PreviousVersion, SocketAddress},
     cluster_copy::VerificationState,
@@ -47,8 +48,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         .filter(|_| v.cluster.deleted_at.is_none())
         .map(|one| shard(&v, one))
         .collect();
-    let warnings = warnings(&v, hosts);
-    let notes = notes(&v);
+    let (warnings, warning_messages) = text_list(warnings(&v, hosts));
+    let (notes, note_messages) = text_list(notes(&v));
     let maintenance_window = maintenance_window(&v);
     let last_maintenance = last_maintenance(&v);
     let point_in_time =
@@ -58,6 +59,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         can_finalize: pending.is_rolled_out,
         can_undo: pending.can_return,
     });
+    let (status_reason, status_reason_actions, status_reason_times) =
+        optional_text(v.status_reason);
     dto::Cluster {
         id: v.cluster.id.to_string(),
         name: v.cluster.name.to_string(),
@@ -83,7 +86,10 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         copy_of: v.cluster.setup.copy.as_ref().map(|copy| copy.source.to_string()),
         copy: v.cluster.setup.copy.map(cluster_copy),
         status: v.status,
-        status_reason: v.status_reason,
+        status_reason,
+        status_reason_actions,
+        status_reason_times,
+        status_alert_kinds: v.status_alert_kinds.into_iter().map(OpenEnum::Known).collect(),
         protected: v.cluster.protected,
         auto_failover: v.cluster.auto_failover,
         host_failover: v.host_failover.map(host_failover),
@@ -124,7 +130,9 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         previous_version: v.cluster.setup.previous_version.map(previous_version),
         pending_upgrade,
         warnings,
+        warning_messages,
         notes,
+        note_messages,
         alerts: v.alerts.into_iter().map(alert).collect(),
         remedies: vec![],
     }
@@ -215,14 +223,20 @@ fn host_failover(
     let nodes = outlook
         .nodes
         .into_iter()
-        .map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason })
+        .map(|(name, can_take_over, reason)| dto::FailoverCandidate {
+            name,
+            can_take_over,
+            reason: reason.text,
+            reason_actions: reason.actions,
+        })
         .collect();
     let timeline = outlook.takeover.map(timeline);
     dto::HostFailover {
         ready: outlook.is_ready,
         replication: outlook.replication,
         replication_in_force: outlook.in_force,
-        sentence: outlook.sentence,
+        sentence: outlook.sentence.text,
+        actions: outlook.sentence.actions,
         nodes,
         timeline,
     }
@@ -280,6 +294,7 @@ pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
 
 pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
     let c = a.condition;
+    let Message { text: sentence, actions, times } = c.message().with_times();
     dto::Alert {
         id: a.id.to_string(),
         kind: OpenEnum::Known(c.kind),
@@ -288,7 +303,9 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
         object: c.object,
         object_name: c.object_name,
         cluster: c.cluster_name,
-        sentence: c.sentence,
+        sentence,
+        actions,
+        times,
         raised_at: a.raised_at,
         acknowledged_at: a.acknowledged_at,
         acknowledged_by: a.acknowledged_by,
@@ -299,12 +316,12 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
 }
 
 /// Without the warnings that most clusters share, which `GET /doctor` groups.
-fn notes(v: &ClusterView) -> Vec<String> {
+fn notes(v: &ClusterView) -> Vec<Message> {
     let unscheduled = version_notes::unscheduled(&v.cluster);
     own_warnings(v).into_iter().filter(|warning| unscheduled.as_ref() != Some(warning)).collect()
 }
 
-fn own_warnings(v: &ClusterView) -> Vec<String> {
+fn own_warnings(v: &ClusterView) -> Vec<Message> {
     let mut out = v.retention_warnings.clone();
     if v.cluster.deleted_at.is_some() {
         return out;
@@ -316,21 +333,21 @@ fn own_warnings(v: &ClusterView) -> Vec<String> {
     out
 }
 
-fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
+fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<Message> {
     let mut out = own_warnings(v);
     if v.cluster.deleted_at.is_some() {
         return out;
     }
     let on: Vec<&str> = v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
-    out.extend(shared_hosts(&on).filter(|_| {
+    out.extend(shared_hosts(&on).map(Message::from).filter(|_| {
         !on.contains(&UNKNOWN) && (!v.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))
     }));
     if v.cluster.is_open_to_all() {
-        out.push(
-            "any IP address can connect to the endpoint; restrict access with `cluster allow`"
-                .into(),
-        );
+        let allow = ActionKind::ChangeAllowList.on(&v.cluster.name).short();
+        let warning =
+            format!("any IP address can connect to the endpoint; restrict access with {allow}");
+        out.push(Message::new(warning, [allow]));
     }
     out
 }
@@ -340,6 +357,8 @@ pub(crate) fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]
 }
 
 pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
+    let (status_reason, status_reason_actions, status_reason_times) =
+        optional_text(v.status_reason);
     dto::Node {
         host: host_name(&v.node, hosts).into(),
         size: v.size,
@@ -350,7 +369,9 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         receives_clients: v.receives_clients,
         status: node_status(v.status),
         verifying: v.status == NodeStatus::Verifying,
-        status_reason: v.status_reason,
+        status_reason,
+        status_reason_actions,
+        status_reason_times,
         address: v.node.address.host,
         port: v.node.address.port,
         lag_bytes: v.observed.lag_bytes,

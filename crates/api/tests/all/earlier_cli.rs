@@ -31,7 +31,7 @@ async fn each_command_line_gets_every_alert_with_a_kind_that_it_knows() {
     let kinds: Vec<AlertKind> = serde_json::from_value(kinds.into()).unwrap();
     let condition = |kind: &AlertKind| {
         let object = ("host", kind.as_str(), "db1");
-        AlertCondition::for_object(&s.project.id, *kind, object, "db1 needs help".into())
+        AlertCondition::for_object(&s.project.id, *kind, object, "db1 needs help")
     };
     let conditions: Vec<AlertCondition> = kinds.iter().map(condition).collect();
     alerts::settle(&s.app, &kinds, &conditions).await.unwrap();

@@ -2,6 +2,7 @@
 //! called use a stub agent. Tests that run operations use the real agent with fake drivers.
 
 mod access;
+mod actions;
 mod cli_logins;
 mod copy_tokens;
 mod doctor;

@@ -153,6 +153,7 @@ pub async fn raised(s: &Served) -> String {
         cluster_name: None,
         clusters: vec![],
         sentence: "storage far is full".into(),
+        actions: vec![],
     };
     alerts::settle(&s.app, &[AlertKind::StorageUnwell], &[condition]).await.unwrap();
     s.get("/alerts").await["items"][0]["id"].as_str().unwrap().to_string()

@@ -98,6 +98,7 @@ fn description() -> AgentDescription {
         capabilities: vec![],
         default_port: 7000,
         parameters: vec![],
+        backup_note_actions: vec![],
     };
     AgentDescription {
         version: "0".into(),

@@ -172,6 +172,8 @@ mod tests {
             detail: "the host does not answer".into(),
             command: None,
             accepted: None,
+            actions: vec![],
+            times: vec![],
         };
         let mut finding = Finding {
             code: "clock_not_synchronized".into(),

@@ -165,10 +165,10 @@ async fn replace(session: &Session, old: &str, new: String, gone: bool) -> Outco
         return session.show(&session.plan(&request).await?);
     }
     session.confirm(&request, &name).await?;
-    let HostReplacement { moves, mut refused, mut removed, mut ssh_key_left } =
+    let HostReplacement { moves, mut refused, refused_messages, mut removed, mut ssh_key_left } =
         session.send(&request).await?;
     if session.common.no_wait {
-        session.show(&HostDrain { moves, refused: refused.clone() })?;
+        session.show(&HostDrain { moves, refused: refused.clone(), refused_messages })?;
     } else {
         refused.extend(wait_for_moves(session, moves).await?);
         if !removed && refused.is_empty() {

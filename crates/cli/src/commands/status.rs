@@ -37,8 +37,10 @@ pub(crate) async fn run(session: &Session) -> Outcome {
     let hosts = session
         .check_reply(session.client.all(&routes::list_hosts()).await.optional())?
         .unwrap_or_default();
-    let old_gateways =
-        hosts.iter().filter_map(|host| host.gateway.as_ref()?.advice(&host.name)).collect();
+    let old_gateways = hosts
+        .iter()
+        .filter_map(|host| Some(host.gateway.as_ref()?.advice(&host.name)?.text))
+        .collect();
     session.show(&Overview { clusters, alerts, operations, public_certificate, old_gateways })?;
     Ok(Exit::Done)
 }

@@ -10,7 +10,7 @@ use mainstay_drivers::{
     storage::{RepositoryKeys, RepositoryRef},
 };
 use mainstay_model::{
-    Error, ErrorCode, HostId, NodeId, OptionalExtension, Result, Secret, Time,
+    ActionKind, Error, ErrorCode, HostId, Message, NodeId, OptionalExtension, Result, Secret, Time,
     fleet::{Host, TunnelConfig},
 };
 use mainstay_operations::Clock;
@@ -366,6 +366,7 @@ pub(crate) fn is_unsupported_verb(e: &Error) -> bool {
 }
 
 /// The error message for a host whose agent does not answer.
-pub fn unreachable_message(host: &Host) -> String {
-    format!("host {0} does not answer; see `mainstay host show {0}`", host.name)
+pub fn unreachable_message(host: &Host) -> Message {
+    let show = ActionKind::ShowHost.target(&host.name);
+    Message::new(format!("host {} does not answer; see {show}", host.name), [show])
 }

@@ -26,8 +26,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId,
-    Result, StorageId, Time,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension,
+    ProjectId, Result, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, RestoreStep, StoredCopy},
     cluster::{Cluster, DesiredState},
     schedule::Schedule,
@@ -167,7 +167,7 @@ pub(crate) async fn begin_after_drill(
 
 /// Finds a backup of the project by ID.
 pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup> {
-    let missing = || Error::no_such_id("backup", id, "backup list");
+    let missing = || Error::no_such_id("backup", id, ActionKind::ShowBackups.action());
     let backup = backups::get(app, &BackupId::parse(id).ok_or_else(missing)?).await?;
     if &backup.project == project { Ok(backup) } else { Err(missing()) }
 }

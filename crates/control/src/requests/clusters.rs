@@ -59,8 +59,9 @@ use crate::{
 };
 use futures::{StreamExt, TryStreamExt};
 use mainstay_model::{
-    AllowEntry, ClusterId, Error, ErrorKind, OperationId, ProjectId, Result,
-    alert::Alert,
+    Action, ActionKind, AllowEntry, ClusterId, Error, ErrorKind, Message, OperationId, ProjectId,
+    Result,
+    alert::{Alert, AlertKind},
     allow_list,
     cluster::{Cluster, ClusterStatus, DesiredState},
     error::closest_name,
@@ -80,7 +81,10 @@ pub struct ClusterView {
     pub cluster: Cluster,
     pub project: String,
     pub status: ClusterStatus,
-    pub status_reason: Option<String>,
+    pub status_reason: Option<Message>,
+    /// The kinds of the alerts that together say all that `status_reason` says, once they are
+    /// raised. Empty if no alerts do.
+    pub status_alert_kinds: Vec<AlertKind>,
     /// Whether it runs with no fault but the warnings of its engine, which block no work.
     pub is_operational: bool,
     pub nodes: Vec<NodeView>,
@@ -95,11 +99,11 @@ pub struct ClusterView {
     /// To which moments it can be restored.
     pub log: pitr::View,
     /// Why backups that should go do not.
-    pub retention_warnings: Vec<String>,
+    pub retention_warnings: Vec<Message>,
     /// What is wrong with it right now, newest first.
     pub alerts: Vec<Alert>,
     /// What the owner should know about its version and the data of a copy.
-    pub notes: Vec<String>,
+    pub notes: Vec<Message>,
     /// `None` on one machine.
     pub host_failover: Option<FailoverForecast>,
     /// Whether the nodes of its engine vote.
@@ -120,7 +124,7 @@ pub struct NodeView {
     pub role: NodeRole,
     pub shard: Option<u32>,
     pub status: NodeStatus,
-    pub status_reason: Option<String>,
+    pub status_reason: Option<Message>,
     /// Whether the endpoint leads to it.
     pub receives_clients: bool,
     pub observed: NodeObservation,
@@ -257,13 +261,17 @@ async fn view_with(
     let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> =
         overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
-    let of_nodes = status_of(app, &cluster, &nodes).await?;
+    let (of_nodes, alert_kind) = status_of(app, &cluster, &nodes).await?;
     let is_operational = of_nodes.0 == ClusterStatus::Running;
-    let (status, status_reason) = if is_operational && of_nodes.1.is_none() {
-        engine_warnings::status(nodes.iter().map(|n| &n.observed), app.now())
+    let observed = || nodes.iter().map(|n| &n.observed);
+    let (status, status_reason, status_alert_kinds) = if is_operational && of_nodes.1.is_none() {
+        let (status, reason) = engine_warnings::status(observed(), app.now());
+        (status, reason.map(Message::from), engine_warnings::alert_kinds(observed(), app.now()))
     } else {
-        of_nodes
+        (of_nodes.0, of_nodes.1, Vec::from_iter(alert_kind))
     };
+    let reported: Vec<Action> = observed().flat_map(NodeObservation::all_actions).collect();
+    let status_reason = status_reason.map(|reason| reason.with_quoted(&reported));
     let facts = shared
         .description
         .as_ref()
@@ -283,12 +291,15 @@ async fn view_with(
     );
     let mut notes = notes(app, &cluster, &nodes, shared, overview.has_enabled_schedule);
     if let Ok(Some(lost)) = clusters::lost_endpoint::find(app, &cluster, &shared.project).await {
-        notes.insert(0, lost.warning());
+        notes.insert(0, lost.warning().into());
     }
     let pending = |description| {
         clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node))
     };
     let pending = shared.description.as_ref().map(pending).unwrap_or_default();
+    let test = [ActionKind::TestRestore.on(&cluster.name)];
+    let stored_warnings = overview.retention.warnings.into_iter();
+    let retention_warnings = stored_warnings.map(|text| Message::quoting(text, &test)).collect();
     Ok(ClusterView {
         storages: cluster_storages::select(&cluster, &shared.storages)
             .iter()
@@ -320,12 +331,13 @@ async fn view_with(
         project: shared.project.clone(),
         status,
         status_reason,
+        status_alert_kinds,
         is_operational,
         nodes,
         votes: facts.is_some_and(|facts| facts.needs_quorum),
         recoverability,
         log,
-        retention_warnings: overview.retention.warnings,
+        retention_warnings,
         alerts: overview.alerts,
         notes,
     })
@@ -337,7 +349,7 @@ fn notes(
     nodes: &[NodeView],
     shared: &ProjectContext,
     is_scheduled: bool,
-) -> Vec<String> {
+) -> Vec<Message> {
     let engine = shared
         .description
         .iter()
@@ -346,21 +358,31 @@ fn notes(
     let installed = engine.map_or(&[][..], |engine| engine.versions.as_slice());
     let mut notes = version_notes::notes(cluster, installed, app.now());
     notes.extend(version_notes::unscheduled(cluster).filter(|_| !is_scheduled));
-    let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
-    notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
-    notes.extend(app.limit_problems.get(&cluster.id).flatten());
-    notes.extend(clusters::certificates::problem(app, nodes.iter().map(|n| &n.node)));
+    if shared.has_machines && cluster.is_open_to_all() {
+        let allow = ActionKind::ChangeAllowList.on(&cluster.name).short();
+        let closed = format!(
+            "on rented machines, the provider's firewall lets no client in until the cluster \
+             has an allow-list; see {allow}"
+        );
+        notes.push(Message::new(closed, [allow]));
+    }
+    notes.extend(app.limit_problems.get(&cluster.id).flatten().map(Message::from));
+    let certificates = clusters::certificates::problem(app, nodes.iter().map(|n| &n.node));
+    notes.extend(certificates.map(Message::from));
     notes
 }
 
+/// The status with its reason, and the kind of the alert that says the same as that reason.
 async fn status_of(
     app: &App,
     cluster: &Cluster,
     nodes: &[NodeView],
-) -> Result<(ClusterStatus, Option<String>)> {
+) -> Result<((ClusterStatus, Option<Message>), Option<AlertKind>)> {
     let rows: Vec<_> = nodes
         .iter()
-        .map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone()))
+        .map(|n| {
+            (n.node.name.clone(), n.role, n.status, n.status_reason.as_deref().map(String::from))
+        })
         .collect();
     let full_disk = app.disks.full_disk_message(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
@@ -373,7 +395,14 @@ async fn status_of(
         .iter()
         .filter(|n| n.observed.slow)
         .find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
-    let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
+    let alert_kind = match (&full_disk, &blocked) {
+        (Some(_), _) => Some(AlertKind::DiskFull),
+        (None, Some(_)) => nodes.iter().find_map(|n| node_limits::refusal_kind(&n.observed)),
+        (None, None) => None,
+    };
+    let problem = full_disk.or(blocked).or(trouble).or(slow).map(Message::from);
+    let problem =
+        problem.map(|why| why.with_quoted(&[ActionKind::ReleaseDiskReserve.action()])).or(sorting);
     let mut status = status::cluster_status(cluster, &rows);
     if let Some(better) = nodes
         .iter()
@@ -384,6 +413,7 @@ async fn status_of(
             "the primary is held back, as the replica {} has writes that its files lack; {hint}",
             better.node.name
         );
+        let reason = Message::new(reason, hint.actions);
         status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
     }
     if cluster.is_sharded() {
@@ -395,7 +425,10 @@ async fn status_of(
         let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
         status = crate::plan::nodes::shards::status(cluster, &looks, is_worked_on, status);
     }
-    Ok(status::with_disk(status, problem))
+
+    // With any other status, the reason has more in it than the problem.
+    let is_only_reason = matches!(status.0, ClusterStatus::Running | ClusterStatus::Degraded);
+    Ok((status::with_disk(status, problem), alert_kind.filter(|_| is_only_reason)))
 }
 
 pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
@@ -403,6 +436,7 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let observed = app.observed(&node.id);
     let of_server = status::node_status(&node, role, cluster.desired_state, &observed, app.now());
     let (status, status_reason) = status::with_verification(&node, role, of_server);
+    let status_reason = status_reason.map(|text| Message::quoting(text, &observed.all_actions()));
     let size = cluster.setup.plan_for_node(&node.id).cloned();
     let shard = cluster.shard_of(&node.id).map(|shard| shard.number);
     let receives_clients = cluster.primary_of(&node.id) == Some(&node.id);

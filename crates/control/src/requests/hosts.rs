@@ -28,7 +28,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, Message, OperationId, Result,
     cluster::Cluster,
     fleet::{self, Host, HostStatus},
     gateway::GatewayState,
@@ -44,7 +44,7 @@ use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr, sync::Arc};
 pub struct HostView {
     pub host: Host,
     pub status: HostStatus,
-    pub status_reason: Option<String>,
+    pub status_reason: Option<Message>,
     pub seen: HostObservation,
     pub nodes: Vec<(Cluster, Node)>,
     /// The rented one, and the name of its provider.
@@ -92,8 +92,9 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
             .await?
             .into_iter()
             .find(|machine| machine.name.eq_ignore_ascii_case(id_or_name));
-        let hint = kept.map_or(format!("the hosts are {names}"), |_| {
-            "a machine has this name; see `mainstay provider machines`".into()
+        let hint = kept.map_or(format!("the hosts are {names}").into(), |_| {
+            let show = ActionKind::ShowMachines.action();
+            Message::new(format!("a machine has this name; see {show}"), [show])
         });
         return Err(Error::not_found("host", id_or_name).with_hint(hint));
     };
@@ -134,13 +135,13 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     };
     let (status, status_reason) = match (&seen.health_error, seen.answered_at) {
         _ if let Some(replaced) = app.leadership.replaced() => {
-            (HostStatus::Unknown, Some(replaced.describe()))
+            (HostStatus::Unknown, Some(replaced.describe().into()))
         }
         (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
         (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
         (None, Some(_)) => (
             if host.drained { HostStatus::Drained } else { HostStatus::Ready },
-            seen.tunnel_error.clone().or(seen.endpoint_error.clone()),
+            seen.tunnel_error.as_ref().or(seen.endpoint_error.as_ref()).map(Message::from),
         ),
     };
     let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
@@ -173,22 +174,32 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     })
 }
 
-fn other_version(description: &AgentDescription) -> Option<String> {
+fn other_version(description: &AgentDescription) -> Option<Message> {
     match description.protocol.cmp(&mainstay_rpc::PROTOCOL_VERSION) {
-        Ordering::Less => Some("it runs an older version of Mainstay than the first host; see `mainstay host upgrade --help`".into()),
-        Ordering::Greater => Some("it runs a newer version of Mainstay than the first host; upgrade the first host".into()),
+        Ordering::Less => {
+            let upgrade = ActionKind::UpgradeHosts.action().with_args("--help");
+            let why =
+                format!("it runs an older version of Mainstay than the first host; see {upgrade}");
+            Some(Message::new(why, [upgrade]))
+        }
+        Ordering::Greater => Some(
+            "it runs a newer version of Mainstay than the first host; upgrade the first host"
+                .into(),
+        ),
         Ordering::Equal => None,
     }
 }
 
-fn unreachable(host: &Host, why: &str) -> String {
+fn unreachable(host: &Host, why: &str) -> Message {
     let Some(address) = host.address.filter(|_| host.member.is_some()) else { return why.into() };
-    format!(
-        "its agent does not answer at {} ({why}); check that the machine and `mainstay agent run` are running, and that no firewall \
-         blocks the port. If the machine is gone for good: mainstay host remove {} --gone",
+    let remove = ActionKind::RemoveGoneHost.target(&host.name);
+    let sentence = format!(
+        "its agent does not answer at {} ({why}); check that the machine and `mainstay agent run` \
+         are running, and that no firewall blocks the port. If the machine is gone for good: {}",
         std::net::SocketAddr::new(address, fleet::AGENT_PORT),
-        host.name
-    )
+        remove.command
+    );
+    Message::new(sentence, [remove])
 }
 
 /// What is `None` stays.
@@ -210,14 +221,14 @@ pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> 
     let region = change.region.as_deref().map(join::region).transpose()?;
     let labels = change.labels.map(fleet::normalize_labels).transpose()?;
     if change.drained == Some(true) && app.agent.is_single_host() {
-        return Err(Error::conflict(
-            ErrorCode::OnlyHost,
-            format!("{} is the only host; add another with `mainstay host add`", host.name),
-        ));
+        let add = ActionKind::AddHost.action();
+        let why = format!("host {} is the only host; add another with {add}", host.name);
+        return Err(Error::conflict(ErrorCode::OnlyHost, why).with_action(add));
     }
     match change.standby {
         Some(true) if app.options.standby_secret.is_none() => {
-            let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in `mainstay up --help`";
+            let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in \
+                 `mainstay up --help`";
             return Err(Error::conflict(ErrorCode::StoreNotShared, why));
         }
         Some(true) if host.listen_address.is_some() => {
@@ -229,7 +240,7 @@ pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> 
         Some(false) if host.member.is_none() => {
             return Err(Error::conflict(
                 ErrorCode::FirstHost,
-                format!("{} is the first host now", host.name),
+                format!("host {} is the first host now", host.name),
             ));
         }
         _ => {}

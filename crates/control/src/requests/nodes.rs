@@ -36,7 +36,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, HostId, NodeId, OperationId, Result, build,
+    ActionKind, Error, ErrorCode, HostId, Message, NodeId, OperationId, Result, build,
     cluster::{Cluster, NodeSize},
     error::sanitize,
     health::EngineWarningKind,
@@ -136,24 +136,24 @@ pub async fn rebuild_warnings(
     app: &App,
     cluster: &Cluster,
     nodes: &[NodeId],
-) -> Result<Vec<String>> {
+) -> Result<Vec<Message>> {
     let topology = shards::load(app, &cluster.id).await?;
-    let mut warnings = vec![];
+    let mut warnings: Vec<Message> = vec![];
     for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
         let risk = destroy::coverage_as_seen(app, &topology, node).await?.risk(&node.name);
-        warnings.extend(risk.map(|risk| {
-            format!("{risk}; its old data will be kept for {} days", app.options.replaced_data_days)
-        }));
+        let days = app.options.replaced_data_days;
+        let kept = |risk: String| format!("{risk}; its old data will be kept for {days} days");
+        warnings.extend(risk.map(kept).map(Message::from));
     }
     warnings.extend(nodes.iter().find_map(|node| too_few_copies(app, node)));
     Ok(warnings)
 }
 
 /// Returns the node's latest warning about data with too few copies, which may be lost with it.
-pub fn too_few_copies(app: &App, node: &NodeId) -> Option<String> {
+pub fn too_few_copies(app: &App, node: &NodeId) -> Option<Message> {
     let warnings = app.observed(node).health.report?.warnings;
     let found = warnings.into_iter().find(|found| found.kind == EngineWarningKind::TooFewCopies);
-    found.map(|found| found.sentence)
+    found.map(|found| Message::new(found.sentence, found.actions))
 }
 
 /// Finds a node of the cluster by ID or name.
@@ -271,12 +271,11 @@ pub async fn plan_on_machine(
     services::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
-        let why = format!(
-            "{} runs on packages, which a new machine does not have; {}",
-            cluster.name,
-            engines::BY_HAND
+        let why =
+            format!("cluster {} runs on packages, which a new machine does not have", cluster.name);
+        return Err(
+            Error::conflict(ErrorCode::EngineNotInstalled, why).with_hint(engines::packages_hint())
         );
-        return Err(Error::conflict(ErrorCode::EngineNotInstalled, why));
     }
     let in_shard = shard_for(cluster, shard)?;
     let nodes = topology::load(app, &cluster.id).await?.nodes;
@@ -421,11 +420,10 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     if cluster.is_multi_primary() {
         multi_primary::may_leave(app, topology, node).await?;
     } else if cluster.shard_of(&node.id).is_some_and(|shard| shard.nodes.len() == 1) {
-        let why = format!(
-            "{} is the only node of its shard; remove shards with `mainstay cluster shards {} --set NUMBER`",
-            node.name, cluster.name
-        );
-        return Err(Error::conflict(ErrorCode::IsPrimary, why));
+        let change = ActionKind::ChangeShards.on(&cluster.name).with_args("--set NUMBER");
+        let why =
+            format!("{} is the only node of its shard; remove shards with {change}", node.name);
+        return Err(Error::conflict(ErrorCode::IsPrimary, why).with_action(change));
     } else if topology.is_primary(node) {
         return Err(Error::conflict(
             ErrorCode::IsPrimary,
@@ -622,10 +620,9 @@ async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
             "{} would stop following the primary, because it has not restarted since {} was raised",
             replica.name, limit.name
         );
-        let hint = format!(
-            "restart the replicas first, or all nodes with `mainstay cluster restart {}`",
-            topology.cluster.name
-        );
+        let restart = ActionKind::RestartCluster.on(&topology.cluster.name);
+        let hint = format!("restart the replicas first, or all nodes with {restart}");
+        let hint = Message::new(hint, [restart]);
         return Err(Error::conflict(ErrorCode::NotAllowed, sentence).with_hint(hint));
     }
     Ok(())

@@ -175,6 +175,7 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
         differences: vec![],
         undoes: None,
         skipped_safety_backup: false,
+        error_actions: vec![],
     }
 }
 
@@ -319,7 +320,7 @@ async fn prepare_new(
 }
 
 pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Restore> {
-    let missing = || Error::no_such_id("restore", id, "restore list");
+    let missing = || Error::no_such_id("restore", id, "`mainstay restore list`");
     let id = RestoreId::parse(id).ok_or_else(missing)?;
     let row = store::restores::get(&mut *app.store.read().await?, &id).await?;
     if &row.project == project { Ok(row) } else { Err(missing()) }

@@ -26,7 +26,8 @@ use mainstay_drivers::storage::{
     BorgLocation, S3Location, SftpLocation, StorageLocation, StorageReport, StorageSpec,
 };
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Name, OptionalExtension, ProjectId, Result, Secret, StorageId,
+    ActionKind, Error, ErrorCode, ErrorKind, Message, Name, OptionalExtension, ProjectId, Result,
+    Secret, StorageId,
     backup::{Check, LastHealthCheck},
     cluster::Cluster,
     project::Project,
@@ -455,7 +456,7 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let report = match &looked {
         Ok(report) => report.clone(),
         Err(e) => StorageReport {
-            rows: vec![Check::new("reach", false, e.message.clone())],
+            rows: vec![Check::new("reach", false, e)],
             free_bytes: None,
             total_bytes: None,
         },
@@ -504,16 +505,20 @@ async fn require_no_wal(tx: &mut Tx, row: &StorageRow) -> Result<()> {
     let goes_there =
         |c: &&Cluster| c.pitr.as_ref().is_some_and(|keeping| keeping.storages.contains(&row.id));
     let why = if let Some(c) = store::clusters::all_alive(tx).await?.iter().find(goes_there) {
-        format!(
-            "the WAL archive of cluster {} is stored in {}; choose another storage with `cluster pitr {} --storage`",
-            c.name, row.name, c.name
-        )
+        let change = ActionKind::ChangePitr.on(&c.name).without_program().with_args("--storage");
+        let why = format!(
+            "the WAL archive of cluster {} is stored in {}; choose another storage with {change}",
+            c.name, row.name
+        );
+        Message::new(why, [change])
     } else if let Some(id) = store::wal::clusters_in(tx, &row.id).await?.first() {
         let name = store::clusters::get(tx, id).await?.name;
         format!(
-            "storage {} has parts of the WAL archive of cluster {name}; they are deleted together with the backups that need them",
+            "storage {} has parts of the WAL archive of cluster {name}; they are deleted together \
+             with the backups that need them",
             row.name
         )
+        .into()
     } else {
         return Ok(());
     };
@@ -541,14 +546,14 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         } else {
             String::new()
         };
-        return Err(Error::conflict(
-            ErrorCode::StorageInUse,
-            format!(
-                "storage {} still has {}{more}; delete them first, or if the storage is lost, use `storage retire`",
-                row.name,
-                named.join(", ")
-            ),
-        ));
+        let retire = ActionKind::RetireStorage.target(&row.name).short();
+        let why = format!(
+            "storage {} still has {}{more}; delete them first, or if the storage is lost, use \
+             {retire}",
+            row.name,
+            named.join(", ")
+        );
+        return Err(Error::conflict(ErrorCode::StorageInUse, why).with_action(retire));
     }
     if let Some(s) = store::schedules::of_storage(&mut tx, &row.project, &row.id).await?.first() {
         let why = format!(

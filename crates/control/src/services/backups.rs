@@ -24,7 +24,8 @@ pub mod wal_catalogue;
 use crate::{App, plan::backups::suspicious, services::storages::repositories};
 use mainstay_drivers::storage::{DiscoveredBackup, RepositoryRef, SnapshotLabel};
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, Message, OptionalExtension, Result,
+    StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, StoredCopy, Verification},
     cluster::Cluster,
     restore::{Restore, RestoreStatus},
@@ -87,6 +88,7 @@ pub(crate) fn copy(row: &store::storages::StorageRow) -> StoredCopy {
         lock: None,
         expires_at: None,
         deleting_until: None,
+        error_actions: vec![],
     }
 }
 
@@ -134,6 +136,7 @@ fn row_at(
         restore_test: None,
         error: None,
         copies,
+        error_actions: vec![],
     }
 }
 
@@ -149,10 +152,12 @@ pub(crate) fn adopted(
     found: &DiscoveredBackup,
     storage: &store::storages::StorageRow,
 ) -> Backup {
+    let verify = ActionKind::VerifyBackup.target(&found.backup).short();
     let looked = format!(
-        "found in storage {}: all its files are there; `backup verify` reads and checks all its data",
+        "found in storage {}: all its files are there; {verify} reads and checks all its data",
         storage.name
     );
+    let looked = Message::new(looked, [verify]);
     let copy = StoredCopy {
         status: BackupStatus::Completed,
         snapshot: Some(found.snapshot.clone()),
@@ -239,10 +244,9 @@ pub(crate) fn settle(backup: &mut Backup) {
         _ => backup.status = status,
     }
     if !condemned {
-        backup.error = backup
-            .copies
-            .iter()
-            .find_map(|c| c.error.as_ref().map(|e| format!("{}: {e}", c.storage_name)));
+        let failed = backup.copies.iter().find_map(|c| Some((c, c.error.as_ref()?)));
+        backup.error = failed.map(|(c, error)| format!("{}: {error}", c.storage_name));
+        backup.error_actions = failed.map(|(c, _)| c.error_actions.clone()).unwrap_or_default();
     }
     if good == 0 || condemned {
         backup.verification = Verification::None;
@@ -264,12 +268,15 @@ pub(crate) fn staying(backup: &Backup) -> Result<()> {
     if backup.status != BackupStatus::Deleting {
         return Ok(());
     }
-    let mend =
-        if backup.deleting.is_some() { "; cancel the deletion with `backup undelete`" } else { "" };
-    Err(Error::conflict(
+    let refusal = Error::conflict(
         ErrorCode::BackupDeleting,
-        format!("backup {} is being deleted{mend}", backup.id),
-    ))
+        format!("backup {} is being deleted", backup.id),
+    );
+    if backup.deleting.is_none() {
+        return Err(refusal);
+    }
+    let undelete = ActionKind::UndeleteBackup.target(&backup.id).short();
+    Err(refusal.with_hint(format!("cancel the deletion with {undelete}")).with_action(undelete))
 }
 
 pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {

@@ -17,7 +17,7 @@ pub mod updates;
 
 use crate::{App, app, plan::hosts::placement::Placement, services::hosts::placement};
 use mainstay_model::{
-    ClusterId, ClusterName, Error, ErrorCode, HostId, NodeId, Result,
+    ActionKind, ClusterId, ClusterName, Error, ErrorCode, HostId, Message, NodeId, Result,
     cluster::{
         Cluster, ClusterMode, ClusterSetup, ClusterStatus, CopyConfig, DesiredState, SocketAddress,
     },
@@ -48,7 +48,7 @@ pub struct Deployment {
     pub port: u16,
     /// The size of its nodes. `None`: they share the whole machine.
     pub plan: Option<SizePlan>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
 }
 
 /// Also used by a restore to a new cluster.
@@ -222,11 +222,13 @@ pub fn alive(cluster: &Cluster) -> Result<()> {
 /// An error if the cluster runs without Mainstay.
 pub fn managed(cluster: &Cluster) -> Result<()> {
     if cluster.setup.attached {
+        let attach = ActionKind::AttachCluster.on(&cluster.name);
         let why = format!(
-            "cluster {} is attached: Mainstay only backs it up. To change its addresses or login, run `mainstay cluster attach` again",
+            "cluster {} is attached: Mainstay only backs it up. To change its addresses or login, \
+             run {attach} again",
             cluster.name
         );
-        return Err(Error::conflict(ErrorCode::Attached, why));
+        return Err(Error::conflict(ErrorCode::Attached, why).with_action(attach));
     }
     Ok(())
 }
@@ -260,11 +262,13 @@ pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::To
 /// An error if the cluster has termination protection.
 pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
     if cluster.protected {
+        let disable = ActionKind::DisableProtection.on(&cluster.name).without_program();
         let why = format!(
-            "cluster {} has termination protection and cannot be {what}; turn it off with `cluster protect {} off`",
-            cluster.name, cluster.name
+            "cluster {} has termination protection and cannot be {what}; turn it off with \
+             {disable}",
+            cluster.name
         );
-        return Err(Error::conflict(ErrorCode::DeletionProtected, why));
+        return Err(Error::conflict(ErrorCode::DeletionProtected, why).with_action(disable));
     }
     Ok(())
 }
@@ -287,20 +291,21 @@ pub(crate) async fn accepts_backup_of(
 pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
     let Some(at) = cluster.expires_at() else { return Ok(()) };
     let name = &cluster.name;
+    let keep = ActionKind::DisableExpiry.on(name);
     let why = format!(
-        "{name} is a copy that will be deleted at {at}; choose another cluster, or run `mainstay cluster expire {name} never`"
+        "cluster {name} is a copy that will be deleted at {at}; choose another cluster, or run \
+         {keep}"
     );
-    Err(Error::invalid("to", why))
+    Err(Error::invalid("to", why).with_action(keep))
 }
 
 /// An error unless the cluster is a copy of another one.
 pub(crate) fn copy_of(cluster: &Cluster) -> Result<&CopyConfig> {
     let name = &cluster.name;
     let none = || {
-        Error::conflict(
-            ErrorCode::NoCopy,
-            format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"),
-        )
+        let copy = ActionKind::CreateCopy.on(name).without_names();
+        let why = format!("cluster {name} is not a copy; {copy} makes one");
+        Error::conflict(ErrorCode::NoCopy, why).with_action(copy)
     };
     cluster.setup.copy.as_ref().ok_or_else(none)
 }

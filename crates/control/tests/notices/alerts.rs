@@ -38,6 +38,7 @@ fn condition(cluster: &Cluster, sentence: &str) -> AlertCondition {
         cluster_name: None,
         clusters: vec![],
         sentence: sentence.into(),
+        actions: vec![],
     }
 }
 

@@ -292,6 +292,7 @@ async fn a_recovery_forgets_no_suspicion() {
         skipped_safety_backup: false,
         error: None,
         until: None,
+        error_actions: vec![],
     };
     let mut tx = store.begin_write().await.unwrap();
     store::restores::insert(&mut tx, &restore).await.unwrap();

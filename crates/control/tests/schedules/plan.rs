@@ -41,6 +41,7 @@ pub fn schedule(timing: Timing, now: Time) -> Schedule {
         next_at: None,
         waiting: None,
         created_at: now,
+        waiting_actions: vec![],
     };
     afresh(&mut schedule, now, PROMPT).unwrap();
     schedule

@@ -137,7 +137,11 @@ pub(super) async fn warning(
     }
     let others = try_join_all(reads).await?;
     let message = describe_faults(&local, &others);
-    Ok(message.map(|message| EngineWarning { kind: EngineWarningKind::Other, sentence: message }))
+    Ok(message.map(|message| EngineWarning {
+        kind: EngineWarningKind::Other,
+        sentence: message,
+        actions: vec![],
+    }))
 }
 
 /// Describes the events that run on several nodes or on none, and says how to fix them.

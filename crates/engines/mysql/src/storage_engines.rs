@@ -84,5 +84,9 @@ pub(super) async fn warning(node: &Node, session: &mut Session) -> Result<Option
              convert each with ALTER TABLE ... ENGINE = InnoDB, or drop it"
         ),
     };
-    Ok(Some(EngineWarning { kind: EngineWarningKind::TooFewCopies, sentence: message }))
+    Ok(Some(EngineWarning {
+        kind: EngineWarningKind::TooFewCopies,
+        sentence: message,
+        actions: vec![],
+    }))
 }

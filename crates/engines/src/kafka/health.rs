@@ -49,6 +49,7 @@ fn too_few_copies(partitions: &[Partition], expected: usize) -> Option<EngineWar
             "{}; start the nodes that do not run, resync one that has lost its data, or wait until all have caught up",
             faults.join(", and ")
         ),
+        actions: vec![],
     })
 }
 
@@ -81,6 +82,7 @@ async fn refused_login(node: &Node) -> Result<Option<EngineWarning>> {
             "Kafka refuses the password of the user {}; set a new one with `mainstay cluster rotate {}`",
             plan.accounts.user.user, plan.cluster_name
         ),
+        actions: vec![],
     }))
 }
 

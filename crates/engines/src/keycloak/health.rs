@@ -53,6 +53,7 @@ impl HealthChecks for Keycloak {
                  `mainstay cluster rotate {}` resets that user and removes its second factors",
                 node.plan.cluster_name
             ),
+            actions: vec![],
         });
         Ok(HealthReport { warnings: Vec::from_iter(warning), ..HealthReport::default() })
     }

@@ -40,6 +40,7 @@ async fn check_copies(node: &Node) -> Result<Option<EngineWarning>> {
              disk space and the indices' allocation rules",
             format_names(&indices)
         ),
+        actions: vec![],
     }))
 }
 

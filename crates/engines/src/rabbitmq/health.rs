@@ -53,7 +53,7 @@ impl HealthChecks for RabbitMq {
         let warnings = findings
             .into_iter()
             .filter_map(|(kind, sentence)| {
-                sentence.map(|sentence| EngineWarning { kind, sentence })
+                sentence.map(|sentence| EngineWarning { kind, sentence, actions: vec![] })
             })
             .collect();
         Ok(HealthReport { warnings, ..HealthReport::default() })

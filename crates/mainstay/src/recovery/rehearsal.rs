@@ -91,6 +91,7 @@ fn blank_report(started_at: Time) -> Rehearsal {
         control_plane_as_of: None,
         clusters: vec![],
         warnings: vec![],
+        error_actions: vec![],
     }
 }
 

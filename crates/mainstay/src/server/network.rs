@@ -65,7 +65,7 @@ impl HostNetwork for Hosts {
         let address = host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         AgentClient::remote(
             dial(&self.data_dir, (address, AGENT_PORT).into(), Some(&host.id)),
-            &unreachable_message(host),
+            unreachable_message(host),
         )
     }
 

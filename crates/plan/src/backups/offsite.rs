@@ -3,7 +3,7 @@
 
 use crate::backups::restore_points::Inventory;
 use mainstay_model::{
-    BackupId, StorageId, Time,
+    Action, ActionKind, BackupId, Message, StorageId, Time,
     backup::Backup,
     cluster::{Cluster, DesiredState},
 };
@@ -148,20 +148,21 @@ impl Stop {
 impl UnsavedStop {
     /// Why the writes are not off-site, and the arguments of a command that works on the stopped
     /// cluster. `storage` is the name of an off-site storage.
-    pub fn advice(&self, cluster: &Cluster, storage: &str) -> (&'static str, String) {
+    pub fn advice(&self, cluster: &Cluster, storage: &str) -> (&'static str, Action) {
         match &self.remedy {
-            StopRemedy::CheckStorage => {
-                ("the WAL is uploaded when the storage works", format!("storage check {storage}"))
-            }
+            StopRemedy::CheckStorage => (
+                "the WAL is uploaded when the storage works",
+                ActionKind::CheckStorage.target(storage),
+            ),
             StopRemedy::Copy(backup) => (
                 "their backup is not copied yet",
-                format!("backup copy {backup} --storage {storage}"),
+                ActionKind::CopyBackup.target(backup).with_args(format!("--storage {storage}")),
             ),
             StopRemedy::Test(backup) => {
-                ("their backup is suspicious", format!("backup test {backup}"))
+                ("their backup is suspicious", ActionKind::TestRestore.target(backup))
             }
             StopRemedy::BackUp => {
-                ("a second stop makes their backup", format!("cluster stop {}", cluster.name))
+                ("a second stop makes their backup", ActionKind::StopCluster.on(&cluster.name))
             }
         }
     }
@@ -204,16 +205,18 @@ impl Assessment {
 
     /// The sentence of the alert. A cluster that is not meant to have off-site backups gets only a
     /// finding of `doctor`.
-    pub fn alert(&self, cluster: &Cluster, now: Time) -> Option<String> {
+    pub fn alert(&self, cluster: &Cluster, now: Time) -> Option<Message> {
         if let Some(stop) = &self.unsaved_stop {
-            let (why, command) = stop.advice(cluster, &self.storage);
+            let (why, action) = stop.advice(cluster, &self.storage);
             let sentence = format!(
-                "the loss of this machine would lose the last writes to cluster {} before its stop \
-                 at {}: {why}; run `mainstay {command}`",
+                "the loss of this machine would lose the last writes to cluster {} before its \
+                 stop at {}: {why}; run {action}",
                 cluster.name, stop.at
             );
-            return (now.seconds_since(stop.at) > STOP_GRACE_SECONDS).then_some(sentence);
+            return (now.seconds_since(stop.at) > STOP_GRACE_SECONDS)
+                .then(|| Message::new(sentence, [action]));
         }
+        let doctor = ActionKind::ShowFindings.action();
         let limit =
             self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
         let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));
@@ -225,10 +228,12 @@ impl Assessment {
             ),
             Err(obstacle @ Obstacle::StorageUnreachable) => {
                 let why = obstacle.reason();
-                return Some(format!(
-                    "cluster {} has no known off-site restore point: {why}; `mainstay doctor` shows what to do",
+                let sentence = format!(
+                    "cluster {} has no known off-site restore point: {why}; {doctor} shows what \
+                     to do",
                     cluster.name
-                ));
+                );
+                return Some(Message::new(sentence, [doctor]));
             }
             Err(Obstacle::NoBackup) if age <= limit.max(GRACE_SECONDS) => return None,
             Err(_) if age <= GRACE_SECONDS => return None,
@@ -236,8 +241,8 @@ impl Assessment {
                 format!("all data of cluster {}, as {}", cluster.name, obstacle.reason())
             }
         };
-        Some(format!(
-            "the loss of this machine would lose {loss}; `mainstay doctor` shows what to do"
-        ))
+        let sentence =
+            format!("the loss of this machine would lose {loss}; {doctor} shows what to do");
+        Some(Message::new(sentence, [doctor]))
     }
 }

@@ -9,7 +9,8 @@ mod tests;
 
 use crate::backups::{damage, preflight, schedule::slots};
 use mainstay_model::{
-    BackupId, Error, GroupBackupId, ProjectId, Result, ScheduleId, StorageId, Time,
+    ActionKind, BackupId, Error, GroupBackupId, Message, ProjectId, Result, ScheduleId, StorageId,
+    Time,
     alert::{AlertCondition, AlertKind},
     backup::{Backup, BackupStatus, LastHealthCheck},
     cluster::Cluster,
@@ -135,20 +136,19 @@ fn of_cluster(
     now: Time,
 ) -> Vec<AlertCondition> {
     let c = &watched.cluster;
-    let condition = |kind, sentence| AlertCondition::for_cluster(c, kind, sentence);
+    let condition = |kind, sentence: String| AlertCondition::for_cluster(c, kind, sentence);
+    let advising = |kind, message: Message| AlertCondition::for_cluster(c, kind, message);
     let found = watched.backups.as_ref().ok();
     let mut all = vec![];
     all.extend(overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
-    all.extend(found.and_then(|f| failed(c, f)).map(|s| condition(AlertKind::BackupFailed, s)));
+    all.extend(found.and_then(|f| failed(c, f)).map(|s| advising(AlertKind::BackupFailed, s)));
+    all.extend(found.and_then(|f| drill_failed(c, f)).map(|s| advising(AlertKind::DrillFailed, s)));
     all.extend(
-        found.and_then(|f| drill_failed(c, f)).map(|s| condition(AlertKind::DrillFailed, s)),
-    );
-    all.extend(
-        found.and_then(|f| drill_overdue(c, f, now)).map(|s| condition(AlertKind::DrillOverdue, s)),
+        found.and_then(|f| drill_overdue(c, f, now)).map(|s| advising(AlertKind::DrillOverdue, s)),
     );
     all.extend(found.and_then(|f| damaged(c, f)).map(|s| condition(AlertKind::DataDamaged, s)));
     all.extend(
-        found.and_then(|f| clock_behind(c, f, now)).map(|s| condition(AlertKind::ClockBehind, s)),
+        found.and_then(|f| clock_behind(c, f, now)).map(|s| advising(AlertKind::ClockBehind, s)),
     );
     all.extend(watched.log.clone().map(|s| condition(AlertKind::LogBehind, s)));
     let of_schedule = |schedule: &Schedule, kind, sentence| AlertCondition {
@@ -185,6 +185,7 @@ fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec
         cluster_name: None,
         clusters: vec![],
         sentence,
+        actions: vec![],
     };
     let what = format!("group {}", g.name);
     let last_good = watched.backups.as_ref().map(|found| found.last_good);
@@ -307,23 +308,27 @@ fn span(seconds: f64) -> String {
 }
 
 /// A cancelled backup did not fail.
-fn failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
+fn failed(c: &Cluster, found: &BackupSummary) -> Option<Message> {
     let b = found.newest.as_ref().filter(|b| b.status == BackupStatus::Failed)?;
     let why = b.error.as_deref().unwrap_or("no copy was stored");
+    let sentence = format!("the newest backup of cluster {} ({}) failed: {why}", c.name, b.id);
     (!matches!(why, "cancelled" | "abandoned"))
-        .then(|| format!("the newest backup of cluster {} ({}) failed: {why}", c.name, b.id))
+        .then(|| Message::quoting(sentence, &b.error_actions))
 }
 
 /// No backup is made if the clock is earlier than the end of the last one.
-fn clock_behind(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
+fn clock_behind(c: &Cluster, found: &BackupSummary, now: Time) -> Option<Message> {
     let (backup, finished) =
         found.last_finished.as_ref().filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
-    Some(format!(
-        "no backup of cluster {} can be made: its latest backup, {backup}, was finished at {finished}, which is in the future for this \
-         host's clock. Check the clock with `timedatectl`. If it is behind, set it with NTP. If it was ahead when the backup was made, \
-         delete that backup: `mainstay backup delete {backup}`",
+    let delete = ActionKind::DeleteBackup.target(backup);
+    let sentence = format!(
+        "no backup of cluster {} can be made: its latest backup, {backup}, was finished at \
+         {finished}, which is in the future for this host's clock. Check the clock with \
+         `timedatectl`. If it is behind, set it with NTP. If it was ahead when the backup was \
+         made, delete that backup: {delete}",
         c.name
-    ))
+    );
+    Some(Message::new(sentence, [delete]))
 }
 
 /// The damage is on the node's disk, not only in the backup.
@@ -337,37 +342,39 @@ fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
         None => "there is no good backup to restore the damaged tables from".into(),
     };
     Some(format!(
-        "the data of cluster {} is damaged: {damage}. New backups contain the damage and are not considered good (the latest: {}). \
-         Promote a replica if there is one, or {good}; repair a damaged index with REINDEX. Then check the disk and the memory of the \
-         host",
+        "the data of cluster {} is damaged: {damage}. New backups contain the damage and are not \
+         considered good (the latest: {}). Promote a replica if there is one, or {good}; repair a \
+         damaged index with REINDEX. Then check the disk and the memory of the host",
         c.name, backup.id
     ))
 }
 
-fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
+fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<Message> {
     let at = found.last_failed_drill?;
-    Some(format!(
-        "a restore or restore test of cluster {0} found at {at} that a backup cannot be restored; see `backup list {0}`",
+    let list = ActionKind::ShowBackups.on(&c.name).without_program();
+    let sentence = format!(
+        "a restore or restore test of cluster {} found at {at} that a backup cannot be \
+         restored; see {list}",
         c.name
-    ))
+    );
+    Some(Message::new(sentence, [list]))
 }
 
-fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
+fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<Message> {
     // Mainstay cannot start the backup of an attached cluster.
     let good = found.last_good.filter(|_| !c.setup.attached)?;
     let limit = now.plus_days(-DRILL_DAYS);
-    match found.last_passed_drill {
-        Some(at) if at < limit => Some(format!(
-            "no restore test of cluster {} has passed since {at}; run one with `mainstay backup test`",
-            c.name
-        )),
-        Some(_) => None,
-        None if c.created_at < limit && good.max(c.created_at) <= now => Some(format!(
-            "no backup of cluster {} has passed a restore test yet; run one with `mainstay backup test`",
-            c.name
-        )),
-        None => None,
-    }
+    let problem = match found.last_passed_drill {
+        Some(at) if at < limit => {
+            format!("no restore test of cluster {} has passed since {at}", c.name)
+        }
+        None if c.created_at < limit && good.max(c.created_at) <= now => {
+            format!("no backup of cluster {} has passed a restore test yet", c.name)
+        }
+        _ => return None,
+    };
+    let test = ActionKind::TestRestore.on(&c.name);
+    Some(Message::new(format!("{problem}; run one with {test}"), [test]))
 }
 
 fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
@@ -429,6 +436,7 @@ fn unwell(storage: &WatchedStorage) -> Option<AlertCondition> {
         cluster_name: None,
         clusters: vec![],
         sentence: format!("storage {} is unhealthy: {why}", storage.name),
+        actions: last.rows.iter().filter(|r| r.failed()).flat_map(|r| r.actions.clone()).collect(),
     })
 }
 
@@ -443,11 +451,12 @@ pub fn one_matter_each(
     for lacking in rest.iter_mut().filter(|c| c.kind == AlertKind::BackupPartial) {
         let Some(at) = unwell.iter().position(|c| c.object == lacking.object) else { continue };
         let (first, second) = if is_open(&unwell[at]) && !is_open(lacking) {
-            (unwell.swap_remove(at), lacking.sentence.clone())
+            (unwell.swap_remove(at), lacking.message())
         } else {
-            (lacking.clone(), unwell.swap_remove(at).sentence)
+            (lacking.clone(), unwell.swap_remove(at).message())
         };
-        *lacking = AlertCondition { sentence: format!("{}; {second}", first.sentence), ..first };
+        let both = Message::join(&[first.message(), second], "; ");
+        *lacking = AlertCondition { sentence: both.text, actions: both.actions, ..first };
     }
     rest.extend(unwell);
     rest
@@ -457,6 +466,8 @@ fn of_storage(
     watched: &WatchedCluster,
     copy: &mainstay_model::backup::StoredCopy,
 ) -> AlertCondition {
+    let why = copy.error.as_deref().unwrap_or("its copy was not stored");
+    let Message { text: sentence, actions, .. } = Message::quoting(why, &copy.error_actions);
     AlertCondition {
         project: watched.cluster.project.clone(),
         kind: AlertKind::BackupPartial,
@@ -466,6 +477,7 @@ fn of_storage(
         cluster: None,
         cluster_name: None,
         clusters: vec![],
-        sentence: copy.error.clone().unwrap_or_else(|| "its copy was not stored".into()),
+        sentence,
+        actions,
     }
 }

@@ -9,7 +9,7 @@
 pub(crate) mod tests;
 
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Result, StorageId, Time,
+    ActionKind, BackupId, Error, ErrorCode, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Verification},
     cluster::{Cluster, DesiredState},
     history::HistoryCause,
@@ -335,24 +335,23 @@ pub fn choose(
     let comes = will_reach(bases, parts, line, until);
     let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
         if comes {
-            return refuse(
-                ErrorCode::UntilAfterWindow,
-                format!("the WAL of {until} is not archived yet; {AGAIN}"),
-            );
+            return Err(not_archived(format!("the WAL of {until} is not archived yet")));
         }
-        let why = "no point-in-time recovery is possible yet: it needs a good backup made after point-in-time recovery was turned on \
-                   (`mainstay cluster pitr on CLUSTER`)";
-        return refuse(ErrorCode::NoWindow, why.into());
+        let enable = ActionKind::EnablePitr.action().with_args("CLUSTER");
+        let why = format!(
+            "no point-in-time recovery is possible yet: it needs a good backup made after \
+             point-in-time recovery was turned on ({enable})"
+        );
+        return Err(Error::invalid("until", why)
+            .with_code(ErrorCode::NoWindow)
+            .with_action(enable));
     };
     let range = format!("the earliest possible time is {}, the latest is {}", first.from, last.to);
     if until < first.from {
         return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }
     if until > last.to && comes {
-        return refuse(
-            ErrorCode::UntilAfterWindow,
-            format!("the WAL archive does not reach {until} yet: {range}; {AGAIN}"),
-        );
+        return Err(not_archived(format!("the WAL archive does not reach {until} yet: {range}")));
     }
     if until > last.to {
         let why = format!(
@@ -370,25 +369,35 @@ pub fn choose(
             ),
         );
     }
-    let why = "the WAL archive has a gap between that backup and this time; do not choose a backup, and Mainstay uses the latest one that fits";
+    let why = "the WAL archive has a gap between that backup and this time; do not choose a backup, and \
+         Mainstay uses the latest one that fits";
     refuse(ErrorCode::LogDoesNotFollow, format!("{until}: {why}"))
 }
 
-const AGAIN: &str = "try again in 10 seconds; if it still fails, `mainstay cluster pitr CLUSTER` shows what is wrong";
+fn not_archived(why: String) -> Error {
+    let show = ActionKind::ShowPitr.action().with_args("CLUSTER");
+    let why =
+        format!("{why}; try again in 10 seconds; if it still fails, {show} shows what is wrong");
+    Error::invalid("until", why).with_code(ErrorCode::UntilAfterWindow).with_action(show)
+}
 
 fn may_begin(base: &Backup, until: Time) -> Result<()> {
     if !base.is_good() {
+        let test = ActionKind::TestRestore.target(&base.id).short();
         let why = format!(
-            "backup {} cannot be used (it is suspicious, or a copy is missing); check it with `backup test`",
+            "backup {} cannot be used (it is suspicious, or a copy is missing); check it with \
+             {test}",
             base.id
         );
-        return Err(Error::invalid("backup", why).with_code(ErrorCode::BaseDoesNotCount));
+        return Err(Error::invalid("backup", why)
+            .with_code(ErrorCode::BaseDoesNotCount)
+            .with_action(test));
     }
     match consistent_at(base) {
         Some(at) if at > until => {
             let why = format!(
-                "{until} is before the end of backup {}, which finished at {at}; do not choose a backup, and Mainstay uses an older \
-                 one",
+                "{until} is before the end of backup {}, which finished at {at}; do not choose a \
+                 backup, and Mainstay uses an older one",
                 base.id
             );
             Err(Error::invalid("until", why).with_code(ErrorCode::UntilBeforeBackup))
@@ -422,12 +431,14 @@ pub fn behind(
         Some(span) if span.to > late => trouble.filter(|t| t.since <= late).map(|_| {
             format!("the WAL archive of {name} is incomplete in at least one storage{why}")
         }),
-        Some(span) => {
-            Some(format!("{name} can only be restored to {}, not to a later time{why}", span.to))
-        }
+        Some(span) => Some(format!(
+            "cluster {name} can only be restored to {}, not to a later time{why}",
+            span.to
+        )),
         None if begun > late => None,
         None => Some(format!(
-            "point-in-time recovery of {name} is not possible: no good backup has a matching WAL archive{why}"
+            "point-in-time recovery of {name} is not possible: no good backup has a matching \
+             WAL archive{why}"
         )),
     }
 }

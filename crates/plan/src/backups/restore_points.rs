@@ -12,7 +12,7 @@ use crate::backups::{
     pitr,
 };
 use mainstay_model::{
-    BackupId, ClusterId, ClusterName, StorageId, Time,
+    ActionKind, BackupId, ClusterId, ClusterName, Message, StorageId, Time,
     backup::{Backup, BackupKind, DEFINITIONS_ONLY, Verification, WITH_MESSAGES},
     group::{GroupBackup, GroupBackupStatus},
     history::{History, HistoryPoint, Lineage},
@@ -160,7 +160,7 @@ impl Inventory {
     }
 
     /// A warning for a restore to `at`, if the cluster can be restored to a later time.
-    pub fn newer_than(&self, at: Time, cluster: &ClusterName) -> Option<String> {
+    pub fn newer_than(&self, at: Time, cluster: &ClusterName) -> Option<Message> {
         let is_safety_backup = |id: &BackupId| {
             self.backups
                 .iter()
@@ -168,14 +168,20 @@ impl Inventory {
         };
         let newest = self.newest().filter(|point| point.at.seconds_since(at) >= 1.0)?;
         match newest {
-            RestorePoint { replays_wal: true, at, .. } => Some(format!(
-                "newer data is available: the WAL archive reaches {at}. To restore it, choose that point in time instead of a backup \
-                 (--from-cluster {cluster} --until {})",
-                at.format_for_flag()
-            )),
+            RestorePoint { replays_wal: true, at, .. } => {
+                let option = ActionKind::OptionNewerTime.on(cluster).until(at);
+                let warning = format!(
+                    "newer data is available: the WAL archive reaches {at}. To restore it, choose \
+                     that point in time instead of a backup ({})",
+                    option.command
+                );
+                Some(Message::new(warning, [option]))
+            }
             RestorePoint { backup, .. } if is_safety_backup(&backup) => None,
             RestorePoint { at, backup, .. } => {
-                Some(format!("newer data is available: backup {backup} has the data of {at}"))
+                let warning =
+                    format!("newer data is available: backup {backup} has the data of {at}");
+                Some(Message::new(warning, [ActionKind::RestoreNewerBackup.target(&backup)]))
             }
         }
     }

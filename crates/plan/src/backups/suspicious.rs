@@ -353,6 +353,7 @@ mod tests {
             safety_backup: None,
             error: None,
             until: None,
+            error_actions: vec![],
         };
         let by = |restores: &[Restore]| measure(Some(last.clone()), restores).is_some();
         assert!(by(&[]));

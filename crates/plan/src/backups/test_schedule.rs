@@ -2,7 +2,7 @@
 
 use crate::backups::damage::is_damaged;
 use mainstay_model::{
-    Time,
+    ActionKind, Time,
     assertion::Assertion,
     backup::{Backup, BackupStatus, Check, StoredCopy, Verification},
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
@@ -113,9 +113,11 @@ pub fn turn_among<'a>(
 pub fn frozen(failed: &RestoreTestRecord) -> String {
     let why = failed.reason.as_deref().unwrap_or("no reason given");
     format!(
-        "no backup of this cluster is deleted until a restore test passes: the restore test of backup {} at {} failed ({why}); test \
-         another backup with `mainstay backup test`",
-        failed.backup, failed.at
+        "no backup of this cluster is deleted until a restore test passes: the restore test of \
+         backup {} at {} failed ({why}); test another backup with {}",
+        failed.backup,
+        failed.at,
+        ActionKind::TestRestore.action()
     )
 }
 
@@ -173,7 +175,8 @@ pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Che
             match all.iter_mut().find(|known| known.name == check.name) {
                 None => all.push(Check { detail, ..check.clone() }),
                 Some(known) if (known.ok, known.failed()) == (check.ok, check.failed()) => {
-                    known.detail += &format!("; {detail}")
+                    known.detail += &format!("; {detail}");
+                    known.actions.extend(check.actions.clone());
                 }
                 Some(known) if known.ok || check.failed() => {
                     *known = Check { detail, ..check.clone() }

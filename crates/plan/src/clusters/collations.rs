@@ -1,6 +1,7 @@
 //! Finds nodes whose collation rules differ from those that their indexes were built with.
 
 use mainstay_model::{
+    ActionKind, Message,
     alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
     node::{Node, NodeObservation, NodeRole},
@@ -11,7 +12,7 @@ const NAMED: usize = 3;
 
 /// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right
 /// for the replicas.
-pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option<String> {
+pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option<Message> {
     let affected = nodes.iter().filter_map(|(node, seen)| {
         Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?))
     });
@@ -22,15 +23,20 @@ pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option
     let name = &node.name;
     let which = format!("{}{more}", all[..all.len().min(NAMED)].join("; "));
     Some(match cluster.role_of(&node.id) {
-        NodeRole::Primary => format!(
-            "the rules for sorting text have changed on {name} ({which}), so queries may miss rows and unique indexes may accept \
-             duplicates; run `mainstay cluster reindex {}`",
-            cluster.name
-        ),
+        NodeRole::Primary => {
+            let reindex = ActionKind::RebuildIndexes.on(&cluster.name);
+            let sentence = format!(
+                "the rules for sorting text have changed on {name} ({which}), so queries may \
+                 miss rows and unique indexes may accept duplicates; run {reindex}"
+            );
+            Message::new(sentence, [reindex])
+        }
         _ => format!(
-            "the replica {name} sorts text by other rules than its primary ({which}), so its queries may miss rows; install the same \
-             versions of ICU and the C library on both hosts and restart it, or remove it"
-        ),
+            "the replica {name} sorts text by other rules than its primary ({which}), so its \
+             queries may miss rows; install the same versions of ICU and the C library on both \
+             hosts and restart it, or remove it"
+        )
+        .into(),
     })
 }
 

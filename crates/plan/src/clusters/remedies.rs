@@ -9,7 +9,7 @@ mod unhealthy_node;
 
 use crate::nodes::{candidate::LastKnown, safe_to_destroy::Coverage};
 use mainstay_model::{
-    BackupId, OperationId, RestoreId, Time,
+    Action, ActionKind, BackupId, Message, OperationId, RestoreId, Time,
     cluster::{Cluster, ClusterStatus, DesiredState},
     node::{Node, NodeObservation},
     remedy::{Remedy, RemedyAction, RemedyLoss},
@@ -134,11 +134,12 @@ pub fn last_resort(facts: &RemedyFacts) -> Option<Remedy> {
         return Some(known);
     }
     let reason = facts.status_reason.unwrap_or("the cluster is not healthy");
-    let title = format!(
-        "Remove the cause; `mainstay node logs {} {}` may name it",
-        facts.cluster.name, node.node.name
-    );
-    Some(remedy(RemedyAction::Manual, None, title, reason, None))
+    let logs = ActionKind::ShowLogs.on(&facts.cluster.name).target(&node.node.name);
+    let title = format!("Remove the cause; {logs} may name it");
+    let repair = ActionKind::RepairCluster.on(&facts.cluster.name);
+    let of_reason = Message::quoting(reason, &[repair]).with_quoted(&node.seen.all_actions());
+    let actions = [vec![logs], of_reason.actions].concat();
+    Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, reason, None) })
 }
 
 /// A node that refuses its clients reports the cause and what helps, so its log is not needed.
@@ -146,7 +147,11 @@ fn of_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     if let Some(why) = &seen.blocked {
         let title = format!("Let {name} accept writes again: {why}");
         let reason = format!("{name} refuses writes");
-        return Some(remedy(RemedyAction::Manual, None, title, &reason, None));
+        let actions = Message::quoting(why, &seen.actions).actions;
+        return Some(Remedy {
+            actions,
+            ..remedy(RemedyAction::Manual, None, title, &reason, None)
+        });
     }
     let limit = seen.health.all_limits().find(|limit| limit.refuses_clients())?;
     let mut letters = limit.advice.chars();
@@ -154,7 +159,8 @@ fn of_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
         letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect();
     let reason =
         format!("{name} {}: it has used up {}", limit.effect.present_tense(), limit.subject());
-    Some(remedy(RemedyAction::Manual, None, title, &reason, None))
+    let actions = limit.advice_actions.clone();
+    Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, &reason, None) })
 }
 
 fn of_state(facts: &RemedyFacts) -> Vec<Remedy> {
@@ -201,7 +207,7 @@ fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
             Some(name),
             title,
             &reason,
-            Some(format!("host remove {name} --gone")),
+            Some(ActionKind::RemoveGoneHost.target(name)),
         );
         all.push(if is_covered { removal } else { with_unknown_loss(removal) });
     }
@@ -239,13 +245,13 @@ impl RemedyFacts<'_> {
             None,
             format!("Start {name}"),
             reason,
-            Some(format!("cluster start {name}")),
+            Some(ActionKind::StartCluster.on(name)),
         )
     }
 
     fn restart(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
-        let command = format!("node restart {} {name}", self.cluster.name);
+        let command = ActionKind::RestartNode.on(&self.cluster.name).target(name);
         remedy(
             RemedyAction::RestartNode,
             Some(name),
@@ -258,7 +264,7 @@ impl RemedyFacts<'_> {
     /// Its loss is unknown.
     fn promote(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
-        let command = format!("node promote {} {name} --allow-data-loss", self.cluster.name);
+        let command = ActionKind::PromoteNodeWithDataLoss.on(&self.cluster.name).target(name);
         with_unknown_loss(remedy(
             RemedyAction::Promote,
             Some(name),
@@ -270,8 +276,12 @@ impl RemedyFacts<'_> {
 
     fn remove(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
-        let option = if node.is_covered() { "" } else { " --allow-data-loss" };
-        let command = format!("node remove {} {name}{option}", self.cluster.name);
+        let kind = if node.is_covered() {
+            ActionKind::RemoveNode
+        } else {
+            ActionKind::RemoveNodeWithDataLoss
+        };
+        let command = kind.on(&self.cluster.name).target(name);
         node.with_its_loss(remedy(
             RemedyAction::RemoveNode,
             Some(name),
@@ -333,7 +343,7 @@ fn remedy(
     target: Option<&str>,
     title: String,
     reason: &str,
-    command: Option<String>,
+    command: Option<Action>,
 ) -> Remedy {
     Remedy {
         action,
@@ -343,7 +353,8 @@ fn remedy(
         reason: reason.into(),
         loss: RemedyLoss::None,
         loses_after: None,
-        command: command.map(|command| format!("mainstay {command}")),
+        command: command.as_ref().map(|action| action.command.clone()),
+        actions: Vec::from_iter(command),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use mainstay_drivers::egress::host_and_port;
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    ActionKind, Error, ErrorCode, Message, Result,
     amount::{
         format_duration, format_size, normalize_duration, normalize_size, parse_bool,
         parse_duration, parse_size,
@@ -62,8 +62,10 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
     let Some(parameter) = engine.parameters.iter().find(|p| p.name == name) else {
         let meant = closest_name(name, engine.parameters.iter().map(|p| p.name.as_str()))
             .map(|near| format!("did you mean {near}?"));
-        let listed = || "`mainstay cluster settings` lists those that can".to_string();
-        let hint = meant.or_else(|| engine.other_parameters.clone()).unwrap_or_else(listed);
+        let list = ActionKind::ChangeSettings.action();
+        let listed = || Message::new(format!("{list} lists those that can"), [list.clone()]);
+        let hint =
+            meant.or_else(|| engine.other_parameters.clone()).map_or_else(listed, Message::from);
         return Err(Error::invalid(
             &field,
             format!("\"{}\" is not a setting that can be changed here", sanitize(name)),
@@ -236,6 +238,7 @@ mod tests {
             default_port: 1,
             parameters: parameters(),
             other_parameters: Some("ask the database".into()),
+            backup_note_actions: vec![],
         }
     }
 

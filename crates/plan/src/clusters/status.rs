@@ -4,7 +4,7 @@
 //! never running.
 
 use mainstay_model::{
-    Time,
+    ActionKind, Message, Time,
     cluster::{Cluster, ClusterStatus, DesiredState},
     node::{EngineState, Node, NodeObservation, NodeRole, NodeStatus},
     remedy,
@@ -104,29 +104,38 @@ pub fn with_verification(
 pub fn cluster_status(
     cluster: &Cluster,
     nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
-) -> (ClusterStatus, Option<String>) {
+) -> (ClusterStatus, Option<Message>) {
+    let phase_reason = || {
+        let undelete = ActionKind::UndeleteCluster.on(&cluster.name).short();
+        cluster.phase_reason.as_ref().map(|reason| Message::quoting(reason, &[undelete]))
+    };
     if cluster.desired_state == DesiredState::Deleted && cluster.phase.is_none() {
-        return (ClusterStatus::Deleted, cluster.phase_reason.clone());
+        return (ClusterStatus::Deleted, phase_reason());
     }
     if let Some(phase) = cluster.phase {
-        return (phase, cluster.phase_reason.clone());
+        return (phase, phase_reason());
     }
     if cluster.desired_state == DesiredState::Stopped {
-        return (
-            ClusterStatus::Stopped,
-            Some("stopped by a user; start it with `cluster start`".into()),
-        );
+        let start = ActionKind::StartCluster.on(&cluster.name).short();
+        let reason = Message::new(format!("stopped by a user; start it with {start}"), [start]);
+        return (ClusterStatus::Stopped, Some(reason));
     }
-    let (status, reason) = match if cluster.has_own_failover() { equals(nodes) } else { with_one_primary(nodes) } {
-        (ClusterStatus::Running, _) if cluster.setup.is_start_due => {
-            (ClusterStatus::Degraded, Some("an operation was left unfinished, and clients may be locked out until the next start".into()))
-        }
-        found => found,
+    let (status, reason) =
+        match if cluster.has_own_failover() { equals(nodes) } else { with_one_primary(nodes) } {
+            (ClusterStatus::Running, _) if cluster.setup.is_start_due => (
+                ClusterStatus::Degraded,
+                Some(
+                    "an operation was left unfinished, and clients may be locked out until the \
+                     next start"
+                        .into(),
+                ),
+            ),
+            found => found,
+        };
+    let with_hint = |reason: String| {
+        Message::join(&[reason.into(), remedy::repair_hint(cluster.name.as_str())], "; ")
     };
-    (
-        status,
-        reason.map(|reason| format!("{reason}; {}", remedy::repair_hint(cluster.name.as_str()))),
-    )
+    (status, reason.map(with_hint))
 }
 
 fn with_one_primary(
@@ -182,15 +191,15 @@ fn equals(
 
 /// A cluster that cannot write is not healthy, whatever its nodes' status is.
 pub fn with_disk(
-    (status, reason): (ClusterStatus, Option<String>),
-    full: Option<String>,
-) -> (ClusterStatus, Option<String>) {
+    (status, reason): (ClusterStatus, Option<Message>),
+    full: Option<Message>,
+) -> (ClusterStatus, Option<Message>) {
     match (status, full) {
         (ClusterStatus::Running | ClusterStatus::Degraded, Some(full)) => {
             (ClusterStatus::Degraded, Some(full))
         }
         (ClusterStatus::Failed, Some(full)) => {
-            (status, Some(format!("{full}. {}", reason.unwrap_or_default())))
+            (status, Some(Message::join(&[full, reason.unwrap_or_default()], ". ")))
         }
         _ => (status, reason),
     }
@@ -335,7 +344,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_never_running() {
         use ClusterStatus::{Degraded, Failed, Running, Stopped};
-        let full = || Some("the disk /srv is full".to_string());
+        let full = || Some(Message::from("the disk /srv is full"));
         assert_eq!(with_disk((Running, None), full()), (Degraded, full()));
         assert_eq!(with_disk((Running, None), None), (Running, None));
         assert_eq!(with_disk((Stopped, None), full()), (Stopped, None));

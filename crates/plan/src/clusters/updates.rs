@@ -4,7 +4,7 @@
 use crate::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;
 use mainstay_model::{
-    Time,
+    Action, ActionKind, Message, Time,
     build::{EngineBuild, VersionRequirement, is_pinned, plain_version},
     cluster::Cluster,
     engine::EngineEntry,
@@ -100,41 +100,55 @@ impl AwaitingUpdates {
         let version = &cluster.version;
         let window = cluster.setup.maintenance_window.as_ref();
         let upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
-        let way = |is_automatic: bool, command: &str| match is_automatic {
-            true => format!(
-                "the next maintenance window applies that, or now: mainstay cluster {command}"
-            ),
-            false => format!("to apply that: mainstay cluster {command}"),
+        let update = |what: String, is_automatic: bool, action: Action| {
+            let way = if is_automatic {
+                "the next maintenance window applies that, or now"
+            } else {
+                "to apply that"
+            };
+            Message::new(format!("{what}; {way}: {}", action.command), [action])
         };
-        let restart = format!("restart {name}");
-        let upgrade = format!("upgrade {name}");
+        let restart = || ActionKind::RestartCluster.on(name);
+        let upgrade = || ActionKind::UpgradeCluster.on(name);
         let new_build = self.new_build.as_ref().map(|to| {
             let is_automatic = upgrades && bad_build(cluster, self).is_none();
-            format!(
-                "{} is available; {}",
-                target(version, to),
-                way(is_automatic, &format!("{upgrade} --to {to}"))
+            update(
+                format!("{} is available", target(version, to)),
+                is_automatic,
+                upgrade().target(to),
             )
         });
         let replaced = match &self.replaced_file {
-            _ if self.is_package_gone => Some(format!(
-                "the package of version {version} was replaced; {}",
-                way(upgrades, &upgrade)
+            _ if self.is_package_gone => Some(update(
+                format!("the package of version {version} was replaced"),
+                upgrades,
+                upgrade(),
             )),
-            Some((node, file)) => Some(format!(
-                "{file} was replaced, and {node} still runs the old file; {}",
-                way(upgrades, &restart)
+            Some((node, file)) => Some(update(
+                format!("{file} was replaced, and {node} still runs the old file"),
+                upgrades,
+                restart(),
             )),
             None => None,
         };
-        let settings = self.settings_wait.then(|| {
-            format!("changed settings need a restart; {}", way(window.is_some(), &restart))
-        });
-        let end_of_life = self.end_of_life.filter(|at| *at <= now.plus_days(NOTICE_DAYS)).map(|at| {
-            let ends = if at <= now { "reached" } else { "reaches" };
-            let state = format!("version {} {ends} the end of its life on {}", plain_version(version), day(at));
-            format!("{state}, after which it gets no security fixes; to leave it: mainstay cluster {upgrade} --to VERSION")
-        });
+        let settings = self
+            .settings_wait
+            .then(|| update("changed settings need a restart".into(), window.is_some(), restart()));
+        let end_of_life =
+            self.end_of_life.filter(|at| *at <= now.plus_days(NOTICE_DAYS)).map(|at| {
+                let ends = if at <= now { "reached" } else { "reaches" };
+                let state = format!(
+                    "version {} {ends} the end of its life on {}",
+                    plain_version(version),
+                    day(at)
+                );
+                let leave = upgrade().with_args("--to VERSION");
+                let sentence = format!(
+                    "{state}, after which it gets no security fixes; to leave it: {}",
+                    leave.command
+                );
+                Message::new(sentence, [leave])
+            });
         let all = [
             (PendingUpdateKind::NewBuild, new_build),
             (PendingUpdateKind::ReplacedPackage, replaced),
@@ -142,7 +156,10 @@ impl AwaitingUpdates {
             (PendingUpdateKind::EndOfLife, end_of_life),
         ];
         all.into_iter()
-            .filter_map(|(kind, sentence)| Some(PendingUpdate { kind, sentence: sentence? }))
+            .filter_map(|(kind, message)| {
+                let Message { text: sentence, actions, .. } = message?;
+                Some(PendingUpdate { kind, sentence, actions })
+            })
             .collect()
     }
 }

@@ -2,37 +2,42 @@
 
 use crate::backups::schedule;
 use mainstay_model::{
-    Time,
+    Action, ActionKind, Message, Time,
     build::{is_pinned, plain_version},
     cluster::{Cluster, DesiredState},
 };
 
 /// `installed` are the versions of its engine on the host.
-pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<String> {
+pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<Message> {
     [
         package(cluster, installed),
         planned(cluster, now),
         maintenance(cluster, now),
         previous(cluster),
         pending(cluster),
-        stale(cluster),
+        stale(cluster).map(Message::from),
     ]
     .into_iter()
     .flatten()
-    .chain(overdue(cluster, now))
+    .chain(overdue(cluster, now).map(Message::from))
     .collect()
+}
+
+/// A note that ends with a colon and a command.
+fn note(text: &str, action: Action) -> Message {
+    Message::new(format!("{text}: {}", action.command), [action])
 }
 
 /// For a cluster without an active schedule. Restored ones begin like that, as most of them are
 /// temporary.
-pub fn unscheduled(cluster: &Cluster) -> Option<String> {
+pub fn unscheduled(cluster: &Cluster) -> Option<Message> {
     let is_live = cluster.desired_state != DesiredState::Deleted && cluster.setup.copy.is_none();
-    let way_out = format!("mainstay schedule resume {}", cluster.name);
-    is_live.then(|| format!("no backup schedule is active, so there are no automatic backups; to resume one: {way_out}"))
+    let text = "no backup schedule is active, so there are no automatic backups; to resume one";
+    is_live.then(|| note(text, ActionKind::ResumeSchedule.on(&cluster.name)))
 }
 
 /// A package that was upgraded while the cluster ran.
-fn package(cluster: &Cluster, installed: &[String]) -> Option<String> {
+fn package(cluster: &Cluster, installed: &[String]) -> Option<Message> {
     let name = &cluster.name;
     let version = &cluster.version;
     let installed: Vec<&str> =
@@ -41,26 +46,26 @@ fn package(cluster: &Cluster, installed: &[String]) -> Option<String> {
         return None;
     }
     let there = installed.join(", ");
-    Some(format!(
-        "version {version} is no longer installed on the host, which has {there}; to use that: mainstay cluster upgrade {name}"
-    ))
+    let text = format!(
+        "version {version} is no longer installed on the host, which has {there}; to use that"
+    );
+    Some(note(&text, ActionKind::UpgradeCluster.on(name)))
 }
 
-fn planned(cluster: &Cluster, now: Time) -> Option<String> {
+fn planned(cluster: &Cluster, now: Time) -> Option<Message> {
     let planned = cluster.setup.planned_upgrade.as_ref()?;
     let begins = schedule::window(&planned.window, now).ok()??;
     let version = &planned.version;
     let name = &cluster.name;
-    Some(format!(
-        "upgrades to version {version} at {begins}; to cancel: mainstay cluster upgrade {name} --cancel"
-    ))
+    let text = format!("upgrades to version {version} at {begins}; to cancel");
+    Some(note(&text, ActionKind::CancelUpgrade.on(name)))
 }
 
 pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
     schedule::window(&cluster.setup.maintenance.as_ref()?.window, now).ok()?
 }
 
-fn maintenance(cluster: &Cluster, now: Time) -> Option<String> {
+fn maintenance(cluster: &Cluster, now: Time) -> Option<Message> {
     let planned = cluster.setup.maintenance.as_ref()?;
     let begins = maintenance_at(cluster, now)?;
     let (verb, what) = planned.size.as_ref().map_or(("restart", String::new()), |size| {
@@ -71,42 +76,45 @@ fn maintenance(cluster: &Cluster, now: Time) -> Option<String> {
         .as_ref()
         .map(|why| format!(", as it could not start before ({why})"))
         .unwrap_or_default();
-    Some(format!(
-        "a {verb}{what} is planned for {begins}{problem}; to cancel: mainstay cluster {verb} {} --cancel",
-        cluster.name
-    ))
+    let cancel =
+        if planned.size.is_some() { ActionKind::CancelResize } else { ActionKind::CancelRestart };
+    let text = format!("a {verb}{what} is planned for {begins}{problem}; to cancel");
+    Some(note(&text, cancel.on(&cluster.name)))
 }
 
-fn previous(cluster: &Cluster) -> Option<String> {
+fn previous(cluster: &Cluster) -> Option<Message> {
     let old = cluster.setup.previous_version.as_ref()?;
     let kept = format!(
         "the data of version {} from {} is kept until {}",
         old.release.version, old.since, old.until
     );
-    Some(format!("{kept}; to return to it: mainstay cluster upgrade {} --undo", cluster.name))
+    Some(note(&format!("{kept}; to return to it"), ActionKind::UndoUpgrade.on(&cluster.name)))
 }
 
-fn pending(cluster: &Cluster) -> Option<String> {
+fn pending(cluster: &Cluster) -> Option<Message> {
     let pending = cluster.pending_upgrade()?;
     let old = plain_version(&pending.from);
-    let upgrade = format!("mainstay cluster upgrade {}", cluster.name);
+    let name = &cluster.name;
     if !pending.is_rolled_out {
-        return Some(format!(
-            "some nodes may still run version {old}; if the upgrade has failed, continue it: {upgrade}"
-        ));
+        let text = format!(
+            "some nodes may still run version {old}; if the upgrade has failed, continue it"
+        );
+        return Some(note(&text, ActionKind::UpgradeCluster.on(name)));
     }
     let level = pending.level.as_ref()?;
-    let undo =
-        if pending.can_return { format!("; to undo: {upgrade} --undo") } else { String::new() };
-    Some(format!(
-        "the upgrade is pending: the cluster keeps the {level} of version {old}; to finalize: {upgrade} --finalize{undo}"
-    ))
+    let text = format!(
+        "the upgrade is pending: the cluster keeps the {level} of version {old}; to finalize"
+    );
+    let mut parts = vec![note(&text, ActionKind::FinalizeUpgrade.on(name))];
+    parts.extend(pending.can_return.then(|| note("to undo", ActionKind::UndoUpgrade.on(name))));
+    Some(Message::join(&parts, "; "))
 }
 
 fn overdue(cluster: &Cluster, now: Time) -> Option<String> {
     let at = cluster.expires_at().filter(|at| cluster.protected && *at <= now)?;
     Some(format!(
-        "this copy expired at {at}, and will be deleted as soon as its termination protection is turned off"
+        "this copy expired at {at}, and will be deleted as soon as its termination protection is \
+         turned off"
     ))
 }
 

@@ -6,7 +6,7 @@ use mainstay_drivers::{
     ssh::{MachineEtcd, MachineInspection, SshPublicKey},
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, Secret, build,
+    ActionKind, Error, ErrorCode, Message, Result, Secret, build,
     cluster::Cluster,
     fleet::{AGENT_PORT, Host, TUNNEL_PORT, is_public},
     leader::etcd_version_problem,
@@ -29,7 +29,8 @@ const MAX_CLOCK_SECONDS: u64 = 60;
 
 /// An error unless this program can be installed on the machine, and run there.
 pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
-    let by_hand = "install Mainstay there yourself, and use `mainstay host token`";
+    let token = ActionKind::CreateHostToken.action();
+    let by_hand = format!("install Mainstay there yourself, and use {token}");
     let why = match &facts.glibc {
         _ if facts.architecture != architecture => {
             format!(
@@ -39,22 +40,25 @@ pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
         }
         None => "it does not have the GNU C library; use Debian 12, Ubuntu 22.04 or later".into(),
         Some(glibc) if build::compare_versions(glibc, OLDEST_GLIBC).is_lt() => {
-            format!("its C library is older than {OLDEST_GLIBC}; use Debian 12, Ubuntu 22.04 or later")
+            format!(
+                "its C library is older than {OLDEST_GLIBC}; use Debian 12, Ubuntu 22.04 or later"
+            )
         }
         _ if !facts.has_systemd => format!("it does not run systemd; {by_hand}"),
         _ if facts.clock_skew_seconds.unsigned_abs() > MAX_CLOCK_SECONDS => format!(
-            "its clock differs from the first host's by {} s; run `timedatectl set-ntp true` on both",
+            "its clock differs from the first host's by {} s; run `timedatectl set-ntp true` on \
+             both",
             facts.clock_skew_seconds.unsigned_abs()
         ),
         _ if facts.is_packaged && !facts.has_same_binary => {
-            "it has another version of Mainstay as a package; install the first host's version there with apt".into()
+            "it has another version of Mainstay as a package; install the first host's version \
+             there with apt"
+                .into()
         }
         _ => return Ok(()),
     };
-    Err(Error::conflict(
-        ErrorCode::MachineUnfit,
-        format!("Mainstay cannot be installed on this machine: {why}"),
-    ))
+    let sentence = format!("Mainstay cannot be installed on this machine: {why}");
+    Err(Error::conflict(ErrorCode::MachineUnfit, Message::quoting(sentence, &[token])))
 }
 
 /// An error unless the machine has, or will get, an etcd that failover can rely on. An installed
@@ -72,10 +76,12 @@ pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
             .map(|flaw| format!("its package of {flaw}: {by_build}")),
     };
     let Some(why) = why else { return Ok(()) };
+    let no_etcd = ActionKind::OptionNoEtcd.action();
     let message = format!(
-        "this machine cannot run etcd, which failover needs: {why}, or do without it with --no-etcd"
+        "this machine cannot run etcd, which failover needs: {why}, or do without it with {}",
+        no_etcd.command
     );
-    Err(Error::conflict(ErrorCode::MachineUnfit, message))
+    Err(Error::conflict(ErrorCode::MachineUnfit, message).with_action(no_etcd))
 }
 
 /// The address that a machine announces, if it is reached at `reached`. `None`: the one from which

@@ -1,7 +1,7 @@
 //! Recent events of a cluster.
 
 use mainstay_model::{
-    AuditEntry, Time,
+    AuditEntry, Message, Time,
     alert::Alert,
     error::sanitize,
     output::{DatabaseSet, DbUserChange, DbUserSet, ExtensionSet},
@@ -20,7 +20,7 @@ pub struct Event {
     pub status: String,
     /// The duration of an operation that has ended.
     pub seconds: Option<f64>,
-    pub sentence: String,
+    pub sentence: Message,
 }
 
 /// The action in the audit log.
@@ -60,8 +60,8 @@ fn of_operation(o: &OperationView) -> Event {
     };
     let sentence = o
         .failure_message()
-        .or_else(|| named_result(o))
-        .unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)));
+        .or_else(|| named_result(o).map(Message::from))
+        .unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)).into());
     Event {
         at: o.finished_at.unwrap_or(o.created_at),
         noun: "operation",
@@ -108,11 +108,10 @@ fn of_alert(a: &Alert) -> impl Iterator<Item = Event> {
         Event { at, noun: "alert", kind, status: status.into(), seconds: None, sentence }
     };
     let is_over = a.cleared_at.is_some();
-    let raised =
-        event(a.raised_at, if is_over { "raised" } else { "open" }, a.condition.sentence.clone());
-    let cleared = a
-        .cleared_at
-        .map(|at| event(at, "cleared", format!("alert resolved: {}", a.condition.sentence)));
+    let raised = event(a.raised_at, if is_over { "raised" } else { "open" }, a.condition.message());
+    let cleared = a.cleared_at.map(|at| {
+        event(at, "cleared", Message::join(&["alert resolved".into(), a.condition.message()], ": "))
+    });
     std::iter::once(raised).chain(cleared)
 }
 
@@ -220,7 +219,7 @@ mod tests {
             std::slice::from_ref(&crash),
             10,
         );
-        let said: Vec<&str> = all.iter().map(|e| e.sentence.as_str()).collect();
+        let said: Vec<&str> = all.iter().map(|e| e.sentence.text.as_str()).collect();
         assert_eq!(
             said,
             [

@@ -39,9 +39,11 @@ pub fn expiring(
         cluster_name: None,
         clusters: vec![],
         sentence: format!(
-            "the HTTPS certificate of Mainstay {ends} at {until}; browsers and the command line do not connect with an expired \
-             certificate. To renew it, {way_out} (`mainstay down`, then `mainstay up`); the databases keep running"
+            "the HTTPS certificate of Mainstay {ends} at {until}; browsers and the command line \
+             do not connect with an expired certificate. To renew it, {way_out} (`mainstay down`, \
+             then `mainstay up`); the databases keep running"
         ),
+        actions: vec![],
     })
 }
 

@@ -2,7 +2,10 @@
 //! has found one or cannot end. Damage that a backup finds is an alert of the cluster.
 
 use crate::monitoring::health::{ClusterHealth, NodeHealth};
-use mainstay_model::alert::{Alert, AlertCondition, AlertKind};
+use mainstay_model::{
+    ActionKind, Message,
+    alert::{Alert, AlertCondition, AlertKind},
+};
 
 /// Whether [`conditions`] decides about this alert.
 pub fn decides(condition: &AlertCondition) -> bool {
@@ -39,50 +42,62 @@ fn without_reference(health: &ClusterHealth, node: &NodeHealth) -> Option<AlertC
     let is_primary = health.cluster.primary_of(&node.id) == Some(&node.id);
     (is_primary && node.unverified.as_ref()?.lacks_reference).then(|| {
         let sentence = format!(
-            "the data of node {} of cluster {} comes from a rewind, and no verified node is left to compare it with. Its checksums \
-             are right, but a page that the disk has emptied or a change that is missing in the WAL cannot be found. Restore a \
-             backup from before the rewind, or acknowledge this alert to accept the data as verified",
+            "the data of node {} of cluster {} comes from a rewind, and no verified node is left \
+             to compare it with. Its checksums are right, but a page that the disk has emptied or \
+             a change that is missing in the WAL cannot be found. Restore a backup from before the \
+             rewind, or acknowledge this alert to accept the data as verified",
             node.name, health.cluster.name
         );
         AlertCondition::for_node(&health.cluster, node, AlertKind::DataUnverified, sentence)
     })
 }
 
-fn after_rewind(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> String {
+fn after_rewind(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let advice = if health.cluster.primary_of(&node.node.id) == Some(&node.node.id) {
-        "It is the primary: promote a verified replica with `mainstay node promote`, or restore a backup"
+        let promote = ActionKind::PromoteNode.on(cluster).without_names();
+        let advice = format!(
+            "It is the primary: promote a verified replica with {promote}, or restore a backup"
+        );
+        Message::new(advice, [promote])
     } else {
-        "It serves no reads, and gets a full copy if its disk has room for one"
+        "It serves no reads, and gets a full copy if its disk has room for one".into()
     };
-    format!(
-        "the verification after a rewind has found damage on node {name} of cluster {cluster}: {damage}. {advice}. Check the disk and \
-         the memory of the host, and acknowledge this alert"
-    )
+    let sentence = format!(
+        "the verification after a rewind has found damage on node {name} of cluster {cluster}: \
+         {damage}. {advice}. Check the disk and the memory of the host, and acknowledge this alert"
+    );
+    Message::new(sentence, advice.actions)
 }
 
-fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> String {
+fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
-    let resync =
-        format!("rebuild this node with `mainstay cluster resync {cluster} --node {name}`");
+    let resync = ActionKind::Resync.on(cluster).target(name);
+    let rebuild = format!("rebuild this node with {resync}");
     let advice = if health.nodes.len() == 1 {
         "Restore the last good backup as a new cluster, and copy the damaged table from there"
             .into()
     } else if health.cluster.primary_of(&node.node.id) == Some(&node.node.id)
         && !health.cluster.is_multi_primary()
     {
-        format!(
-            "A replica has its own pages, so do not rebuild one now: promote one with `mainstay node promote`, then {resync}"
-        )
+        let promote = ActionKind::PromoteNode.on(cluster).without_names();
+        let advice = format!(
+            "A replica has its own pages, so do not rebuild one now: promote one with \
+             {promote}, then {rebuild}"
+        );
+        Message::new(advice, [promote, resync])
     } else {
-        format!("The other nodes have their own pages, so {resync}")
+        Message::new(format!("The other nodes have their own pages, so {rebuild}"), [resync])
     };
-    format!(
-        "node {name} of cluster {cluster} has read a damaged page in {damage}; `mainstay node logs {cluster} {name}` has the details. \
-         {advice}. Check the disk and the memory of the host, and acknowledge this alert: it then ends an hour after the last such read"
-    )
+    let logs = ActionKind::ShowLogs.on(cluster).target(name);
+    let sentence = format!(
+        "node {name} of cluster {cluster} has read a damaged page in {damage}; {logs} has the \
+         details. {advice}. Check the disk and the memory of the host, and acknowledge this alert: \
+         it then ends an hour after the last such read"
+    );
+    Message::new(sentence, [logs]).with_actions(advice.actions)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Alerts about disks that fill up.
 
 use mainstay_model::{
-    ClusterId, ProjectId,
+    ActionKind, ClusterId, Message, ProjectId,
     alert::{AlertCondition, AlertKind},
     amount,
     threshold::{Threshold, Thresholds},
@@ -90,7 +90,8 @@ fn way_out(disk: &DiskStatus) -> String {
     let reserve = match disk.reserve_bytes {
         0 => String::new(),
         kept => format!(
-            "`mainstay disk release` frees {} of reserved space; then ",
+            "{} frees {} of reserved space; then ",
+            ActionKind::ReleaseDiskReserve.action(),
             amount::approximate_size(kept)
         ),
     };
@@ -155,14 +156,20 @@ fn condition(
             tenant.second,
             way_out(&usage.disk)
         ),
-        _ if is_forecast => format!(
-            "the disk {path} has grown for hours{left}; `mainstay disk list` shows what uses the space. {there}"
-        ),
+        _ if is_forecast => {
+            format!(
+                "the disk {path} has grown for hours{left}; `mainstay disk list` shows what uses \
+                 the space. {there}"
+            )
+        }
         _ => format!(
-            "the disk {path} is more than {} % full{left}; `mainstay disk list` shows what uses the space. {there}",
+            "the disk {path} is more than {} % full{left}; `mainstay disk list` shows what uses \
+             the space. {there}",
             tenant.first
         ),
     };
+    let Message { text: sentence, actions, .. } =
+        Message::quoting(sentence, &[ActionKind::ReleaseDiskReserve.action()]);
     AlertCondition {
         project: tenant.project.clone(),
         kind,
@@ -173,6 +180,7 @@ fn condition(
         cluster_name: None,
         clusters: tenant.clusters.iter().map(|(id, _)| id.clone()).collect(),
         sentence,
+        actions,
     }
 }
 

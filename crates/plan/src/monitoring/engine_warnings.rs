@@ -41,6 +41,20 @@ pub fn status<'a>(
     (status, (!sentences.is_empty()).then(|| sentences.join("; ")))
 }
 
+/// The kinds of the alerts that repeat the reason of [`status`]. Empty if a warning has no alert.
+pub fn alert_kinds<'a>(
+    nodes: impl Iterator<Item = &'a NodeObservation>,
+    now: Time,
+) -> Vec<AlertKind> {
+    let alert_kind = |warning| match warning {
+        EngineWarningKind::TooFewCopies => Some(AlertKind::TooFewCopies),
+        EngineWarningKind::LoginRefused => Some(AlertKind::LoginRefused),
+        EngineWarningKind::KnownPassword => Some(AlertKind::KnownPassword),
+        EngineWarningKind::Other => None,
+    };
+    by_kind(nodes, now).into_keys().map(alert_kind).collect::<Option<_>>().unwrap_or_default()
+}
+
 /// One alert of the cluster for each kind of warning that lasts. While it cannot be judged, an open
 /// alert stays and no new one is raised.
 pub fn conditions(
@@ -114,8 +128,11 @@ mod tests {
     use mainstay_model::health::{EngineWarning, HealthReport};
 
     fn reporting(role: NodeRole, kinds: &[EngineWarningKind]) -> NodeHealth {
-        let warning =
-            |kind: &EngineWarningKind| EngineWarning { kind: *kind, sentence: format!("{kind:?}") };
+        let warning = |kind: &EngineWarningKind| EngineWarning {
+            kind: *kind,
+            sentence: format!("{kind:?}"),
+            actions: vec![],
+        };
         let report = HealthReport {
             warnings: kinds.iter().map(warning).collect(),
             ..HealthReport::default()

@@ -6,7 +6,7 @@ use crate::{
     nodes::better_copy,
 };
 use mainstay_model::{
-    ClusterId, ProjectId, Time,
+    ActionKind, ClusterId, Message, ProjectId, Time,
     alert::{Alert, AlertCondition, AlertKind},
     cluster::{Cluster, DesiredState},
     fleet::Host,
@@ -87,10 +87,13 @@ pub fn nodes_slow(
             open.iter().find(|a| a.condition.is_about(kind, node.id.as_str())).map(|a| a.raised_at);
         let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
         pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
+        let metrics = ActionKind::ShowMetrics.on(cluster);
+        let logs = ActionKind::ShowLogs.on(cluster).target(name);
         let sentence = format!(
-            "node {name} of cluster {cluster} responds slowly, but it is running and serves clients. Check the load of its host, \
-             `mainstay node metrics {cluster}` and `mainstay node logs {cluster} {name}`"
+            "node {name} of cluster {cluster} responds slowly, but it is running and serves \
+             clients. Check the load of its host, {metrics} and {logs}"
         );
+        let sentence = Message::new(sentence, [metrics, logs]);
         let of_cluster = AlertCondition::for_cluster(&health.cluster, kind, sentence);
         Some(AlertCondition {
             object_kind: "node".into(),
@@ -134,6 +137,7 @@ pub fn host_unreachable(
             raised,
             now,
         )?;
+        let show = ActionKind::ShowHost.target(&host.name);
         Some(AlertCondition {
             project: project.clone(),
             kind,
@@ -148,9 +152,10 @@ pub fn host_unreachable(
                 .map(|c| c.id.clone())
                 .collect(),
             sentence: format!(
-                "host {0} does not answer, so the state of its nodes is unknown; see `mainstay host show {0}`",
+                "host {} does not answer, so the state of its nodes is unknown; see {show}",
                 host.name
             ),
+            actions: vec![show],
         })
     };
     projects.into_iter().filter_map(one).collect()
@@ -158,7 +163,7 @@ pub fn host_unreachable(
 
 pub fn etcd_unwell(
     is_unwell: bool,
-    sentence: String,
+    sentence: Message,
     project: &ProjectId,
     (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
 ) -> Option<AlertCondition> {
@@ -172,7 +177,8 @@ pub fn etcd_unwell(
         told.map(|a| a.raised_at),
         now,
     )?;
-    let sentence = told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.sentence.clone());
+    let Message { text: sentence, actions, .. } =
+        told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.message());
     let object_kind = "coordination".into();
     let object = etcd.clone();
     let clusters = vec![];
@@ -186,13 +192,14 @@ pub fn etcd_unwell(
         cluster_name: None,
         clusters,
         sentence,
+        actions,
     })
 }
 
 /// `why` is set while it is so.
 pub fn writes_blocked(
     cluster: &Cluster,
-    why: Option<&String>,
+    why: Option<&Message>,
     (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
 ) -> Option<AlertCondition> {
     let kind = AlertKind::WritesBlocked;
@@ -208,7 +215,7 @@ pub fn writes_blocked(
     Some(AlertCondition::for_cluster(
         cluster,
         kind,
-        why.or(told.map(|a| &a.condition.sentence))?.clone(),
+        why.cloned().or_else(|| told.map(|a| a.condition.message()))?,
     ))
 }
 
@@ -317,26 +324,31 @@ fn down(
         NodeRole::Primary if health.cluster.is_sharded() => "the only node of a shard",
         NodeRole::Primary => "the only node",
     };
+    let logs = ActionKind::ShowLogs.on(cluster).target(name);
+    let repair = remedy::repair_hint(cluster.as_str());
     let details = match better_copy::is_writable_replica(node.role, &node.node, &node.seen) {
         true => better_copy::how_to_save_writes(name),
-        false => format!("for details, run `mainstay node logs {cluster} {name}`"),
+        false => format!("for details, run {logs}"),
     };
     let sentence = if health.cluster.setup.attached {
         format!(
-            "the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs"
+            "the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on \
+             the machines where it runs"
         )
     } else if let Some((replica, _)) = fed {
         format!(
-            "Mainstay has had no answer from node {name}, the primary of cluster {cluster}, since {since}: {why}. It still feeds {}, so it \
-             is running and may take writes. Check the load of its host, and the network between that and the first host",
+            "Mainstay has had no answer from node {name}, the primary of cluster {cluster}, since \
+             {since}: {why}. It still feeds {}, so it is running and may take writes. Check the \
+             load of its host, and the network between that and the first host",
             replica.name
         )
     } else {
         format!(
-            "node {name}, {what} of cluster {cluster}, has been down since {since}: {why}; {details}. {}",
-            remedy::repair_hint(cluster.as_str())
+            "node {name}, {what} of cluster {cluster}, has been down since {since}: {why}; \
+             {details}. {repair}"
         )
     };
+    let sentence = Message::quoting(sentence, &[logs]).with_quoted(&repair.actions);
     AlertCondition {
         object_kind: "node".into(),
         object: node.node.id.to_string(),
@@ -362,6 +374,8 @@ fn undecided(o: &OperationView) -> Option<AlertCondition> {
         .unwrap_or_default();
     let kind = mainstay_model::text::operation_title(&o.kind);
     let cluster = o.cluster_key.as_deref().and_then(ClusterId::parse);
+    let Message { text: sentence, actions, .. } =
+        Message::join(&[o.failure_message()?, mainstay_operations::stuck_hint(&o.id)], "; ");
     Some(AlertCondition {
         project: ProjectId::parse(o.project.as_deref()?)?,
         kind: AlertKind::OperationStuck,
@@ -371,7 +385,8 @@ fn undecided(o: &OperationView) -> Option<AlertCondition> {
         cluster_name: o.cluster.clone().filter(|_| cluster.is_some()),
         cluster,
         clusters: vec![],
-        sentence: format!("{}; {}", o.failure_message()?, mainstay_operations::stuck_hint(&o.id)),
+        sentence,
+        actions,
     })
 }
 

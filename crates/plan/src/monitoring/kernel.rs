@@ -5,7 +5,7 @@ use crate::monitoring::{
     health::{ClusterHealth, NodeHealth},
 };
 use mainstay_model::{
-    Time,
+    ActionKind, Message, Time,
     alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
     kernel::{KernelReport, MemoryKill},
@@ -54,32 +54,41 @@ fn problem(
     node: &NodeHealth,
     report: &KernelReport,
     now: Time,
-) -> Option<String> {
+) -> Option<Message> {
     let name = &node.node.name;
     match kind {
         AlertKind::FirewallRulesMissing => report.firewall_problem.as_ref().map(|why| {
             format!(
-                "the firewall rules for the ports of node {name} could not be set, so all programs on its host may be able to connect to \
-                 these ports: {why}. Check that `nft list tables` works as root on that host; Mainstay keeps trying"
+                "the firewall rules for the ports of node {name} could not be set, so all \
+                 programs on its host may be able to connect to these ports: {why}. Check that \
+                 `nft list tables` works as root on that host; Mainstay keeps trying"
             )
+            .into()
         }),
         AlertKind::LimitsMissing => report.limits_problem.as_ref().map(|why| {
             format!(
-                "the limits of node {name} could not be set, so the node may use more processors and memory than its plan has: {why}. \
-                 Check that root can write to /sys/fs/cgroup on its host; Mainstay keeps trying"
+                "the limits of node {name} could not be set, so the node may use more processors \
+                 and memory than its plan has: {why}. Check that root can write to /sys/fs/cgroup \
+                 on its host; Mainstay keeps trying"
             )
+            .into()
         }),
         _ => {
             let limit = cluster.setup.plan_for_node(&node.node.id).map(|size| size.memory_bytes);
             // A resize ends the alert.
-            let counts = |kill: &&MemoryKill| kill.at > now.plus_days(-1) && (kill.limit_bytes.is_none() || kill.limit_bytes == limit);
+            let counts = |kill: &&MemoryKill| {
+                kill.at > now.plus_days(-1)
+                    && (kill.limit_bytes.is_none() || kill.limit_bytes == limit)
+            };
             let kills: Vec<&MemoryKill> = report.memory_kills.iter().filter(counts).collect();
             let [.., _, last] = kills.as_slice() else { return None };
-            Some(format!(
-                "the kernel has killed processes of node {name} more than once within 24 hours, because {}; {}",
-                last.cause(),
-                advice(cluster, last)
-            ))
+            let advice = advice(cluster, last);
+            let sentence = format!(
+                "the kernel has killed processes of node {name} more than once within 24 hours, \
+                 because {}; {advice}",
+                last.cause()
+            );
+            Some(Message::new(sentence, advice.actions))
         }
     }
 }
@@ -95,14 +104,15 @@ pub fn last_kill(cluster: &Cluster, node: &NodeHealth) -> Option<Crash> {
     Some(Crash { at: kill.at, detail, is_noticed_late: false })
 }
 
-fn advice(cluster: &Cluster, kill: &MemoryKill) -> String {
-    match kill.limit_bytes {
-        Some(_) => format!(
-            "give it more memory with `mainstay cluster resize {}`, or lower its load",
-            cluster.name
-        ),
-        None => "free memory on that host, or move a node away with `mainstay node move`".into(),
+fn advice(cluster: &Cluster, kill: &MemoryKill) -> Message {
+    if kill.limit_bytes.is_some() {
+        let resize = ActionKind::ResizeCluster.on(&cluster.name);
+        let advice = format!("give it more memory with {resize}, or lower its load");
+        return Message::new(advice, [resize]);
     }
+    let move_node = ActionKind::MoveNode.on(&cluster.name).without_names();
+    let advice = format!("free memory on that host, or move a node away with {move_node}");
+    Message::new(advice, [move_node])
 }
 
 #[cfg(test)]

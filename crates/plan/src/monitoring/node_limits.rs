@@ -43,6 +43,14 @@ pub fn refusal(node_name: &str, seen: &NodeObservation) -> Option<String> {
     Some(format!("{node_name} {}: {}", limit.effect.present_tense(), limit.reason()))
 }
 
+/// The kind of the alert that reports the node's [`refusal`].
+pub fn refusal_kind(seen: &NodeObservation) -> Option<AlertKind> {
+    if seen.write_refusal().is_some() {
+        return Some(AlertKind::WritesBlocked);
+    }
+    seen.health.all_limits().any(NodeLimit::refuses_clients).then_some(AlertKind::LimitReached)
+}
+
 /// One alert for each limit of each node. An open alert stays while its limit cannot be measured.
 pub fn conditions(
     health: &ClusterHealth,

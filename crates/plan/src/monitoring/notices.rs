@@ -318,6 +318,7 @@ mod tests {
             lock: None,
             expires_at: None,
             deleting_until: None,
+            error_actions: vec![],
         };
         let text = serde_json::json!({
             "id": BackupId::new(), "project": mainstay_model::ProjectId::new(), "cluster": mainstay_model::ClusterId::new(),

@@ -6,7 +6,7 @@ use crate::monitoring::{
     health::{ClusterHealth, NodeHealth},
 };
 use mainstay_model::{
-    Time,
+    ActionKind, Message, Time,
     alert::{Alert, AlertCondition, AlertKind},
     cluster::DesiredState,
     health::{HealthReport, LockHolder, SlowSession},
@@ -67,7 +67,7 @@ fn problem(
     node: &NodeHealth,
     report: &HealthReport,
     held: &Thresholds,
-) -> Option<String> {
+) -> Option<Message> {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let beyond = |slow: Option<SlowSession>, threshold: Threshold| {
@@ -76,55 +76,83 @@ fn problem(
             .map(|slow| (slow, pluralize(minutes, "minute")))
     };
     match kind {
-        AlertKind::LongTransaction => beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(slow, time)| {
-            let is_waiting = report.longest_lock_wait.is_some_and(|waiting| waiting.session == slow.session);
-            format!(
-                "session {} on node {name} of cluster {cluster} has had a transaction open for more than {time}, so it keeps its locks \
-                 and old row versions pile up. {}",
-                slow.session,
-                advice(cluster.as_str(), slow, is_waiting)
-            )
-        }),
-        AlertKind::LongLockWait => beyond(report.longest_lock_wait, Threshold::LockWaitMinutes).map(|(slow, time)| {
-            let advice = advice(cluster.as_str(), slow, true);
-            format!("session {} on node {name} of cluster {cluster} has waited for a lock for more than {time}. {advice}", slow.session)
-        }),
+        AlertKind::LongTransaction => {
+            beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(slow, time)| {
+                let is_waiting =
+                    report.longest_lock_wait.is_some_and(|waiting| waiting.session == slow.session);
+                let advice = advice(cluster.as_str(), slow, is_waiting);
+                let sentence = format!(
+                    "session {} on node {name} of cluster {cluster} has had a transaction open \
+                     for more than {time}, so it keeps its locks and old row versions pile up. \
+                     {advice}",
+                    slow.session
+                );
+                Message::new(sentence, advice.actions)
+            })
+        }
+        AlertKind::LongLockWait => beyond(report.longest_lock_wait, Threshold::LockWaitMinutes)
+            .map(|(slow, time)| {
+                let advice = advice(cluster.as_str(), slow, true);
+                let sentence = format!(
+                    "session {} on node {name} of cluster {cluster} has waited for a lock for \
+                     more than {time}. {advice}",
+                    slow.session
+                );
+                Message::new(sentence, advice.actions)
+            }),
         _ => {
             // A replica repeats the prepared transactions of its primary.
             let minutes = held.get_or_default(Threshold::PreparedMinutes);
-            let old = report.prepared.iter().find(|prepared| node.role == NodeRole::Primary && prepared.seconds >= Some(minutes * 60))?;
-            let database = old.database.as_ref().map(|database| format!(" in database {database}")).unwrap_or_default();
-            Some(format!(
-                "the transaction {} on node {name} of cluster {cluster} was prepared more than {} ago, and keeps its locks. Ask its \
-                 coordinator how it should end; to roll it back, run `{}`{database}",
+            let old = report.prepared.iter().find(|prepared| {
+                node.role == NodeRole::Primary && prepared.seconds >= Some(minutes * 60)
+            })?;
+            let database = old
+                .database
+                .as_ref()
+                .map(|database| format!(" in database {database}"))
+                .unwrap_or_default();
+            let sentence = format!(
+                "the transaction {} on node {name} of cluster {cluster} was prepared more than {} \
+                 ago, and keeps its locks. Ask its coordinator how it should end; to roll it back, \
+                 run `{}`{database}",
                 old.name,
                 pluralize(minutes, "minute"),
                 old.rollback
-            ))
+            );
+            Some(sentence.into())
         }
     }
 }
 
 /// Ending a session that only waits frees nothing for the others in the queue.
-fn advice(cluster: &str, slow: SlowSession, is_waiting: bool) -> String {
-    let activity = format!("mainstay cluster activity {cluster}");
+fn advice(cluster: &str, slow: SlowSession, is_waiting: bool) -> Message {
+    let activity = ActionKind::ShowActivity.on(cluster);
+    let terminate = |session: u64| ActionKind::TerminateSession.on(cluster).target(session);
     match slow.lock_holder {
-        Some(LockHolder::Session(holder)) => format!(
-            "It waits for session {holder}, which holds the lock. See that session with `{activity}`, and end it with `{activity} \
-             --terminate {holder}`"
-        ),
+        Some(LockHolder::Session(holder)) => {
+            let end = terminate(holder);
+            let advice = format!(
+                "It waits for session {holder}, which holds the lock. See that session with \
+                 {activity}, and end it with {end}"
+            );
+            Message::new(advice, [activity, end])
+        }
         Some(LockHolder::PreparedTransaction) => {
-            format!(
-                "It waits for a prepared transaction, which holds the lock. See that transaction with `{activity}`"
-            )
+            let advice = format!(
+                "It waits for a prepared transaction, which holds the lock. See that \
+                 transaction with {activity}"
+            );
+            Message::new(advice, [activity])
         }
         None if is_waiting => {
-            format!("`{activity}` shows what blocks it, and `--terminate` ends a session")
+            let end = ActionKind::OptionTerminate.on(cluster);
+            let advice = format!("{activity} shows what blocks it, and {end} ends a session");
+            Message::new(advice, [activity, end])
         }
-        None => format!(
-            "See it with `{activity}`, and end it with `{activity} --terminate {}`",
-            slow.session
-        ),
+        None => {
+            let end = terminate(slow.session);
+            Message::new(format!("See it with {activity}, and end it with {end}"), [activity, end])
+        }
     }
 }
 

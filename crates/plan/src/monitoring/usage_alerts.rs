@@ -8,7 +8,7 @@ use crate::{
     nodes::stopped_replicas,
 };
 use mainstay_model::{
-    ProjectId, Time,
+    ActionKind, Message, ProjectId, Time,
     alert::{Alert, AlertCondition, AlertKind},
     amount,
     cluster::{Cluster, DesiredState},
@@ -83,10 +83,12 @@ pub fn machine(
             else {
                 continue;
             };
+            let metrics = ActionKind::ShowMetrics.action();
             let sentence = format!(
-                "{what} above {percent} % on host {name} since {since}; `mainstay node metrics` shows the use of \
-                 each node. Move load to another host, or add resources"
+                "{what} above {percent} % on host {name} since {since}; {metrics} shows the \
+                 use of each node. Move load to another host, or add resources"
             );
+            let sentence = Message::new(sentence, [metrics]);
             all.push(told.map_or_else(
                 || of_machine(project, kind, name, object, &own, sentence),
                 |a| a.condition.clone(),
@@ -102,7 +104,7 @@ fn of_machine(
     name: &str,
     object: String,
     clusters: &[&Held<'_>],
-    sentence: String,
+    message: Message,
 ) -> AlertCondition {
     AlertCondition {
         project: project.clone(),
@@ -113,7 +115,8 @@ fn of_machine(
         cluster: None,
         cluster_name: None,
         clusters: clusters.iter().map(|(health, _)| health.cluster.id.clone()).collect(),
-        sentence,
+        sentence: message.text,
+        actions: message.actions,
     }
 }
 
@@ -191,17 +194,19 @@ fn ahead(cluster: &Cluster, node: &NodeHealth) -> AlertCondition {
     let sentence = format!(
         "the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}"
     );
+    let sentence = Message::new(sentence, hint.actions);
     AlertCondition::for_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
 fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> AlertCondition {
     let cluster_name = &cluster.name;
     let name = &node.node.name;
+    let hint = mainstay_model::remedy::repair_hint(cluster_name.as_str());
     let sentence = format!(
-        "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. Its data is old, so the read-only \
-         endpoint sends it no clients; {}",
-        mainstay_model::remedy::repair_hint(cluster_name.as_str())
+        "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. \
+         Its data is old, so the read-only endpoint sends it no clients; {hint}"
     );
+    let sentence = Message::new(sentence, hint.actions);
     AlertCondition::for_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
@@ -214,12 +219,14 @@ fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) 
     };
     let name = &cluster.name;
     let node = &node.node;
+    let list = ActionKind::ShowNodes.on(name);
+    let hint = mainstay_model::remedy::repair_hint(name.as_str());
     let sentence = format!(
-        "the replica {} of cluster {name} {how} since {since}: promoting it now would lose data. `mainstay node list {name}` shows how \
-         far it is behind, and {}",
-        node.name,
-        mainstay_model::remedy::repair_hint(name.as_str())
+        "the replica {} of cluster {name} {how} since {since}: promoting it now would lose \
+         data. {list} shows how far it is behind, and {hint}",
+        node.name
     );
+    let sentence = Message::new(sentence, [list]).with_actions(hint.actions);
     AlertCondition {
         object_kind: "node".into(),
         object: node.id.to_string(),

@@ -4,15 +4,11 @@ pub use mainstay_model::output::{DataLoss, apply_error_message};
 
 use crate::clusters::status::STALE_SECONDS;
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Result, Time,
+    ActionKind, Error, ErrorCode, NodeId, Result, Time,
     cluster::Cluster,
     node::{EngineState, Node, NodeObservation, NodeRole, WalPosition},
 };
 use std::cmp::Reverse;
-
-/// What to do if data may be lost.
-const ANYWAY: &str =
-    "; use --allow-data-loss to promote it anyway (you see the possible data loss first)";
 
 /// Whether the error of [`may_promote`] is only about data loss, so that [`may_force`] may ignore
 /// it.
@@ -36,6 +32,14 @@ pub fn may_promote(
     let refuse = |code: ErrorCode, why: String| {
         Err(Error::conflict(code, format!("{name} cannot be promoted: {why}")))
     };
+    let refuse_loss = |code: ErrorCode, why: String| {
+        let anyway = ActionKind::OptionPromoteWithDataLoss.target(name);
+        let why = format!(
+            "{why}; use {} to promote it anyway (you see the possible data loss first)",
+            anyway.command
+        );
+        refuse(code, why).map_err(|e: Error| e.with_action(anyway))
+    };
     if candidate.state != EngineState::Ready {
         return refuse(
             ErrorCode::CandidateUnhealthy,
@@ -49,28 +53,26 @@ pub fn may_promote(
         );
     }
     if let Some(error) = &candidate.apply_error {
-        return refuse(
-            ErrorCode::CandidateDisconnected,
-            format!("{}{ANYWAY}", apply_error_message(error)),
-        );
+        return refuse_loss(ErrorCode::CandidateDisconnected, apply_error_message(error));
     }
     if primary.state != EngineState::Ready {
         let why = format!(
-            "the primary does not answer{}, so it is unknown how many recent writes this replica is missing{ANYWAY}",
+            "the primary does not answer{}, so it is unknown how many recent writes this replica \
+             is missing",
             detail(primary)
         );
-        return refuse(ErrorCode::PrimaryUnreachable, why);
+        return refuse_loss(ErrorCode::PrimaryUnreachable, why);
     }
     if candidate.link_up != Some(true) {
-        return refuse(
+        return refuse_loss(
             ErrorCode::CandidateDisconnected,
-            format!("it is not connected to the primary{ANYWAY}"),
+            "it is not connected to the primary".into(),
         );
     }
     let (Some(theirs), Some(ours)) = (&candidate.position, &primary.position) else {
-        return refuse(
+        return refuse_loss(
             ErrorCode::PositionUnknown,
-            format!("its replication position is unknown{ANYWAY}"),
+            "its replication position is unknown".into(),
         );
     };
     match theirs.bytes_behind(ours) {
@@ -81,9 +83,9 @@ pub fn may_promote(
                 theirs.history, ours.history
             ),
         ),
-        Some(lag) if lag > max_lag => refuse(
+        Some(lag) if lag > max_lag => refuse_loss(
             ErrorCode::CandidateBehind,
-            format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"),
+            format!("it is {lag} bytes behind the primary; {max_lag} are allowed"),
         ),
         Some(lag) => Ok(lag),
     }

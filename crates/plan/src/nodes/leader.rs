@@ -2,7 +2,7 @@
 //! the status shown to users.
 
 use mainstay_model::{
-    HostId, NodeId, Time,
+    ActionKind, HostId, Message, NodeId, Time,
     cluster::{Cluster, DesiredState},
     fleet::Host,
     leader::{FailoverTimings, LeaderPhase, LeaderRecord, ReplacedPrimary, ReplicationMode},
@@ -42,21 +42,25 @@ pub fn spans_hosts<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> bool {
 }
 
 /// Why the agents do not look after this cluster, if they do not.
-pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'static str> {
+pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<Message> {
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
-    Some(match primary {
+    let why = match primary {
         _ if !cluster.auto_failover => "automatic failover is turned off",
         _ if cluster.desired_state != DesiredState::Running => "the cluster is stopped",
         _ if cluster.phase.is_some() => "an operation is working on the cluster",
         _ if cluster.has_own_failover() => "its engine fails over by itself",
         Some(primary) if nodes.iter().any(|node| node.host != primary.host) => {
-            return (!has_etcd).then_some(NO_ETCD);
+            return (!has_etcd).then(|| about_etcd("it needs three hosts that have etcd"));
         }
         _ => "no replica with all data is on another host",
-    })
+    };
+    Some(why.into())
 }
 
-pub const NO_ETCD: &str = "it needs three hosts that have etcd; see `mainstay coordination show`";
+fn about_etcd(problem: &str) -> Message {
+    let show = ActionKind::ShowCoordination.action();
+    Message::new(format!("{problem}; see {show}"), [show])
+}
 
 /// What happens if the primary's host is lost now.
 #[derive(Debug, Clone, PartialEq)]
@@ -65,9 +69,9 @@ pub struct FailoverForecast {
     /// What the primary does now, if that is known.
     pub in_force: Option<ReplicationMode>,
     pub is_ready: bool,
-    pub sentence: String,
+    pub sentence: Message,
     /// For each node but the primary: its name, whether it can take over, and why.
-    pub nodes: Vec<(String, bool, String)>,
+    pub nodes: Vec<(String, bool, Message)>,
     /// The cluster accepts no writes, and `sentence` says why.
     pub is_blocked: bool,
     /// The one that is under way, or else the last one.
@@ -125,7 +129,7 @@ fn under_way(f: &LeaderFacts) -> Option<Takeover> {
 }
 
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
-fn blockage(f: &LeaderFacts) -> Option<String> {
+fn blockage(f: &LeaderFacts) -> Option<Message> {
     let key = f.key.filter(|key| !key.paused);
     let id = match key {
         Some(key) => (key.phase == LeaderPhase::Open).then_some(&key.last_primary)?,
@@ -144,17 +148,23 @@ fn blockage(f: &LeaderFacts) -> Option<String> {
             key.is_some_and(|key| key.candidates.contains(&node.id)) && !answers
         })
     {
-        return Some(format!(
-            "the primary of {name} was stopped, because it reaches neither etcd nor the hosts of all replicas. It starts by itself when one \
-             of these hosts is back; {}",
-            remedy::repair_hint(name.as_str())
-        ));
+        let hint = remedy::repair_hint(name.as_str());
+        let sentence = format!(
+            "the primary of {name} was stopped, because it reaches neither etcd nor the hosts \
+             of all replicas. It starts by itself when one of these hosts is back; {hint}"
+        );
+        return Some(Message::new(sentence, hint.actions));
     }
-    (key.map_or(f.replication, |key| key.replication) == ReplicationMode::Strict && !f.nodes.iter().any(can_confirm)).then(|| {
-        format!(
-            "writes are waiting, because no replica on another host can confirm them; add one with `mainstay node add {name}`, or run \
-             `mainstay cluster replication {name} sync`"
-        )
+    (key.map_or(f.replication, |key| key.replication) == ReplicationMode::Strict
+        && !f.nodes.iter().any(can_confirm))
+    .then(|| {
+        let add = ActionKind::AddNode.on(name);
+        let sync = ActionKind::UseSyncReplication.on(name);
+        let sentence = format!(
+            "writes are waiting, because no replica on another host can confirm them; add one \
+             with {add}, or run {sync}"
+        );
+        Message::new(sentence, [add, sync])
     })
 }
 
@@ -186,26 +196,26 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
         f.key.filter(|key| !key.paused),
     ) {
         (Some(why), _) => Some(why),
-        _ if f.etcd_answers == Some(false) => {
-            Some("etcd does not answer; see `mainstay coordination show`")
-        }
+        _ if f.etcd_answers == Some(false) => Some(about_etcd("etcd does not answer")),
         (_, None) => Some(
-            "failover is paused during an operation and for some seconds after it, or until the primary answers",
+            "failover is paused during an operation and for some seconds after it, or until \
+             the primary answers"
+                .into(),
         ),
         (_, Some(key)) if key.phase != LeaderPhase::Open => {
-            Some("a failover is under way, or waits for a host that does not answer")
+            Some("a failover is under way, or waits for a host that does not answer".into())
         }
         (_, Some(key))
             if !key.allows_takeover()
                 || key.candidates.iter().all(|candidate| f.broken.contains(candidate)) =>
         {
-            Some("no replica on another host is up to date")
+            Some("no replica on another host is up to date".into())
         }
         (_, Some(key))
             if silent(key) == key.candidates.len()
                 || key.candidate_has_all_writes && silent(key) > 0 =>
         {
-            Some("the host of a replica does not answer")
+            Some("the host of a replica does not answer".into())
         }
         _ => None,
     };
@@ -215,28 +225,33 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
         .find(|(node, _)| f.cluster.primary.as_ref() == Some(&node.id))
         .map(|(node, _)| &node.host);
     let one = |(node, answers): &(&Node, bool)| {
-        let why = match hindrance {
-            _ if node.is_fenced() => Some("it is fenced; rebuild it with `cluster resync`"),
-            _ if node.phase.is_some() => Some("it does not have all data yet"),
-            _ if Some(&node.host) == primary => Some("it is on the host of the primary"),
-            _ if !answers => Some("its host does not answer"),
-            _ if f.broken.contains(&node.id) => {
-                Some("it has stopped applying changes; rebuild it with `cluster resync`")
-            }
+        let rebuild = |problem: &str| {
+            let resync = ActionKind::Resync.on(&f.cluster.name).target(&node.name).short();
+            Some(Message::new(format!("{problem}; rebuild it with {resync}"), [resync]))
+        };
+        let why = match &hindrance {
+            _ if node.is_fenced() => rebuild("it is fenced"),
+            _ if node.phase.is_some() => Some("it does not have all data yet".into()),
+            _ if Some(&node.host) == primary => Some("it is on the host of the primary".into()),
+            _ if !answers => Some("its host does not answer".into()),
+            _ if f.broken.contains(&node.id) => rebuild("it has stopped applying changes"),
             None if f.key.is_some_and(|key| !key.candidates.contains(&node.id)) => {
-                Some("it is not connected to the primary, or is behind")
+                Some("it is not connected to the primary, or is behind".into())
             }
-            other => other,
+            other => other.clone(),
         };
         (
             node.name.clone(),
             why.is_none(),
-            why.unwrap_or("it is connected to the primary and on another host").to_string(),
+            why.unwrap_or_else(|| "it is connected to the primary and on another host".into()),
         )
     };
-    let sentence = match (hindrance, f.replication) {
+    let sentence = match (&hindrance, f.replication) {
         (Some(why), _) => {
-            format!("no replica takes over by itself if the host of the primary is lost: {why}")
+            let sentence = format!(
+                "no replica takes over by itself if the host of the primary is lost: {why}"
+            );
+            Message::new(sentence, why.actions.clone())
         }
         (None, ReplicationMode::Async) => {
             "a replica takes over if the host of the primary is lost; the last writes may be lost"

@@ -64,7 +64,7 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<WalPosition>)]) -> R
         }
     }
     let Some((first, newest)) = known.first().copied() else {
-        return refuse(format!("{cluster} has no node with complete data"));
+        return refuse(format!("cluster {cluster} has no node with complete data"));
     };
     if let Some((other, _)) = known.iter().find(|(_, position)| position.history != newest.history)
     {

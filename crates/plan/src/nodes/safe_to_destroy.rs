@@ -3,7 +3,7 @@
 
 use crate::nodes::better_copy;
 use mainstay_model::{
-    Error, ErrorCode, Result, Time,
+    ActionKind, Error, ErrorCode, Result, Time,
     node::{EngineState, Node, NodeObservation, NodeRole},
 };
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,9 @@ impl Coverage {
         } else {
             ErrorCode::CoverageUnknown
         };
-        Err(Error::conflict(code, risk).with_hint("to remove it anyway, use --allow-data-loss"))
+        let anyway = ActionKind::OptionRemoveWithDataLoss.target(node);
+        let hint = format!("to remove it anyway, use {}", anyway.command);
+        Err(Error::conflict(code, risk).with_hint(hint).with_action(anyway))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use mainstay_drivers::sharding::LargeKeys;
 use mainstay_model::{
-    Error, ErrorCode, HostId, NodeId, Result,
+    ActionKind, Error, ErrorCode, HostId, Message, NodeId, Result,
     amount::{approximate_size, parse_size},
     cluster::{Cluster, ClusterStatus},
     engine::RecommendedSetting,
@@ -91,8 +91,8 @@ pub fn status(
     cluster: &Cluster,
     looks: &Looks,
     is_resharding: bool,
-    (status, reason): (ClusterStatus, Option<String>),
-) -> (ClusterStatus, Option<String>) {
+    (status, reason): (ClusterStatus, Option<Message>),
+) -> (ClusterStatus, Option<Message>) {
     let name = &cluster.name;
     let shards = &cluster.setup.shards;
     if !cluster.is_sharded() || !matches!(status, ClusterStatus::Running | ClusterStatus::Degraded)
@@ -106,36 +106,43 @@ pub fn status(
     serving.setup.shards.retain(|shard| !is_new(shard));
     if let Some(why) = down(&serving, looks) {
         let any = shards.iter().any(|shard| state(shard, looks).is_some_and(|state| state.is_up));
-        let sentence = format!(
-            "{why}, so {} keys are unavailable; {}",
-            if any { "its" } else { "all" },
-            mainstay_model::remedy::repair_hint(name.as_str())
-        );
+        let hint = mainstay_model::remedy::repair_hint(name.as_str());
+        let whose = if any { "its" } else { "all" };
+        let sentence =
+            Message::new(format!("{why}, so {whose} keys are unavailable; {hint}"), hint.actions);
         return (if any { ClusterStatus::Degraded } else { ClusterStatus::Failed }, Some(sentence));
     }
     match (unfinished_move(cluster, looks), uncovered(cluster, looks)) {
         _ if is_resharding => (status, reason),
         (Some(why), _) => (ClusterStatus::Degraded, Some(why)),
-        (None, Some(why)) => {
-            (ClusterStatus::Degraded, Some(format!("{why}; if this lasts, restore a backup")))
-        }
+        (None, Some(why)) => (
+            ClusterStatus::Degraded,
+            Some(format!("{why}; if this lasts, restore a backup").into()),
+        ),
         (None, None) => (status, reason),
     }
 }
 
 /// Why no backup can be made now, if so.
-pub fn unreadable(cluster: &Cluster, looks: &Looks) -> Option<String> {
+pub fn unreadable(cluster: &Cluster, looks: &Looks) -> Option<Message> {
     down(cluster, looks)
+        .map(Message::from)
         .or_else(|| unfinished_move(cluster, looks))
-        .or_else(|| uncovered(cluster, looks))
+        .or_else(|| uncovered(cluster, looks).map(Message::from))
 }
 
-pub fn unfinished_move(cluster: &Cluster, looks: &Looks) -> Option<String> {
+pub fn unfinished_move(cluster: &Cluster, looks: &Looks) -> Option<Message> {
     let name = &cluster.name;
     let shards = &cluster.setup.shards;
-    shards.iter().any(|shard| state(shard, looks).is_some_and(|state| !state.open.is_empty())).then(|| {
-        format!("a move of slots was not finished, so no backup can be made; run `mainstay cluster shards {name} --set {}`", shards.len())
-    })
+    shards.iter().any(|shard| state(shard, looks).is_some_and(|state| !state.open.is_empty())).then(
+        || {
+            let finish =
+                ActionKind::ChangeShards.on(name).with_args(format!("--set {}", shards.len()));
+            let sentence =
+                format!("a move of slots was not finished, so no backup can be made; run {finish}");
+            Message::new(sentence, [finish])
+        },
+    )
 }
 
 /// An error unless the replica's slots are known to be no other shard's. One that has missed a move
@@ -233,13 +240,32 @@ pub fn to_spread<'a>(cluster: &Cluster, looks: &Looks<'a>) -> Option<&'a Node> {
 }
 
 /// What people should know of a cluster of this shape.
-pub fn warnings(shards: usize, replicas: usize) -> Vec<String> {
+pub fn warnings(shards: usize, replicas: usize) -> Vec<Message> {
     let failover = match (shards < LEAST_FOR_FAILOVER, replicas) {
-        (_, 0) => "without replicas, the keys of a shard are unavailable while its node is down; add some with `mainstay node add`".into(),
-        (true, _) => format!("with fewer than {LEAST_FOR_FAILOVER} shards, no replica takes over by itself"),
-        (false, _) => "replication is asynchronous: a failover can lose the last acknowledged writes of a shard".to_string(),
+        (_, 0) => {
+            let add = ActionKind::AddNode.action();
+            let warning = format!(
+                "without replicas, the keys of a shard are unavailable while its node is \
+                 down; add some with {add}"
+            );
+            Message::new(warning, [add])
+        }
+        (true, _) => {
+            format!("with fewer than {LEAST_FOR_FAILOVER} shards, no replica takes over by itself")
+                .into()
+        }
+        (false, _) => {
+            "replication is asynchronous: a failover can lose the last acknowledged writes of a \
+             shard"
+                .into()
+        }
     };
-    vec!["applications need a cluster client; only database 0 exists, and the keys of one command must be in one slot".into(), failover]
+    vec![
+        "applications need a cluster client; only database 0 exists, and the keys of one command \
+         must be in one slot"
+            .into(),
+        failover,
+    ]
 }
 
 /// Of the sizes that suit a node when the new nodes share the machine: those that are lower than
@@ -256,18 +282,22 @@ pub fn lower_sizes(
 }
 
 /// What a conversion does with one of [`lower_sizes`].
-pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> String {
+pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> Message {
     let RecommendedSetting { name, value, .. } = setting;
     if !cluster.is_set_by_user(name) {
         return format!(
-            "{name} is lowered to {value} for each node, as more nodes share the machine; it stays if a shard's data needs more"
-        );
+            "the setting {name} is lowered to {value} for each node, as more nodes share the \
+             machine; it stays if a shard's data needs more"
+        )
+        .into();
     }
-    format!(
-        "your {name} stays and applies to each node, which is more than the {value} that a node has room for; afterwards, lower it with \
-         `mainstay cluster settings {} --set {name}={value}`",
-        cluster.name
-    )
+    let lower =
+        ActionKind::ChangeSettings.on(&cluster.name).with_args(format!("--set {name}={value}"));
+    let warning = format!(
+        "your {name} stays and applies to each node, which is more than the {value} that a node \
+         has room for; afterwards, lower it with {lower}"
+    );
+    Message::new(warning, [lower])
 }
 
 /// What people should know of the keys that leave this node.

@@ -10,7 +10,7 @@ use crate::{
     nodes::leader::spans_hosts,
 };
 use mainstay_model::{
-    Time,
+    ActionKind, Message, Time,
     alert::{Alert, AlertCondition, AlertKind},
     cluster::DesiredState,
     leader::ReplicationMode,
@@ -55,15 +55,18 @@ pub fn condition(
         now,
     )?;
     let name = &cluster.name;
-    let why = match is_spread {
-        true => format!("no replica on another host keeps up; see `mainstay node list {name}`"),
-        false => format!(
-            "it has no replica on another host; add one with `mainstay node add {name} --host HOST`"
+    let (why, action) = match is_spread {
+        true => ("no replica on another host keeps up; see", ActionKind::ShowNodes.on(name)),
+        false => (
+            "it has no replica on another host; add one with",
+            ActionKind::AddNode.on(name).with_args("--host HOST"),
         ),
     };
     let sentence = format!(
-        "since {since}, the writes of {name} are acknowledged without a second copy, as {why}"
+        "since {since}, the writes of {name} are acknowledged without a second copy, as {why} \
+         {action}"
     );
+    let sentence = Message::new(sentence, [action]);
     Some(told.map_or_else(
         || AlertCondition::for_cluster(cluster, kind, sentence),
         |a| a.condition.clone(),

@@ -1,7 +1,7 @@
 //! Assigns hash slots to shards, now and after a change of the number of shards.
 
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Result,
+    ActionKind, Error, ErrorCode, NodeId, Result,
     amount::approximate_size,
     backup::BackupMetadata,
     cluster::Cluster,
@@ -88,11 +88,15 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
         {
             let needed = approximate_size(state.memory_bytes + gained);
             let limit = approximate_size(limit);
+            let resize = ActionKind::ResizeCluster.action();
+            let settings = ActionKind::ChangeSettings.action();
             let sentence = format!(
-                "shard {number} would hold about {needed}, more than 90 % of its limit of {limit}; raise the limit with `mainstay cluster \
-                 resize` or `mainstay cluster settings`, or keep more shards"
+                "shard {number} would hold about {needed}, more than 90 % of its limit of \
+                 {limit}; raise the limit with {resize} or {settings}, or keep more shards"
             );
-            return Err(Error::conflict(ErrorCode::DoesNotFit, sentence));
+            return Err(
+                Error::conflict(ErrorCode::DoesNotFit, sentence).with_actions([resize, settings])
+            );
         }
     }
     Ok(())

@@ -37,7 +37,7 @@ pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> Failo
         replication: ReplicationMode::Async,
         in_force: None,
         is_ready,
-        sentence,
+        sentence: sentence.into(),
         nodes: vec![],
         is_blocked: false,
         takeover: None,

@@ -1,12 +1,21 @@
 //! The space needed by a restore that overwrites a cluster's files, and the warnings in its plan.
 
 use super::outage::Preparation;
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
+use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, Message, Result};
 
 /// The database needs this much for its log when it starts.
 const MARGIN_BYTES: u64 = 64 << 20;
 
-pub const SKIP_SAFETY: &str = "restore without --delta, which keeps the current files, or give up the undo with --skip-safety-backup";
+/// What to do if no safety backup can be made.
+pub fn without_safety_backup() -> Message {
+    let delta = ActionKind::OptionDelta.action();
+    let skip = ActionKind::OptionSkipSafetyBackup.action();
+    let advice = format!(
+        "restore without {}, which keeps the current files, or give up the undo with {}",
+        delta.command, skip.command
+    );
+    Message::new(advice, [delta, skip])
+}
 
 /// The space that is needed in addition to that of the current files. It is an error if less is
 /// free.

@@ -3,7 +3,7 @@
 
 use crate::backups::pitr::Span;
 use mainstay_model::{
-    BackupId, StorageId, Time,
+    BackupId, Message, StorageId, Time,
     build::is_pinned,
     cluster::{Cluster, ClusterMode},
     node::WalPosition,
@@ -35,7 +35,7 @@ pub struct RestorePlan {
     pub space_needed_bytes: u64,
     /// An estimate of how long clients wait. `None` unless it is a delta restore.
     pub expected_outage_seconds: Option<u64>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
     /// Facts that are not risks.
     pub notes: Vec<String>,
 }
@@ -50,6 +50,14 @@ pub enum Action {
 }
 
 impl RestorePlan {
+    pub fn warn(&mut self, warning: impl Into<Message>) {
+        self.warnings.push(warning.into());
+    }
+
+    pub fn warn_all(&mut self, warnings: impl IntoIterator<Item = impl Into<Message>>) {
+        self.warnings.extend(warnings.into_iter().map(Into::into));
+    }
+
     /// `basis` identifies the state of the target: its nodes and its primary.
     pub fn hash(&self, basis: &str) -> String {
         let mut h = Sha256::new();
@@ -99,9 +107,9 @@ pub fn whole_second(until: Time) -> Option<String> {
 /// Adds what a new cluster inherits from the cluster that was backed up, if that is known.
 pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) {
     let Some(origin) = origin else {
-        plan.warnings.push(format!(
-            "only the data of {of} is available here: the new cluster gets default settings, and any IP address can connect until you \
-             set an allow-list"
+        plan.warn(format!(
+            "only the data of {of} is available here: the new cluster gets default settings, and \
+             any IP address can connect until you set an allow-list"
         ));
         return;
     };
@@ -115,11 +123,10 @@ pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) 
         "the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"
     ));
     if origin.is_open_to_all() {
-        plan.warnings.push("any IP address can connect to the new cluster".into());
+        plan.warn("any IP address can connect to the new cluster");
     }
     if origin.deleted_at.is_none() {
-        plan.warnings
-            .push("the backup schedules are copied, but paused until you resume them".into());
+        plan.warn("the backup schedules are copied, but paused until you resume them");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Chooses two storages in different regions, so that no single disaster destroys both.
 
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{ActionKind, Error, ErrorCode, Result};
 
 /// What matters about a storage here.
 #[derive(Debug, Clone, Copy)]
@@ -23,10 +23,17 @@ pub fn two<'a>(storages: &[StorageRegion<'a>]) -> Result<(&'a str, &'a str)> {
     pair.ok_or_else(|| {
         let found = match labelled.is_empty() {
             true => "none of the storages has a region label".into(),
-            false => labelled.iter().map(|(name, region)| format!("{name} is in {region}")).collect::<Vec<_>>().join(", "),
+            false => labelled
+                .iter()
+                .map(|(name, region)| format!("storage {name} is in {region}"))
+                .collect::<Vec<_>>()
+                .join(", "),
         };
-        let how = "two storages must be in different regions; add one with `mainstay storage add … --region LABEL`";
-        Error::invalid("dual_region", format!("{found}; {how}")).with_code(ErrorCode::OneRegion)
+        let add = ActionKind::AddStorage.action().with_args("… --region LABEL");
+        let how = format!("two storages must be in different regions; add one with {add}");
+        Error::invalid("dual_region", format!("{found}; {how}"))
+            .with_code(ErrorCode::OneRegion)
+            .with_action(add)
     })
 }
 
@@ -53,7 +60,7 @@ mod tests {
         );
         assert_eq!(two(&mostly_here[..4]).unwrap(), ("c", "a"));
         let e = two(&all[..3]).unwrap_err();
-        assert!(e.message.contains("a is in eu, b is in eu"), "{e}");
+        assert!(e.message.contains("storage a is in eu, storage b is in eu"), "{e}");
         assert!(two(&all[..1]).unwrap_err().message.starts_with("none of the storages"));
     }
 }

@@ -1,7 +1,7 @@
 //! Decides when stored data is read again, and raises alerts if that fails.
 
 use mainstay_model::{
-    Time,
+    ActionKind, Message, Time,
     alert::{AlertCondition, AlertKind},
     cluster::Cluster,
     scrub::ScrubRecord,
@@ -40,8 +40,9 @@ pub fn conditions(readings: &[ScrubRecord]) -> Vec<AlertCondition> {
 
 fn condition(of_cluster: &[ScrubRecord]) -> Option<AlertCondition> {
     let first = of_cluster.first()?;
-    let bad: Vec<String> =
+    let bad: Vec<Message> =
         of_cluster.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
+    let why = Message::join(&bad, "; ");
     (!bad.is_empty()).then(|| AlertCondition {
         project: first.project.clone(),
         kind: AlertKind::CopyUnreadable,
@@ -52,21 +53,23 @@ fn condition(of_cluster: &[ScrubRecord]) -> Option<AlertCondition> {
         cluster_name: Some(first.cluster_name.clone()),
         clusters: vec![],
         sentence: format!(
-            "stored backups of cluster {} could not be verified: {}",
-            first.cluster_name,
-            bad.join("; ")
+            "stored backups of cluster {} could not be verified: {why}",
+            first.cluster_name
         ),
+        actions: why.actions,
     })
 }
 
-fn sentence(reading: &ScrubRecord, why: &str) -> String {
+fn sentence(reading: &ScrubRecord, why: &str) -> Message {
     let good = reading
         .good_at
         .map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
-    format!(
-        "backup {0} in storage {1}: {why}; {good}; to read it again now, run `mainstay storage repair {1}`",
+    let repair = ActionKind::RepairStorage.target(&reading.storage_name);
+    let sentence = format!(
+        "backup {} in storage {}: {why}; {good}; to read it again now, run {repair}",
         reading.backup, reading.storage_name
-    )
+    );
+    Message::new(sentence, [repair])
 }
 
 #[cfg(test)]

@@ -186,6 +186,7 @@ pub(super) async fn alert_queries(p: Place) {
             cluster_name: Some("shop".into()),
             clusters: vec![],
             sentence: HOSTILE[3].into(),
+            actions: vec![],
         },
         raised_at,
         acknowledged_at: None,

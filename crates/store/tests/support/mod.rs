@@ -237,6 +237,7 @@ pub fn backup(cluster: &Cluster, created_at: Time, storages: &[&StorageRow]) -> 
         lock: None,
         expires_at: None,
         deleting_until: None,
+        error_actions: vec![],
     };
     Backup {
         id: BackupId::new(),
@@ -263,6 +264,7 @@ pub fn backup(cluster: &Cluster, created_at: Time, storages: &[&StorageRow]) -> 
         restore_test: None,
         error: None,
         copies: storages.iter().map(copy).collect(),
+        error_actions: vec![],
     }
 }
 
@@ -288,6 +290,7 @@ pub fn restore(backup: &Backup, started_at: Time) -> Restore {
         skipped_safety_backup: false,
         error: None,
         until: None,
+        error_actions: vec![],
     }
 }
 

@@ -18,6 +18,7 @@ impl HealthChecks for FakeEngine {
         let warning = EngineWarning {
             kind: EngineWarningKind::TooFewCopies,
             sentence: "the queue \x1b[31morders has one copy".into(),
+            actions: vec![],
         };
         Ok(HealthReport { warnings: vec![warning], ..HealthReport::default() })
     }

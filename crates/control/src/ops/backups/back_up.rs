@@ -40,7 +40,7 @@ use mainstay_drivers::{
     storage::{ScrubDepth, StoredSnapshot},
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, NodeId, Result, StorageId,
+    BackupId, ClusterId, Error, ErrorCode, Message, NodeId, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, ReadPreference, StoredCopy, Verification},
     cluster::ClusterStatus,
     node::{EngineState, WalPosition},
@@ -172,7 +172,9 @@ impl Operation for BackUp {
         for copy in &mut backup.copies {
             (copy.status, copy.snapshot) = (BackupStatus::Failed, None);
             copy.error.get_or_insert(why.clone());
+            copy.error_actions.extend(end.failure_actions());
         }
+        backup.error_actions = end.failure_actions();
         store::backups::update(tx, &backup).await?;
         release_schedule(cx, tx, &backup).await
     }
@@ -425,10 +427,11 @@ fn verdict(s: &State) -> Result<()> {
     let none = errors.len() == s.results.len();
     match errors.iter().find(|e| passes(e)).or(errors.first()) {
         Some(e) if e.code == ErrorCode::StorageSilent && none => {
-            Err(Error::failed(ErrorCode::StorageSilent, e.message.clone()))
+            Err(Error::failed(ErrorCode::StorageSilent, *e))
         }
         Some(e) if e.code == ErrorCode::StorageStuck && none && s.tries >= TRIES => {
-            Err(Error::failed(ErrorCode::StorageStuck, format!("{}, {TRIES} times", e.message)))
+            let why = Message::new(format!("{e}, {TRIES} times"), e.actions.clone());
+            Err(Error::failed(ErrorCode::StorageStuck, why))
         }
         Some(e) if none || passes(e) && s.tries < TRIES => Err((*e).clone()),
         _ => Ok(()),
@@ -515,7 +518,10 @@ pub(crate) fn record_copy(copy: &mut StoredCopy, result: &Result<StoredSnapshot,
             (copy.added_bytes, copy.verified_at, copy.error) =
                 (Some(stored.added_bytes), Some(stored.verified_at), None);
         }
-        Err(e) => (copy.status, copy.error) = (BackupStatus::Failed, Some(e.message.clone())),
+        Err(e) => {
+            (copy.status, copy.error) = (BackupStatus::Failed, Some(e.message.clone()));
+            copy.error_actions = e.actions.clone();
+        }
     }
 }
 

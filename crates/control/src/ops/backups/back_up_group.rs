@@ -161,7 +161,7 @@ async fn parts(cx: &StepContext<App>, s: &State) -> Result<()> {
         };
         end_all(cx, &whole).await?;
         if !MISSED.contains(&e.code) || whole.round + 1 >= ROUNDS {
-            return Err(Error::failed(ErrorCode::PartFailed, e.message));
+            return Err(Error::failed(ErrorCode::PartFailed, e));
         }
         whole = begin_anew(&cx.app, &whole, cx.operation.as_str()).await?;
     }

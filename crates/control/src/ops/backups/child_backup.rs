@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, OperationId, Result, StorageId,
+    BackupId, ClusterId, Error, ErrorCode, Message, OperationId, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, ReadPreference},
     cluster::{Cluster, DesiredState},
     wal::PitrConfig,
@@ -134,11 +134,11 @@ pub(crate) async fn child(
             made => return made,
         }
     }
-    let all: Vec<String> = failed.iter().map(|e| e.message.clone()).collect();
+    let all = Message::join(&failed.iter().map(Message::from).collect::<Vec<_>>(), "; ");
     let last = failed.pop().ok_or_else(|| {
         Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup")
     })?;
-    Err(Error { message: format!("no backup was made; {}", all.join("; ")), ..last })
+    Err(Error { message: format!("no backup was made; {all}"), actions: all.actions, ..last })
 }
 
 /// After the cluster's data was replaced by other data, which no earlier backup has. The cluster

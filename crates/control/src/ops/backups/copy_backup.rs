@@ -119,6 +119,7 @@ impl Operation for CopyBackup {
                 None if s.is_required => {
                     backup.copies[at].status = BackupStatus::Failed;
                     backup.copies[at].error = end.failure();
+                    backup.copies[at].error_actions = end.failure_actions();
                     settle(&mut backup);
                 }
                 None => drop(backup.copies.remove(at)),

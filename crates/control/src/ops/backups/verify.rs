@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, Error, ErrorCode, ErrorKind, Result, StorageId, Time,
+    BackupId, Error, ErrorCode, ErrorKind, Message, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, StoredCopy, Verification},
     output,
     scrub::ScrubRecord,
@@ -207,11 +207,14 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
             continue;
         };
         if !is_conclusive(result) {
-            let why = result.as_ref().err().map(|e| e.message.clone()).unwrap_or_default();
+            let why = result.as_ref().err().map(Message::from).unwrap_or_default();
             backup.checks.push(
                 Check::skipped(
                     "verify",
-                    format!("{}: it could not be read: {why}", copy.storage_name),
+                    Message::new(
+                        format!("{}: it could not be read: {why}", copy.storage_name),
+                        why.actions,
+                    ),
                 )
                 .with_storage(&copy.storage_name),
             );
@@ -221,12 +224,13 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
             Ok(bytes) => {
                 (copy.verified_at, copy.status, copy.error) =
                     (Some(*at), BackupStatus::Completed, None);
-                format!("{}: {bytes} bytes read, no damage found", copy.storage_name)
+                format!("{}: {bytes} bytes read, no damage found", copy.storage_name).into()
             }
             Err(e) => {
                 (copy.verified_at, copy.status, copy.error) =
                     (None, BackupStatus::Failed, Some(e.message.clone()));
-                format!("{}: {}", copy.storage_name, e.message)
+                copy.error_actions = e.actions.clone();
+                Message::new(format!("{}: {e}", copy.storage_name), e.actions.clone())
             }
         };
         backup

@@ -21,7 +21,7 @@ use mainstay_drivers::{
     migration::{MigratedData, SourceDatabase},
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, ErrorKind, OperationId, Result, Secret, Time,
+    ActionKind, ClusterId, Error, ErrorCode, ErrorKind, OperationId, Result, Secret, Time,
     cluster::ClusterStatus,
     migration::{CutoverState, MigrationNouns, SourceEffect, cutover_failed_message},
     output,
@@ -355,12 +355,13 @@ async fn compare(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result
 async fn drain(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result<()> {
     let verb = DrainSource { plan, source: source(cx, s).await?, mark: s.mark.clone() };
     let moved = call_agent(cx, verb).await.map_err(|e| {
-        e.with_hint(format!(
+        let skip = ActionKind::SkipStep.target(&cx.operation);
+        let hint = format!(
             "the cluster has the only copy of the messages that were moved, and the others are \
              still at the source, so delete neither; to use the cluster without the others, run \
-             `mainstay operation skip {}`",
-            cx.operation
-        ))
+             {skip}"
+        );
+        e.with_hint(hint).with_action(skip)
     })?;
     s.record(moved);
     s.drains_source = false;
@@ -406,10 +407,8 @@ async fn wait(
                     format!("waiting for the last {} MB before the cutover", bytes >> 20)
                 }
                 Ok(bytes) => {
-                    let next = format!(
-                        "to cut over: mainstay migration cutover {}",
-                        topology.cluster.name
-                    );
+                    let cut_over = ActionKind::CutOver.on(&topology.cluster.name);
+                    let next = format!("to cut over: {}", cut_over.command);
                     format!("the cluster follows the source, {} MB behind; {next}", bytes >> 20)
                 }
                 Err(e) if !e.is_transient() => return Err(e),

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result, Secret, Time,
+    ActionKind, ClusterId, Error, ErrorCode, Result, Secret, Time,
     db_user::{DbAccount, DbUser},
     error::sanitize,
     output,
@@ -278,8 +278,9 @@ pub(crate) fn check_no_overlap(user: &DbUser) -> Result<()> {
         "user {} still has the old password of its last rotation, until {until}",
         sanitize(&user.name)
     );
-    Err(Error::conflict(ErrorCode::OverlapRunning, sentence)
-        .with_hint("wait until then, or end it with `mainstay db-user end-overlap`"))
+    let end = ActionKind::EndOldPassword.target(&user.name).without_names();
+    let hint = format!("wait until then, or end it with {end}");
+    Err(Error::conflict(ErrorCode::OverlapRunning, sentence).with_hint(hint).with_action(end))
 }
 
 pub(crate) fn exists(name: &str) -> Error {

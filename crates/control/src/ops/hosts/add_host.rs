@@ -12,8 +12,8 @@ use mainstay_drivers::{
     ssh::{JoinArguments, RemoteMachine},
 };
 use mainstay_model::{
-    Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
-    output, provider::Machine,
+    ActionKind, Error, ErrorCode, HostId, MachineId, Message, OptionalExtension, Result, Secret,
+    fleet::SshLogin, output, provider::Machine,
 };
 use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
 use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
@@ -209,7 +209,13 @@ async fn install_etcd(cx: &StepContext<App>, host: Option<&HostId>) -> Result<()
         (None, _) => call_agent_on(cx, host, InstallEtcd {}).await.map(drop),
     };
     let place = if host.is_some() { "new" } else { "first" };
-    let hint = "download it from etcd.io and run `mainstay engine install --from FILE`, or do without it with --no-etcd";
+    let no_etcd = ActionKind::OptionNoEtcd.action();
+    let hint = format!(
+        "download it from etcd.io and run `mainstay engine install --from FILE`, or do without it \
+         with {}",
+        no_etcd.command
+    );
+    let hint = Message::new(hint, [no_etcd]);
     installed.map_err(|e| {
         e.context(format!("etcd, which failover needs, could not be installed on the {place} host"))
             .with_hint(hint)

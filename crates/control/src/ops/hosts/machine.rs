@@ -8,8 +8,8 @@ use crate::{
 };
 use mainstay_drivers::provider::{AcceptedOrder, FoundMachine, NewMachine, Provider};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
-    provider::Machine,
+    ActionKind, Error, ErrorCode, ErrorKind, MachineId, OptionalExtension, Result, Secret,
+    fleet::SshLogin, provider::Machine,
 };
 use mainstay_operations::{StepContext, Tx};
 use mainstay_store as store;
@@ -63,15 +63,16 @@ pub(crate) fn check_limit(
     let name = &account.name;
     let most = account.max_machines;
     let has = all.iter().filter(|machine| machine.provider == account.id).count();
+    let raise =
+        ActionKind::ChangeProvider.target(name).with_args(format!("--max-machines {}", has + more));
     let why = format!(
-        "provider {name} may have {most} machines; it has {has}, and this needs {more} more. Raise the limit with `mainstay provider set \
-         {name} --max-machines {}`",
-        has + more
+        "provider {name} may have {most} machines; it has {has}, and this needs {more} more. \
+         Raise the limit with {raise}"
     );
     if has + more <= most as usize {
         Ok(())
     } else {
-        Err(Error::conflict(ErrorCode::MachineLimit, why))
+        Err(Error::conflict(ErrorCode::MachineLimit, why).with_action(raise))
     }
 }
 
@@ -311,10 +312,9 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
         return Ok(());
     };
     if store::hosts::get(&mut *app.store.read().await?, &host).await.optional()?.is_some() {
-        return Err(Error::conflict(
-            ErrorCode::MachineInUse,
-            format!("machine {name} is a host; run `mainstay host remove {name} --destroy`"),
-        ));
+        let remove = ActionKind::RemoveHostAndMachine.target(&name);
+        let why = format!("machine {name} is a host; run {remove}");
+        return Err(Error::conflict(ErrorCode::MachineInUse, why).with_action(remove));
     }
     let provider = providers::open(app, &provider).await?;
     let machine = settled(cx, &*provider, id).await?;

@@ -17,7 +17,7 @@ use crate::{
     services::hosts::providers,
 };
 use futures::future::join_all;
-use mainstay_model::{ErrorCode, NodeId, Result, node::Node};
+use mainstay_model::{ActionKind, ErrorCode, Message, NodeId, Result, node::Node};
 use mainstay_operations::{
     ChainedSteps, DbStep, EffectStep, Operation, OperationOutcome, StepContext, Tx, UndoDbStep,
     UndoEffectStep, steps,
@@ -79,9 +79,12 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
             ChainedSteps::Then(step) => {
                 let names =
                     s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+                let show = ActionKind::ShowMachines.action();
                 let hint = format!(
-                    "the new hosts ({names}) stay and are paid for; use them with --host, or see `mainstay provider machines`"
+                    "the new hosts ({names}) stay and are paid for; use them with --host, or \
+                     see {show}"
                 );
+                let hint = Message::new(hint, [show]);
                 self.0.effect(step, cx, &mut s.then).await.map_err(|e| e.with_hint(hint))
             }
         }

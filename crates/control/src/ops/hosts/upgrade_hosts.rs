@@ -7,7 +7,7 @@ use crate::{
     services::hosts::ssh,
 };
 use mainstay_drivers::ssh::{MachineInspection, RemoteMachine};
-use mainstay_model::{Error, ErrorCode, HostId, Result, fleet::Host};
+use mainstay_model::{ActionKind, Error, ErrorCode, HostId, Result, fleet::Host};
 use mainstay_operations::{LockMode, Operation, StepContext, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -51,18 +51,20 @@ pub(crate) async fn connect(
     app: &App,
     host: &Host,
 ) -> Result<(Box<dyn RemoteMachine>, MachineInspection)> {
-    let hint = format!("set its login with `mainstay host set {} --ssh USER@ADDRESS`", host.name);
+    let set_login = ActionKind::ChangeHostLogin.target(&host.name);
+    let hint = format!("set its login with {set_login}");
     let missing = || {
         Error::conflict(
             ErrorCode::SshRefused,
             format!("Mainstay has no SSH login for host {}; {hint}", host.name),
         )
+        .with_action(set_login.clone())
     };
     let remote = ssh::connect(app, host.ssh.as_ref().ok_or_else(missing)?).await.map_err(|e| {
         match e.code {
-            ErrorCode::HostKeyChanged | ErrorCode::SshRefused => {
-                e.with_hint(format!("if that was changed on purpose, {hint}"))
-            }
+            ErrorCode::HostKeyChanged | ErrorCode::SshRefused => e
+                .with_hint(format!("if that was changed on purpose, {hint}"))
+                .with_action(set_login),
             _ => e,
         }
     })?;

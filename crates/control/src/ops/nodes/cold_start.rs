@@ -16,7 +16,7 @@ use crate::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_drivers::{engine::ClusterPeer, multi_primary::StopReason};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ClusterId, Error, ErrorCode, Message, NodeId, Result,
     node::{EngineState, Node},
 };
 use mainstay_operations::StepContext;
@@ -156,12 +156,10 @@ async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool
             Err(e) => failed.push(e),
         }
         if failed.len() * 2 >= voters {
-            let all: Vec<_> = failed.iter().map(|e| e.message.clone()).collect();
-            let message = format!(
-                "a majority of the nodes must run, but too many do not start: {}",
-                all.join("; ")
-            );
-            return Err(Error { message, ..failed.swap_remove(0) });
+            let all = Message::join(&failed.iter().map(Message::from).collect::<Vec<_>>(), "; ");
+            let message =
+                format!("a majority of the nodes must run, but too many do not start: {all}");
+            return Err(Error { message, actions: all.actions, ..failed.swap_remove(0) });
         }
     }
     Ok(true)

@@ -9,7 +9,7 @@ use crate::{
 use futures::future::{join_all, try_join_all};
 use mainstay_drivers::engine::ClusterPeer;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ActionKind, ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{Cluster, DesiredState},
     node::Node,
     shard::{HashSlots, Shard},
@@ -39,10 +39,9 @@ pub async fn until(
             return Ok(topology);
         };
         if Instant::now() > deadline || cx.is_cancelled() {
-            return Err(Error::failed(
-                ErrorCode::ShardDown,
-                format!("{why}; see `mainstay node list {}`", topology.cluster.name),
-            ));
+            let list = ActionKind::ShowNodes.on(&topology.cluster.name);
+            let failure = Error::failed(ErrorCode::ShardDown, why);
+            return Err(failure.with_hint(format!("see {list}")).with_action(list));
         }
         cx.progress(None, &format!("waiting, because {why}"));
         sleep(pause).await;
@@ -109,7 +108,7 @@ pub async fn readable(cx: &StepContext<App>, topology: &Topology) -> Result<()> 
     if topology.cluster.desired_state != DesiredState::Running {
         return Err(Error::conflict(
             ErrorCode::ClusterStopped,
-            format!("{} is not running; start it to make a backup", topology.cluster.name),
+            format!("cluster {} is not running; start it to make a backup", topology.cluster.name),
         ));
     }
     let Topology { cluster, nodes, .. } = until(cx, &topology.cluster.id, shards::down).await?;

@@ -7,7 +7,7 @@
 //! come in, every member can return to its old data; after that, none does.
 
 use crate::App;
-use mainstay_model::{Error, ErrorCode, OperationId, Result};
+use mainstay_model::{Error, ErrorCode, Message, OperationId, Result};
 use mainstay_operations::{ExecutionStatus, OperationView, StepContext, StepStatus, StepView, Tx};
 use mainstay_store as store;
 use std::time::Duration;
@@ -122,7 +122,10 @@ fn alive(view: &OperationView) -> Result<()> {
     let cluster = view.cluster.as_deref().unwrap_or("a member");
     Err(Error::failed(
         ErrorCode::MemberFailed,
-        format!("the restore into {cluster} ({}) {}", view.id, view.outcome_phrase()),
+        Message::quoting(
+            format!("the restore into {cluster} ({}) {}", view.id, view.outcome_phrase()),
+            &view.actions(),
+        ),
     ))
 }
 

@@ -18,7 +18,7 @@ use crate::{
     },
     plan::{
         backups::damage,
-        restores::delta::{SKIP_SAFETY, space_needed},
+        restores::delta::{space_needed, without_safety_backup},
     },
     services::{
         backups::{self, wal_catalogue},
@@ -30,7 +30,8 @@ use crate::{
 };
 use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{
-    BackupId, Error, ErrorCode, ErrorKind, RestoreId, Result, StorageId,
+    Action, ActionKind, BackupId, Error, ErrorCode, ErrorKind, Message, RestoreId, Result,
+    StorageId,
     backup::{Backup, BackupKind, ReadPreference},
     output,
     restore::{Restore, RestoreStatus},
@@ -325,8 +326,11 @@ async fn safety_backup(
         ReadPreference::Primary,
     )
     .await;
-    let id =
-        made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?;
+    let id = made.map_err(|e| {
+        let advice = without_safety_backup();
+        e.with_hint(format!("no data was changed. Try again, {advice}"))
+            .with_actions(advice.actions)
+    })?;
     let safety = backups::get(&cx.app, &id).await?;
     let damage = match read_copy(cx, &safety, None, ScrubDepth::DataNotRecentlyRead).await {
         Err(e) if e.kind == ErrorKind::Integrity => Some(e.message),
@@ -336,7 +340,9 @@ async fn safety_backup(
         let why = format!(
             "no data was changed, as an undo could not restore the safety backup {id}: {damage}"
         );
-        return Err(Error::conflict(ErrorCode::NotRestorable, why).with_hint(SKIP_SAFETY));
+        return Err(
+            Error::conflict(ErrorCode::NotRestorable, why).with_hint(without_safety_backup())
+        );
     }
     s.safety = Some(id);
     Ok(())
@@ -362,17 +368,23 @@ async fn require_space(
     .map(drop)
 }
 
-fn way_out(cx: &StepContext<App>, s: &in_place::State, topology: &Topology) -> String {
+fn way_out(cx: &StepContext<App>, s: &in_place::State, topology: &Topology) -> Message {
     let name = &topology.cluster.name;
     let operation = &cx.operation;
     let (goal, backup) = s
         .safety
         .as_ref()
         .map_or(("use another backup", "BACKUP"), |id| ("return to the old data", id.as_str()));
-    format!(
-        "{name} stays down. Remove the cause and run `mainstay operation retry {operation}`. To {goal}, run `mainstay operation abandon \
-         {operation}`, then `mainstay restore run {backup} --to {name} --delta --skip-safety-backup`"
-    )
+    let retry = ActionKind::RetryOperation.target(operation);
+    let abandon = ActionKind::AbandonOperation.target(operation);
+    let restore =
+        ActionKind::RestoreDelta.on(name).target(backup).with_args("--skip-safety-backup");
+    let restore = Action { target: s.safety.as_ref().map(ToString::to_string), ..restore };
+    let advice = format!(
+        "cluster {name} stays down. Remove the cause and run {retry}. To {goal}, run {abandon}, \
+         then {restore}"
+    );
+    Message::new(advice, [retry, abandon, restore])
 }
 
 async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

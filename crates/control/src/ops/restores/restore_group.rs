@@ -11,7 +11,9 @@ use crate::{
     ops::restores::group_barrier::{self, GATHER, MEET},
 };
 use futures::future::try_join_all;
-use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result, output};
+use mainstay_model::{
+    Error, ErrorCode, GroupBackupId, Message, OperationId, RestoreId, Result, output,
+};
 use mainstay_operations::{ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, steps};
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +112,7 @@ async fn outcome(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
     }
     let sentence =
         format!("the restore into {} ({}) {}", one.target, one.operation, view.outcome_phrase());
-    Err(Error::failed(ErrorCode::MemberFailed, sentence))
+    Err(Error::failed(ErrorCode::MemberFailed, Message::quoting(sentence, &view.actions())))
 }
 
 async fn turn_back(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
@@ -124,5 +126,5 @@ async fn turn_back(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
         one.operation,
         view.outcome_phrase()
     );
-    Err(Error::failed(ErrorCode::MemberStuck, sentence))
+    Err(Error::failed(ErrorCode::MemberStuck, Message::quoting(sentence, &view.actions())))
 }

@@ -200,7 +200,7 @@ async fn record_end(
     let mut row = store::restores::get(tx, id).await?;
     row.differences = accepted.unwrap_or_default();
     row.finished_at = Some(cx.app.now());
-    row.error = end.failure();
+    (row.error, row.error_actions) = (end.failure(), end.failure_actions());
     row.status = if row.error.is_none() { RestoreStatus::Completed } else { RestoreStatus::Failed };
     store::restores::update(tx, &row).await?;
     Ok(row)

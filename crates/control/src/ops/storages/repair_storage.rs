@@ -24,7 +24,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{ScrubDepth, ScrubReport};
 use mainstay_model::{
-    BackupId, Error, ErrorCode, ErrorKind, OptionalExtension, Result, StorageId,
+    ActionKind, BackupId, Error, ErrorCode, ErrorKind, OptionalExtension, Result, StorageId,
     alert::AlertKind,
     backup::{BackupStatus, StoredCopy},
     cluster::Cluster,
@@ -413,10 +413,13 @@ fn conclude(s: &State) -> Result<()> {
     let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
     let why =
         if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
-    Err(Error::integrity(format!(
-        "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores the damaged data again if the \
-         database still has it. Then repeat the repair, and delete the backups that are good in no storage with `mainstay backup delete`",
+    let delete = ActionKind::DeleteBackup.action();
+    let sentence = format!(
+        "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores \
+         the damaged data again if the database still has it. Then repeat the repair, and delete \
+         the backups that are good in no storage with {delete}",
         pluralize(repaired + s.lost.len(), "damaged item"),
         lost.join("; "),
-    )))
+    );
+    Err(Error::integrity(sentence).with_action(delete))
 }

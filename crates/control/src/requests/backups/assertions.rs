@@ -33,7 +33,7 @@ pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
     let none = || {
         Error::conflict(
             ErrorCode::NoQuestions,
-            format!("{} does not support assertions", cluster.engine),
+            format!("the engine {} does not support assertions", cluster.engine),
         )
     };
     facts.and_then(|f| f.assertion_syntax.clone()).ok_or_else(none)

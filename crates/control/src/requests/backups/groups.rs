@@ -108,7 +108,7 @@ async fn able(app: &App, cluster: &Cluster) -> Result<()> {
         return Ok(());
     }
     let why = format!(
-        "{} uses the engine {}, which does not support group backups",
+        "cluster {} uses the engine {}, which does not support group backups",
         cluster.name, cluster.engine
     );
     Err(Error::invalid("members", why).with_code(ErrorCode::NoGroup))
@@ -234,7 +234,7 @@ async fn begin(
 }
 
 pub async fn resolve_backup(app: &App, project: &ProjectId, id: &str) -> Result<GroupBackupView> {
-    let missing = || Error::no_such_id("group backup", id, "group backups GROUP");
+    let missing = || Error::no_such_id("group backup", id, "`mainstay group backups GROUP`");
     let id = GroupBackupId::parse(id).ok_or_else(missing)?;
     let whole = store::groups::backup(&mut *app.store.read().await?, &id).await?;
     if &whole.project == project { backup_view(app, whole).await } else { Err(missing()) }

@@ -15,7 +15,7 @@ use crate::{
     services::backups::{self, group_backups},
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, PendingDeletion, StoredCopy},
     cluster::Cluster,
     group::GroupBackup,
@@ -31,6 +31,8 @@ use std::collections::{BTreeMap, HashMap};
 #[derive(Debug, Clone, Default)]
 pub struct RetentionExplanation {
     pub keep_reason: String,
+    /// `keep_reason` without its time, if it is a rule that keeps the backup until then.
+    pub keep_rule: Option<String>,
     pub expires_at: Option<Time>,
     pub deleting_until: Option<Time>,
     /// For copies with a shorter retention, by storage: why they are still kept, or that they were
@@ -53,6 +55,7 @@ impl RetentionExplanation {
         let deleting_until = b.deleting.as_ref().map(|d| d.until);
         RetentionExplanation {
             keep_reason,
+            keep_rule: None,
             expires_at: b.expires_at,
             deleting_until,
             copies: copies::explained(b, None),
@@ -89,6 +92,7 @@ pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<RetentionExplanati
         };
         RetentionExplanation {
             keep_reason: keep_reason.into(),
+            keep_rule: None,
             expires_at: b.expires_at,
             deleting_until: None,
             copies: BTreeMap::new(),
@@ -105,13 +109,17 @@ fn explained(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, RetentionExplan
     } else {
         "the next retention run"
     };
-    let kept = plan.keep.iter().map(|(id, why)| (id, kept_words(catalogue, id, why)));
+    let kept = plan.keep.iter().map(|(id, why)| {
+        let rule = why.rule(catalogue.get(id).and_then(|b| catalogue.schedule_of(b)));
+        (id, kept_words(catalogue, id, why), rule)
+    });
     let gone = plan
         .delete
         .iter()
-        .map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {waits}")));
-    let of = |(id, keep_reason): (&BackupId, String)| {
-        Some((id.clone(), of_backup(catalogue, catalogue.get(id)?, keep_reason, &copies)))
+        .map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {waits}"), None));
+    let of = |(id, keep_reason, keep_rule): (&BackupId, String, Option<String>)| {
+        let explanation = of_backup(catalogue, catalogue.get(id)?, keep_reason, &copies);
+        Some((id.clone(), RetentionExplanation { keep_rule, ..explanation }))
     };
     kept.chain(gone).filter_map(of).collect()
 }
@@ -128,6 +136,7 @@ fn of_backup(
     let deleting_until = b.deleting.as_ref().map(|d| d.until);
     RetentionExplanation {
         keep_reason,
+        keep_rule: None,
         expires_at,
         deleting_until,
         copies: copies::explained(b, Some(going)),
@@ -136,7 +145,8 @@ fn of_backup(
 
 fn leaving(b: &Backup) -> String {
     let of = |d: &PendingDeletion| {
-        format!("being deleted: {}; `backup undelete` cancels this until {}", d.reason, d.until)
+        let undelete = ActionKind::UndeleteBackup.action().short();
+        format!("being deleted: {}; {undelete} cancels this until {}", d.reason, d.until)
     };
     b.deleting.as_ref().map(of).unwrap_or_else(|| KeepReason::Leaving.to_string())
 }

@@ -204,6 +204,7 @@ fn row(
         next_at: None,
         waiting: None,
         created_at: app.now(),
+        waiting_actions: vec![],
     }
 }
 

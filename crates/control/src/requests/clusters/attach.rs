@@ -19,7 +19,7 @@ use mainstay_drivers::{
     egress::{EgressPolicy, host_and_port},
 };
 use mainstay_model::{
-    ClusterName, Error, ErrorCode, OperationId, OptionalExtension, Result, Secret,
+    ActionKind, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, Result, Secret,
     cluster::{ClusterMode, SocketAddress},
     credentials::Credentials,
     engine::EngineEntry,
@@ -50,10 +50,9 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
     let (entry, version) =
         engines::choose(app, &wish.engine, None, ClusterMode::Single, false).await?;
     if !entry.is_attached() {
-        return Err(Error::invalid(
-            "engine",
-            format!("Mainstay runs {} itself; use `mainstay cluster create`", entry.title),
-        ));
+        let create = ActionKind::CreateCluster.action();
+        let why = format!("Mainstay runs {} itself; use {create}", entry.title);
+        return Err(Error::invalid("engine", why).with_action(create));
     }
     let found = store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str())
         .await

@@ -21,7 +21,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, OperationId, Result, StorageId,
+    ActionKind, AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, Message, OperationId,
+    Result, StorageId,
     amount::approximate_size,
     build::EngineBuild,
     cluster::{Cluster, ClusterMode},
@@ -78,11 +79,12 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
     let replicas = new.replicas.unwrap_or(usual);
     let known = engines::get(app, &new.engine).await.ok();
     if let Some(entry) = known.as_ref().filter(|entry| entry.is_attached()) {
+        let attach = ActionKind::AttachCluster.action();
         let why = format!(
-            "Mainstay does not run {}; to back up a cluster that runs already, use `mainstay cluster attach`",
+            "Mainstay does not run {}; to back up a cluster that runs already, use {attach}",
             entry.title
         );
-        return Err(Error::invalid("engine", why));
+        return Err(Error::invalid("engine", why).with_action(attach));
     }
     let modes = known.map(|entry| entry.modes).unwrap_or_default();
     let several = if modes == [ClusterMode::Single, ClusterMode::MultiPrimary] {
@@ -191,13 +193,15 @@ pub async fn plan_create(
         warnings.extend(multi_primary::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
+    let mut warnings: Vec<Message> = warnings.into_iter().map(Message::from).collect();
     warnings.extend(
         deployment
             .shards
             .into_iter()
             .flat_map(|shards| plan::nodes::shards::warnings(shards as usize, replicas as usize)),
     );
-    warnings.extend(entry.backup_note.into_iter().chain(experimental));
+    warnings.extend(entry.backup_note.map(|note| Message::new(note, entry.backup_note_actions)));
+    warnings.extend(experimental.map(Message::from));
     deployment.warnings = warnings;
     Ok((deployment, ordered))
 }

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, OperationId, Result,
     cluster::Cluster,
     credentials::Accounts,
     db_user::{Database, DbAccount, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
@@ -55,11 +55,10 @@ pub(crate) fn find<'a>(
     name: &str,
 ) -> Result<&'a DbAccount> {
     if name == accounts.user.user {
-        let sentence = format!(
-            "{name} is the cluster's own user; see `mainstay cluster credentials {0}` and `mainstay cluster rotate {0}`",
-            cluster.name
-        );
-        return Err(Error::invalid("name", sentence));
+        let show = ActionKind::ShowCredentials.on(&cluster.name);
+        let rotate = ActionKind::RotateCredentials.on(&cluster.name);
+        let sentence = format!("user {name} is the cluster's own user; see {show} and {rotate}");
+        return Err(Error::invalid("name", sentence).with_actions([show, rotate]));
     }
     if let Some(owner) =
         accounts.users.iter().find(|account| account.second_login.as_deref() == Some(name))
@@ -302,7 +301,7 @@ pub async fn removable_database(
         .ok_or_else(|| missing("database", name, all.iter().map(|d| &d.name)))?;
     if found.default {
         let sentence = format!(
-            "{} is the database in the cluster's connection URL and cannot be deleted",
+            "database {} is in the cluster's connection URL and cannot be deleted",
             sanitize(name)
         );
         return Err(Error::conflict(ErrorCode::DefaultDatabase, sentence));

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, Message, OperationId, Result,
     cluster::{Cluster, DesiredState},
 };
 use mainstay_operations::Operation;
@@ -49,17 +49,24 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
         return Ok(());
     }
     if cluster.desired_state == DesiredState::Stopped {
+        let skip = ActionKind::OptionSkipFinalBackup.on(&cluster.name);
         let way_out = match crate::requests::backups::may_create(app, cluster).await {
             Ok(()) => {
-                "back it up as it is with `mainstay backup create`, then delete it with `--skip-final-backup`"
+                let back_up = ActionKind::BackUp.on(&cluster.name).without_names();
+                let advice =
+                    format!("back it up as it is with {back_up}, then delete it with {skip}");
+                Message::new(advice, [back_up, skip])
             }
-            Err(_) => "start it, or delete it without a final backup (`--skip-final-backup`)",
+            Err(_) => Message::new(
+                format!("start it, or delete it without a final backup ({skip})"),
+                [skip],
+            ),
         };
         let why = format!(
             "cluster {} is stopped, so no final backup can be made; {way_out}",
             cluster.name
         );
-        return Err(Error::conflict(ErrorCode::ClusterStopped, why));
+        return Err(Error::conflict(ErrorCode::ClusterStopped, why).with_actions(way_out.actions));
     }
     match app.runner.blocker(cluster.id.as_str(), cluster::DeleteCluster::LOCK).await? {
         // The better answer is that the cluster is locked, and by what.
@@ -94,14 +101,14 @@ pub async fn delete(
             let state = with_machines::State { first: state, machines };
             return submit::<WithMachines<cluster::DeleteCluster>>(app, by, cluster, &state).await;
         }
-        None => idle_machines(app, cluster).await?,
+        None => idle_machines(app, cluster).await?.into_iter().map(|idle| idle.text).collect(),
     };
     submit::<cluster::DeleteCluster>(app, by, cluster, &cluster::State { kept_machines, ..state })
         .await
 }
 
 /// A sentence for each rented machine that has no node without the cluster.
-pub async fn idle_machines(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+pub async fn idle_machines(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
     let nodes =
         mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
     let leaving: Vec<_> = nodes.into_iter().map(|node| node.id).collect();

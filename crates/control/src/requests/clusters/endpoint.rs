@@ -8,7 +8,7 @@ use crate::{
     services::clusters::{alive, managed},
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, OperationId, Result,
     cluster::{Cluster, DesiredState},
 };
 use mainstay_store as store;
@@ -46,26 +46,25 @@ pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
             if !cluster.setup.node_endpoints.is_empty()
                 && cluster.desired_state == DesiredState::Running =>
         {
-            Err(Error::conflict(
-                ErrorCode::ClusterRuns,
-                format!(
-                    "the nodes of {0} learn their addresses when they start; first run `mainstay cluster stop {0}`",
-                    cluster.name
-                ),
-            ))
-        }
-        false if cluster.setup.pooling.is_some() => Err(Error::conflict(
-            ErrorCode::PoolingIsOn,
-            format!(
-                "the pooled port of {0} cannot move; first run `mainstay cluster pooling {0} off`",
+            let stop = ActionKind::StopCluster.on(&cluster.name);
+            let why = format!(
+                "the nodes of {} learn their addresses when they start; first run {stop}",
                 cluster.name
-            ),
-        )),
+            );
+            Err(Error::conflict(ErrorCode::ClusterRuns, why).with_action(stop))
+        }
+        false if cluster.setup.pooling.is_some() => {
+            let disable = ActionKind::DisablePooling.on(&cluster.name);
+            let why =
+                format!("the pooled port of {} cannot move; first run {disable}", cluster.name);
+            Err(Error::conflict(ErrorCode::PoolingIsOn, why).with_action(disable))
+        }
         false => Ok(()),
         true => Err(Error::conflict(
             ErrorCode::EndpointInPlace,
             format!(
-                "the endpoint of {} is already at the address that `mainstay up` uses, {}; choose another one with --endpoint-address",
+                "the endpoint of {} is already at the address that `mainstay up` uses, {}; choose \
+                 another one with --endpoint-address",
                 cluster.name, cluster.read_write
             ),
         )),

@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result, cluster::Cluster, extra_endpoint::node_port,
+    ActionKind, Error, ErrorCode, OperationId, Result, cluster::Cluster, extra_endpoint::node_port,
 };
 use mainstay_rpc::verbs::FindPort;
 use mainstay_store as store;
@@ -54,12 +54,15 @@ async fn check_nodes_listen(app: &App, cluster: &Cluster, title: &str) -> Result
         let verb = FindPort { address, port, node: None, cluster: None };
         let found = app.agent.on(node.host.as_ref()).call(&verb).await?;
         if found.port == port {
+            let restart = ActionKind::RestartCluster.on(&cluster.name);
             let sentence = format!(
                 "node {} does not serve the {title} yet, because an earlier version of Mainstay \
-                 started it; first run `mainstay cluster restart {}`",
-                node.name, cluster.name
+                 started it; first run {restart}",
+                node.name
             );
-            return Err(Error::conflict(ErrorCode::EndpointUnavailable, sentence));
+            return Err(
+                Error::conflict(ErrorCode::EndpointUnavailable, sentence).with_action(restart)
+            );
         }
     }
     Ok(())

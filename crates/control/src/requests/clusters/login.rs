@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_drivers::engine::ClientRouting;
 use mainstay_model::{
-    Result,
+    ActionKind, Message, Result,
     cluster::{Cluster, SocketAddress},
     credentials::Credentials,
     db_user::DbAccount,
@@ -33,7 +33,7 @@ pub struct Login {
     pub all_hosts_url: Option<String>,
     /// The URL with TLS; `None` where the endpoint does not offer it.
     pub tls_url: Option<String>,
-    pub note: Option<String>,
+    pub note: Option<Message>,
 }
 
 /// The URLs of a login at the extra endpoint.
@@ -63,9 +63,10 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.is_replication_user();
         disabled = user.disabled.then(|| {
-            format!(
-                "this user is disabled; to enable it: mainstay db-user enable {} {name}",
-                cluster.name
+            let enable = ActionKind::EnableDbUser.on(&cluster.name).target(name);
+            Message::new(
+                format!("this user is disabled; to enable it: {}", enable.command),
+                [enable],
             )
         });
         let login = user.login_name().to_string();
@@ -124,8 +125,8 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             .filter(|_| offers_tls)
             .map(|form| url_at(form, endpoint.to_string())),
         note: disabled
-            .or_else(|| certificates::problem(app, &nodes))
-            .or_else(|| login_note(facts?, &endpoint)),
+            .or_else(|| certificates::problem(app, &nodes).map(Message::from))
+            .or_else(|| login_note(facts?, &endpoint).map(Message::from)),
         endpoint,
         user: accounts.user,
     })

@@ -7,8 +7,8 @@ use crate::{
     services::{clusters, hosts::engines},
 };
 use mainstay_model::{
-    Error, Result, amount::format_duration, cluster::Cluster, maintenance::MaintenanceWindow,
-    timing::RecurringWindow,
+    ActionKind, Error, Result, amount::format_duration, cluster::Cluster,
+    maintenance::MaintenanceWindow, timing::RecurringWindow,
 };
 use mainstay_store as store;
 
@@ -73,10 +73,12 @@ async fn check_engine(app: &App, engine: &str, change: &WindowChange) -> Result<
         return Ok(());
     }
     let title = engines::get(app, engine).await?.title;
+    let upgrade = ActionKind::UpgradeCluster.action();
     let why = format!(
-        "Mainstay does not update {title} by itself, as it could not go back after a failure; use `mainstay cluster upgrade`"
+        "Mainstay does not update {title} by itself, as it could not go back after a failure; use \
+         {upgrade}"
     );
-    Err(Error::invalid("auto_upgrade", why))
+    Err(Error::invalid("auto_upgrade", why).with_action(upgrade))
 }
 
 /// If anything changes, a window that is open now counts as not handled.

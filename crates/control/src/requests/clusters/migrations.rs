@@ -23,7 +23,7 @@ use mainstay_drivers::{
     migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, OperationId, ProjectId, Result, Secret,
+    ActionKind, Error, ErrorCode, ErrorKind, OperationId, ProjectId, Result, Secret,
     cluster::Cluster,
     engine::EngineEntry,
     host_name,
@@ -184,8 +184,9 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     };
     let why = format!("no migration into cluster {} is ready for its cutover", cluster.name);
     let none = || {
-        Error::conflict(ErrorCode::NoCutover, why)
-            .with_hint("`mainstay operation list` shows whether one is still copying or has failed")
+        let list = ActionKind::ShowOperations.action();
+        let hint = format!("{list} shows whether one is still copying or has failed");
+        Error::conflict(ErrorCode::NoCutover, why).with_hint(hint).with_action(list)
     };
     let operation = holder.filter(waits).ok_or_else(none)?.id;
     let mut tx = app.store.begin_write().await?;

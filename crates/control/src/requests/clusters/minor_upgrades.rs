@@ -14,7 +14,7 @@ use crate::{
 };
 use mainstay_drivers::upgrade::MinorUpgradePlan;
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, OperationId, Result,
     build::{is_pinned, plain_version},
     cluster::{Cluster, VersionConfig},
 };
@@ -32,12 +32,10 @@ pub(super) async fn check(
     refuse_partial(cluster)?;
     if !plan.can_downgrade && !is_named {
         let to = plain_version(to);
-        let sentence = format!(
-            "the upgrade to version {to} cannot be undone; to choose it, run `mainstay cluster \
-             upgrade {} --to {to}`",
-            cluster.name
-        );
-        return Err(Error::invalid("to", sentence));
+        let upgrade = ActionKind::UpgradeCluster.on(&cluster.name).target(to);
+        let sentence =
+            format!("the upgrade to version {to} cannot be undone; to choose it, run {upgrade}");
+        return Err(Error::invalid("to", sentence).with_action(upgrade));
     }
     // A host that lacks the version, or a node that is down, would stop the upgrade halfway.
     let primary = topology.primary()?;
@@ -53,12 +51,13 @@ fn refuse_partial(cluster: &Cluster) -> Result<()> {
         return Ok(());
     }
     let name = &cluster.name;
+    let upgrade = ActionKind::UpgradeCluster.on(name);
     let sentence = format!(
-        "not all nodes of {name} run version {} yet; unless the upgrade is still running, continue \
-         it with `mainstay cluster upgrade {name}`",
+        "not all nodes of {name} run version {} yet; unless the upgrade is still running, \
+         continue it with {upgrade}",
         plain_version(&cluster.version)
     );
-    Err(Error::conflict(ErrorCode::VersionMismatch, sentence))
+    Err(Error::conflict(ErrorCode::VersionMismatch, sentence).with_action(upgrade))
 }
 
 /// Says what finalizing will change, or why it is not possible. The engine is asked also if no

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, HostId, OperationId, Result,
+    ActionKind, Error, HostId, Message, OperationId, Result,
     cluster::{Cluster, DesiredState},
     engine::{Parameter, PendingSetting, RecommendedSetting},
     size_plan::SizePlan,
@@ -233,8 +233,7 @@ pub async fn change(
 }
 
 /// Warnings about the settings, each with what to do.
-pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<String> {
-    let restart = format!("mainstay cluster restart {}", cluster.name);
+pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<Message> {
     let wait = |w: &PendingSetting| {
         let now = match w.in_force.as_str() {
             "" | "none" if w.name == mainstay_model::engine::PRELOAD_SETTING => {
@@ -243,12 +242,17 @@ pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<String> {
             "" => "not set now".into(),
             value => format!("{value} now"),
         };
-        format!("{}={} needs a restart to take effect ({now}): {restart}", w.name, w.value)
+        let restart = ActionKind::RestartCluster.on(&cluster.name);
+        let note = format!(
+            "{}={} needs a restart to take effect ({now}): {}",
+            w.name, w.value, restart.command
+        );
+        Message::new(note, [restart])
     };
     let refused = cluster
         .setup
         .refused
         .as_ref()
-        .map(|refused| services::clusters::settings::refusal(cluster, refused));
+        .map(|refused| services::clusters::settings::refusal(cluster, refused).into());
     refused.into_iter().chain(waiting.iter().map(wait)).collect()
 }

@@ -21,7 +21,7 @@ use crate::{
 };
 use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, Time,
+    ActionKind, ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, Time,
     backup::{Backup, BackupKind},
     cluster::{Cluster, CopyConfig},
     cluster_copy::CopyScope,
@@ -83,10 +83,15 @@ fn next(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
 async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
     let good = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
     let name = &source.name;
+    let back_up = ActionKind::BackUp.on(name);
+    let latest = ActionKind::OptionCopyLatest.on(name);
     let sentence = format!(
-        "cluster {name} has no backup to copy; run `mainstay backup create {name}` first, or make a copy with --latest"
+        "cluster {name} has no backup to copy; run {back_up} first, or make a copy with {}",
+        latest.command
     );
-    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
+    good.ok_or_else(|| {
+        Error::conflict(ErrorCode::NoBackup, sentence).with_actions([back_up, latest])
+    })
 }
 
 /// Chooses among the usual storages of the source and its reflink snapshots. One that has the last
@@ -111,10 +116,9 @@ async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
         .filter(|row| storages::takes_backups(row).is_ok())
         .min_by_key(|row| (is_down(row), !has_last(row)));
     usable.ok_or_else(|| {
-        Error::conflict(
-            ErrorCode::NoStorage,
-            "no storage is available for the backup; add one with `mainstay storage add`",
-        )
+        let add = ActionKind::AddStorage.action();
+        let why = format!("no storage is available for the backup; add one with {add}");
+        Error::conflict(ErrorCode::NoStorage, why).with_action(add)
     })
 }
 

@@ -8,13 +8,13 @@ use crate::{
     services::clusters::{alive, gateways},
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result, cluster::Cluster, connection::PlainTextClient,
+    Error, ErrorCode, Message, OperationId, Result, cluster::Cluster, connection::PlainTextClient,
 };
 
 pub struct TlsView {
     /// A sentence for each host that does not confirm that it requires TLS, although the cluster
     /// does.
-    pub gaps: Vec<String>,
+    pub gaps: Vec<Message>,
     pub plain_text_clients: Vec<PlainTextClient>,
     /// A sentence for each host whose clients are unknown.
     pub left_out: Vec<String>,

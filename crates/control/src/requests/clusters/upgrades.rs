@@ -18,7 +18,7 @@ use crate::{
 };
 use mainstay_drivers::upgrade::{MinorUpgradePlan, UpgradePlan, compare_versions, same_series};
 use mainstay_model::{
-    Error, ErrorCode, NodeId, OperationId, Result,
+    ActionKind, Error, ErrorCode, Message, NodeId, OperationId, Result,
     backup::Backup,
     build::{
         OTHER_VERSIONS_HINT, VersionRequirement, describe_builds, is_pinned, plain_version,
@@ -130,7 +130,8 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         return app.agent.call(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| {
             match e.code {
                 ErrorCode::EngineNotInstalled if typed.is_some() || !entry.builds.is_empty() => {
-                    Error { message: no_build(&entry, cluster, typed).message, ..e }
+                    let Error { message, actions, .. } = no_build(&entry, cluster, typed);
+                    Error { message, actions, ..e }
                 }
                 _ => e,
             }
@@ -174,22 +175,24 @@ fn is_older(typed: &str, current: &str) -> bool {
 
 /// Names the newer builds. A user who asks for extensions gets all builds, because the cluster's
 /// own version may have them.
-fn build_choices(entry: &EngineEntry, cluster: &Cluster, wants_extensions: bool) -> String {
+fn build_choices(entry: &EngineEntry, cluster: &Cluster, wants_extensions: bool) -> Message {
     let mut builds = entry.builds.clone();
     if !wants_extensions {
         builds.retain(|build| compare_versions(&build.version, &cluster.version).is_gt());
     }
     if builds.is_empty() {
         let has = plain_version(&cluster.version);
-        return format!(
-            "it knows no build that is newer than {has} (`mainstay engine update` searches for \
-             some); {OTHER_VERSIONS_HINT}"
+        let update = ActionKind::UpdateEngines.action();
+        let hint = format!(
+            "it knows no build that is newer than {has} ({update} searches for some); \
+             {OTHER_VERSIONS_HINT}"
         );
+        return Message::new(hint, [update]);
     }
     let has_extensions = entry.builds.iter().any(|build| !build.extensions.is_empty());
     let kept = if has_extensions { "a cluster keeps its extensions, and " } else { "" };
     let choices = describe_builds(&builds);
-    format!("with --to you can choose from {choices}; {kept}{OTHER_VERSIONS_HINT}")
+    format!("with --to you can choose from {choices}; {kept}{OTHER_VERSIONS_HINT}").into()
 }
 
 fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
@@ -208,7 +211,9 @@ fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Erro
         format!(" with {}", sanitize(&tags.join(", ")))
     };
     let hint = match entry.builds.is_empty() {
-        true => format!("install {} like any version: {}", sanitize(version), entry.install_hint),
+        true => {
+            format!("install {} like any version: {}", sanitize(version), entry.install_hint).into()
+        }
         false => build_choices(entry, cluster, !tags.is_empty()),
     };
     Error::invalid(
@@ -219,6 +224,7 @@ fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Erro
             sanitize(version)
         ),
     )
+    .with_actions(hint.actions)
 }
 
 fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
@@ -242,10 +248,11 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
         .filter(|version| compare_versions(version, has).is_gt())
         .map(|version| format!("`--to {version}`"))
         .collect();
+    let update = ActionKind::UpdateEngines.action();
     let search = if is_pinned(&cluster.version) {
-        "; `mainstay engine update` searches for newer builds"
+        format!("; {update} searches for newer builds")
     } else {
-        ""
+        String::new()
     };
     let sentence = match newer.is_empty() {
         true => format!(
@@ -256,16 +263,15 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
             newer.join(" or ")
         ),
     };
-    Error::conflict(ErrorCode::SameVersion, sentence)
+    Error::conflict(ErrorCode::SameVersion, Message::quoting(sentence, &[update]))
 }
 
 async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let name = &cluster.name;
-    let sentence = format!(
-        "this upgrade needs a backup, and {name} has none; run `mainstay backup create {name}` first"
-    );
+    let back_up = ActionKind::BackUp.on(name);
+    let sentence = format!("this upgrade needs a backup, and {name} has none; run {back_up} first");
     let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
-    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
+    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence).with_action(back_up))
 }
 
 /// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on

@@ -14,7 +14,7 @@ use crate::{
 };
 use mainstay_drivers::ssh::{MachineInspection, RemoteMachine, SshCredential};
 use mainstay_model::{
-    Error, ErrorCode, HostId, OperationId, ProjectId, Result,
+    ActionKind, Error, ErrorCode, HostId, OperationId, ProjectId, Result,
     fleet::{self, Host, SshLogin},
 };
 use mainstay_operations::LockMode;
@@ -65,7 +65,7 @@ pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()>
     if host.member.is_none() {
         return Err(Error::conflict(
             ErrorCode::FirstHost,
-            format!("{} runs Mainstay itself and needs no login", host.name),
+            format!("host {} runs Mainstay itself and needs no login", host.name),
         ));
     }
     access.login.fingerprint =
@@ -196,13 +196,14 @@ fn refuse_used(
     if let Some(Host { name, .. }) =
         all.iter().find(|host| host.address == Some(given.unwrap_or(there)))
     {
+        let remove = ActionKind::RemoveHost.target(name);
         let why = format!(
-            "host {name} has this address; if this machine replaces it, run `mainstay host remove {name}` first"
+            "host {name} has this address; if this machine replaces it, run {remove} first"
         );
-        return Err(Error::conflict(ErrorCode::AddressTaken, why));
+        return Err(Error::conflict(ErrorCode::AddressTaken, why).with_action(remove));
     }
-    let why = "this machine has nodes of a host that was removed, or of another installation; stop them there with `mainstay down \
-               --engines`, then delete /var/lib/mainstay";
+    let why = "this machine has nodes of a host that was removed, or of another installation; stop them \
+         there with `mainstay down --engines`, then delete /var/lib/mainstay";
     if facts.has_nodes { Err(Error::conflict(ErrorCode::HasNodes, why)) } else { Ok(()) }
 }
 

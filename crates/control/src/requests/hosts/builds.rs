@@ -14,7 +14,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, ErrorCode, HostId, OperationId, ProjectId, Result,
+    Action, ActionKind, Error, ErrorCode, HostId, Message, OperationId, ProjectId, Result,
     build::{self, EngineBuild},
     error::sanitize,
     fleet::Host,
@@ -224,7 +224,10 @@ pub async fn refuse_in_use(app: &App, build: &EngineBuild) -> Result<()> {
         build.label(),
         users[..users.len().min(NAMED)].join(", ")
     );
-    let hint = "upgrade or delete these first; `mainstay cluster delete NAME --now` deletes the backups of a deleted cluster";
+    let delete = Action { cluster: None, ..ActionKind::DeleteClusterPermanently.on("NAME") };
+    let hint =
+        format!("upgrade or delete these first; {delete} deletes the backups of a deleted cluster");
+    let hint = Message::new(hint, [delete]);
     Err(Error::conflict(ErrorCode::BuildInUse, sentence).with_hint(hint))
 }
 

@@ -6,7 +6,7 @@ use crate::{
 };
 use mainstay_drivers::install::{Distribution, DistroPackages};
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    ActionKind, Error, ErrorCode, Message, Result,
     leader::{CoordinationConfig, DEFAULT_LEASE_MS, MAX_LEASE_MS},
 };
 
@@ -17,7 +17,7 @@ pub struct CoordinationView {
     pub is_available: bool,
     /// Whether users should do something about it.
     pub is_unwell: bool,
-    pub sentence: String,
+    pub sentence: Message,
     /// The one that was set last, also while it is being put in force.
     pub lease_ms: u64,
     /// Names of hosts or addresses, and whether etcd answers there; `None` before it was checked.
@@ -57,35 +57,64 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         app.failover.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed)
     };
     let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
+    let rebuild = ActionKind::RebuildEtcd.action();
     let mend = match external.is_empty() {
-        true => "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), \
-                 run `mainstay coordination rebuild`"
-            .into(),
-        false => format!("check it, and the flags --etcd… of `mainstay up` (last error: {})", silence.as_deref().unwrap_or("none")),
+        true => format!(
+            "if its host is gone for good, remove that host; if only etcd does not start (see \
+             agent/etcd.log in the data directory), run {rebuild}"
+        ),
+        false => format!(
+            "check it, and the flags --etcd… of `mainstay up` (last error: {})",
+            silence.as_deref().unwrap_or("none")
+        ),
     };
     let sentence = match (&members[..], &silent[..]) {
         _ if stored.is_rebuilding => {
-            "etcd is being rebuilt, which needs all hosts to answer; until then there is no failover between hosts".into()
+            "etcd is being rebuilt, which needs all hosts to answer; until then there is no \
+             failover between hosts"
+                .into()
         }
-        ([], _) if app.options.external_etcd.is_some() => "the external etcd is used as soon as there are two hosts and all answer".into(),
-        ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts, and this installation has {}", all.len()),
-        ([], _) => format!("failover between hosts needs etcd on three hosts; {}", how_to_install(&lacking)),
-        (_, []) if is_available => {
-            warning.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
+        ([], _) if app.options.external_etcd.is_some() => {
+            "the external etcd is used as soon as there are two hosts and all answer".into()
         }
+        ([], _) if lacking.is_empty() => format!(
+            "failover between hosts needs three hosts, and this installation has {}",
+            all.len()
+        ),
+        ([], _) => format!(
+            "failover between hosts needs etcd on three hosts; {}",
+            how_to_install(&lacking)
+        ),
+        (_, []) if is_available => warning.clone().unwrap_or(
+            if external.is_empty() {
+                "etcd runs on three hosts"
+            } else {
+                "the external etcd answers"
+            }
+            .into(),
+        ),
         (_, []) => "etcd was not checked yet".into(),
         _ if has_rolled_back => {
-            "etcd was set back to older data, so no primary can be replaced or promoted; run `mainstay coordination rebuild`".into()
+            format!(
+                "etcd was set back to older data, so no primary can be replaced or promoted; run \
+                 {rebuild}"
+            )
         }
-        _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
-        _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
+        _ if is_available => format!(
+            "etcd does not answer on {}; if another member fails, failover stops; {mend}",
+            silent.join(", ")
+        ),
+        _ => format!(
+            "etcd has no majority, so no primary can be replaced or promoted. For each member \
+             that is down: {mend}"
+        ),
     };
     let lease_ms = stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms());
     Ok(CoordinationView {
         lease_ms,
         is_available,
         is_unwell: stored.is_rebuilding || !silent.is_empty() || warning.is_some(),
-        sentence,
+        sentence: Message::quoting(sentence, &[rebuild]),
         members,
     })
 }
@@ -146,7 +175,7 @@ fn require_all_hosts(app: &App) -> Result<()> {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
         app.agent
             .client(Some(&known.host.id))
-            .map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
+            .map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e).with_hint(hint))?;
     }
     Ok(())
 }

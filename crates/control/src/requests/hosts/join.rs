@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, HostId, Result, Time,
+    ActionKind, Error, ErrorCode, HostId, Result, Time,
     audit::AuditEntry,
     fleet::{self, Host, HostIdentity},
 };
@@ -65,9 +65,9 @@ pub async fn join(app: &App, asked: JoinInstallation, from: IpAddr) -> Result<Jo
             && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key)
     };
     let spent = || {
-        Error::forbidden(
-            "the token has expired or was used already; get a new one with `mainstay host token`",
-        )
+        let create = ActionKind::CreateHostToken.action();
+        let why = format!("the token has expired or was used already; get a new one with {create}");
+        Error::forbidden(why).with_action(create)
     };
     let token = tokens.iter_mut().find(fits).ok_or_else(spent)?;
     token.used_by = Some(asked.public_key.clone());
@@ -98,17 +98,19 @@ fn row(app: &App, asked: &JoinInstallation, token: &StoredHostToken, all: &[Host
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
         let address = asked.address;
         let name = &other.name;
+        let remove = ActionKind::RemoveHost.target(name);
         let why = format!(
-            "{address} is the address of host {name}; if this machine replaces it, run `mainstay host remove {name}` first"
+            "{address} is the address of host {name}; if this machine replaces it, run {remove} \
+             first"
         );
-        return Err(Error::conflict(ErrorCode::AddressTaken, why));
+        return Err(Error::conflict(ErrorCode::AddressTaken, why).with_action(remove));
     }
     if let Some(before) = before {
         let has_clone = app.leadership.clones.lock().contains_key(&before.id);
         if has_clone && before.address != address && !app.agent.is_unreachable(own) {
             let why = format!(
-                "this machine is a clone of host {}, which still runs; to add it as a new host, run `mainstay down --engines`, delete its \
-                 data directory and join again",
+                "this machine is a clone of host {}, which still runs; to add it as a new host, \
+                 run `mainstay down --engines`, delete its data directory and join again",
                 before.name
             );
             return Err(Error::conflict(ErrorCode::HostInUse, why));

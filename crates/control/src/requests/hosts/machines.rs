@@ -23,7 +23,8 @@ use crate::{
 use futures::future::join_all;
 use mainstay_drivers::provider::{FoundMachine, SpreadStrategy};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, HostId, MachineId, NodeId, OperationId, ProjectId, Result,
+    Action, ActionKind, Error, ErrorCode, ErrorKind, HostId, MachineId, Message, NodeId,
+    OperationId, ProjectId, Result,
     error::sanitize,
     fleet::{self, Host},
     provider::{Machine, MachinePlan, MachineStatus, Price, ProviderAccount},
@@ -227,7 +228,7 @@ pub struct MachineView {
     pub provider: String,
     pub host: Option<Host>,
     pub status: MachineStatus,
-    pub reason: Option<String>,
+    pub reason: Option<Message>,
 }
 
 /// Asks the providers now. Returns also why some could not be asked.
@@ -252,7 +253,7 @@ pub async fn list(
                 None => None,
             };
             let (status, reason) = match answer {
-                Err(e) => (MachineStatus::Unknown, Some(e.message.clone())),
+                Err(e) => (MachineStatus::Unknown, Some(e.into())),
                 Ok(_) => status(row, found, has_nodes, is_adding),
             };
             let row = Some(row.clone());
@@ -305,25 +306,28 @@ fn status(
     found: Option<&FoundMachine>,
     has_nodes: Option<bool>,
     is_adding: bool,
-) -> (MachineStatus, Option<String>) {
+) -> (MachineStatus, Option<Message>) {
     let name = &row.name;
     let way_out = match has_nodes {
-        Some(_) => format!("`mainstay host remove {name} --destroy`"),
-        None => format!("`mainstay provider destroy-machine {name}`"),
+        Some(_) => ActionKind::RemoveHostAndMachine.target(name),
+        None => ActionKind::DestroyMachine.target(name),
     };
-    let unused = Some(format!("it costs {}; to end that, run {way_out}", row.format_cost()));
+    let advise = |text: &str, action: &Action| {
+        Some(Message::new(format!("{text} {action}"), [action.clone()]))
+    };
+    let unused = advise(&format!("it costs {}; to end that, run", row.format_cost()), &way_out);
     match (found, has_nodes) {
         _ if is_adding && !row.is_set_up => (MachineStatus::Creating, None),
         (None, _) => (
             MachineStatus::Missing,
-            Some(format!("it was deleted or lost its labels; to remove its record, run {way_out}")),
+            advise("it was deleted or lost its labels; to remove its record, run", &way_out),
         ),
         (Some(found), Some(has_nodes)) if found.address != row.address => (
             if has_nodes { MachineStatus::InUse } else { MachineStatus::Idle },
-            Some(format!(
-                "it is {} and has another address now; see `mainstay host show {name}`",
-                found.state
-            )),
+            advise(
+                &format!("it is {} and has another address now; see", found.state),
+                &ActionKind::ShowHost.target(name),
+            ),
         ),
         (_, Some(true)) => (MachineStatus::InUse, None),
         (_, Some(false)) => (MachineStatus::Idle, unused),
@@ -335,8 +339,9 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
     let is_meant = |machine: &Machine| {
         machine.id.as_str() == id_or_name || machine.name.eq_ignore_ascii_case(id_or_name)
     };
-    let hint =
-        "`mainstay provider machines` lists them; Mainstay destroys none that it has no record of";
+    let list = ActionKind::ShowMachines.action();
+    let hint = format!("{list} lists them; Mainstay destroys none that it has no record of");
+    let hint = Message::new(hint, [list]);
     providers::machines(app)
         .await?
         .into_iter()
@@ -373,16 +378,14 @@ pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
     if let Some(Host { name, .. }) =
         hosts::all(app).await?.iter().find(|host| host.id == machine.host)
     {
-        return Err(Error::conflict(
-            ErrorCode::MachineInUse,
-            format!("this machine is a host; run `mainstay host remove {name} --destroy`"),
-        ));
+        let remove = ActionKind::RemoveHostAndMachine.target(name);
+        let why = format!("this machine is a host; run {remove}");
+        return Err(Error::conflict(ErrorCode::MachineInUse, why).with_action(remove));
     }
     if let Some(adding) = adding(app).await?.filter(|_| !machine.is_set_up) {
-        let why = format!(
-            "a host is being added; wait for {0}, or end it with `mainstay operation cancel {0}`",
-            adding
-        );
+        let cancel = ActionKind::CancelOperation.target(&adding);
+        let why = format!("a host is being added; wait for {adding}, or end it with {cancel}");
+        let why = Message::new(why, [cancel]);
         return Err(
             Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str())
         );
@@ -406,7 +409,7 @@ pub async fn destroy(
 }
 
 /// A sentence for each rented machine that has no node once these are gone.
-pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<String>> {
+pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<Message>> {
     let machines = providers::machines(app).await?;
     if machines.is_empty() {
         return Ok(vec![]);
@@ -419,7 +422,13 @@ pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<String>> {
         let there: Vec<_> =
             nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();
         (!there.is_empty() && there.iter().all(|node| leaving.contains(&node.id))).then(|| {
-            format!("host {name} is left without nodes, and costs {} until its machine is destroyed, as by `mainstay host remove {name} --destroy`", machine.format_cost())
+            let remove = ActionKind::RemoveHostAndMachine.target(name);
+            let warning = format!(
+                "host {name} is left without nodes, and costs {} until its machine is destroyed, \
+                 as by {remove}",
+                machine.format_cost()
+            );
+            Message::new(warning, [remove])
         })
     };
     Ok(machines.iter().filter_map(sentence).collect())

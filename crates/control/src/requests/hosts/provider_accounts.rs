@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::provider::Provider;
 use mainstay_model::{
-    Error, ErrorCode, ProviderId, Result, Secret,
+    ActionKind, Error, ErrorCode, ProviderId, Result, Secret,
     error::sanitize,
     fleet,
     provider::{DEFAULT_MAX_MACHINES, MachinePlan, Price, ProviderAccount},
@@ -182,12 +182,14 @@ pub async fn remove(
     if !machines.is_empty()
         && (!keeps_machines || machines.iter().any(|machine| !machine.is_set_up))
     {
+        let list = ActionKind::ShowMachines.target(&account.name);
         let why = format!(
-            "provider {0} has {1}; see `mainstay provider machines {0}`. To leave machines that run to you, add --keep-machines",
+            "provider {} has {}; see {list}. To leave machines that run to you, add \
+             --keep-machines",
             account.name,
             pluralize(machines.len(), "machine")
         );
-        return Err(Error::conflict(ErrorCode::ProviderInUse, why));
+        return Err(Error::conflict(ErrorCode::ProviderInUse, why).with_action(list));
     }
     app::require_confirmation(confirm, &account.name)?;
     for machine in &machines {

@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, Message, OperationId, Result,
     cluster::{Cluster, DesiredState},
     fleet::Host,
     node::Node,
@@ -18,23 +18,31 @@ use mainstay_model::{
 };
 
 /// What removing the host means for each of its nodes. An error if it cannot be removed.
-pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<String>> {
+pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
     let name = &host.name;
     refuse_first(host)?;
     let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
     if !nodes.is_empty() && (seen.health_error.is_none() || !is_gone) {
         let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
         let way = match seen.health_error {
-            None => format!("move them with `mainstay host drain {name}`"),
+            None => {
+                let drain = ActionKind::DrainHost.target(name);
+                Message::new(format!("move them with {drain}"), [drain])
+            }
             Some(_) => {
-                "it does not answer; if the machine and its data are gone for good, add --gone"
-                    .into()
+                let gone = ActionKind::OptionHostGone.target(name);
+                let advice = format!(
+                    "it does not answer; if the machine and its data are gone for good, add {}",
+                    gone.command
+                );
+                Message::new(advice, [gone])
             }
         };
         return Err(Error::conflict(
             ErrorCode::HostInUse,
             format!("host {name} has the nodes {}; {way}", names.join(", ")),
-        ));
+        )
+        .with_actions(way.actions));
     }
     Ok(nodes.iter().map(what_is_lost).collect())
 }
@@ -43,33 +51,29 @@ fn refuse_first(host: &Host) -> Result<()> {
     match host.member {
         None => Err(Error::conflict(
             ErrorCode::FirstHost,
-            format!("{} runs Mainstay itself and cannot be removed", host.name),
+            format!("host {} runs Mainstay itself and cannot be removed", host.name),
         )),
         Some(_) => Ok(()),
     }
 }
 
-fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
-    match (&cluster.name, &node.name) {
-        (_, node) if cluster.desired_state == DesiredState::Deleted => {
-            format!("{node} loses its data")
-        }
-        (of, name) if cluster.is_sole_primary(&node.id) => {
-            format!(
-                "{name}, the primary of {of}, loses its data; afterwards, {}",
-                remedy::repair_hint(of.as_str())
-            )
-        }
-        (of, name) => {
-            format!("{name} loses its data; afterwards, {}", remedy::repair_hint(of.as_str()))
-        }
+fn what_is_lost((cluster, node): &(Cluster, Node)) -> Message {
+    let name = &node.name;
+    if cluster.desired_state == DesiredState::Deleted {
+        return format!("{name} loses its data").into();
     }
+    let role = match cluster.is_sole_primary(&node.id) {
+        true => format!(", the primary of {},", cluster.name),
+        false => String::new(),
+    };
+    let hint = remedy::repair_hint(cluster.name.as_str());
+    Message::new(format!("{name}{role} loses its data; afterwards, {hint}"), hint.actions)
 }
 
 /// What is left to do after a host was removed.
 pub struct Removal {
     /// One sentence for each of its nodes.
-    pub lost: Vec<String>,
+    pub lost: Vec<Message>,
     /// Why its machine may still accept Mainstay's SSH key.
     pub ssh_key_left: Option<String>,
 }
@@ -113,13 +117,9 @@ pub struct Replacement {
 pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
     refuse_first(old)?;
     if old.id == new.id {
-        return Err(Error::invalid(
-            "with",
-            format!(
-                "host {} cannot replace itself; add the new host with `mainstay host add`",
-                old.name
-            ),
-        ));
+        let add = ActionKind::AddHost.action();
+        let why = format!("host {} cannot replace itself; add the new host with {add}", old.name);
+        return Err(Error::invalid("with", why).with_action(add));
     }
     let view = show(app, old.clone()).await?;
     for (cluster, node) in
@@ -128,11 +128,14 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
         if view.seen.health_error.is_some() && !is_gone && cluster.is_sole_primary(&node.id) {
             let of = &cluster.name;
             let name = &node.name;
+            let gone = ActionKind::OptionHostGone.target(&old.name);
+            let hint = remedy::repair_hint(of.as_str());
             let why = format!(
-                "host {} does not answer, and {name} there is the primary of {of}; add --gone to give up its data. Otherwise, {}",
-                old.name,
-                remedy::repair_hint(of.as_str())
+                "host {} does not answer, and {name} there is the primary of {of}; add {} to give \
+                 up its data. Otherwise, {hint}",
+                old.name, gone.command
             );
+            let why = Message::new(why, [gone]).with_actions(hint.actions);
             return Err(Error::conflict(ErrorCode::HostInUse, why));
         }
         placement::check(app, cluster, new).await?;
@@ -169,14 +172,7 @@ pub async fn replace(
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await
-                .map_err(|e| Error {
-                    message: format!(
-                        "{}; {}",
-                        e.message,
-                        remedy::repair_hint(cluster.name.as_str())
-                    ),
-                    ..e
-                }),
+                .map_err(|e| e.with_hint(remedy::repair_hint(cluster.name.as_str()))),
         };
         begun.push((cluster.clone(), rebuilt));
     }

@@ -11,13 +11,15 @@ use crate::{
     services::{clusters::topology::nodes_on, hosts},
 };
 use futures::future::try_join_all;
-use mainstay_model::{Error, ErrorCode, OperationId, ProjectId, Result, fleet::Host};
+use mainstay_model::{
+    ActionKind, Error, ErrorCode, Message, OperationId, ProjectId, Result, fleet::Host,
+};
 use mainstay_operations::Operation;
 
 #[derive(Default)]
 pub struct PlannedHostUpgrade {
     pub hosts: Vec<Host>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
 }
 
 /// Those of these hosts, or of all, that run another program. Each of them is signed in to, so that
@@ -29,14 +31,16 @@ pub async fn plan(app: &App, names: &[String]) -> Result<PlannedHostUpgrade> {
     if let Some(Host { name, .. }) = named.iter().find(|host| host.member.is_none()) {
         return Err(Error::conflict(
             ErrorCode::FirstHost,
-            format!("{name} is the first host; install the new version there yourself"),
+            format!("host {name} is the first host; install the new version there yourself"),
         ));
     }
     chosen.retain(|host| {
         host.member.is_some() && (named.is_empty() || named.iter().any(|other| other.id == host.id))
     });
     for Host { name, .. } in chosen.extract_if(.., |host| named.is_empty() && host.ssh.is_none()) {
-        planned.warnings.push(format!("host {name} is left out; give it a login with `mainstay host set {name} --ssh USER@ADDRESS`"));
+        let set_login = ActionKind::ChangeHostLogin.target(&name);
+        let warning = format!("host {name} is left out; give it a login with {set_login}");
+        planned.warnings.push(Message::new(warning, [set_login]));
     }
     for (host, is_outdated) in
         chosen.iter().zip(try_join_all(chosen.iter().map(|host| is_outdated(app, host))).await?)
@@ -50,7 +54,11 @@ pub async fn plan(app: &App, names: &[String]) -> Result<PlannedHostUpgrade> {
         if is_outdated && !primaries.is_empty() {
             let name = &host.name;
             let primaries = primaries.join(", ");
-            planned.warnings.push(format!("if Mainstay needs more than 3 s to restart on {name}, replicas may take over from {primaries}"));
+            let warning = format!(
+                "if Mainstay needs more than 3 s to restart on {name}, replicas may take over \
+                 from {primaries}"
+            );
+            planned.warnings.push(warning.into());
         }
         planned.hosts.extend(is_outdated.then(|| host.clone()));
     }

@@ -12,7 +12,7 @@ pub async fn list(app: &App, filter: &AlertFilter, paging: &Paging) -> Result<Pa
 }
 
 pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Alert> {
-    let missing = || Error::no_such_id("alert", id, "alert list");
+    let missing = || Error::no_such_id("alert", id, "`mainstay alert list`");
     let id = AlertId::parse(id).ok_or_else(missing)?;
     let alert = store::alerts::get(&mut *app.store.read().await?, &id).await?;
     if &alert.condition.project == project { Ok(alert) } else { Err(missing()) }

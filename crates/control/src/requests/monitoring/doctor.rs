@@ -16,7 +16,7 @@ use crate::{
     services::{clusters::topology::cached_clusters, hosts},
 };
 use mainstay_model::{
-    ClusterId, Error, HostId, ProjectId, Result,
+    ActionKind, ClusterId, Error, HostId, Message, ProjectId, Result,
     error::{closest_name, sanitize},
     project::Project,
 };
@@ -144,8 +144,13 @@ fn check_with(code: &str) -> Result<&'static Check> {
     let unknown = Error::invalid("code", format!("no finding has the code \"{}\"", sanitize(code)));
     Err(match closest_name(code, CHECKS.iter().map(|check| check.code)) {
         Some(near) => unknown.with_hint(format!("did you mean {near}?")),
-        None => unknown.with_hint("`mainstay doctor` shows the codes"),
+        None => unknown.with_hint(doctor_shows("the codes")),
     })
+}
+
+fn doctor_shows(what: &str) -> Message {
+    let doctor = ActionKind::ShowFindings.action();
+    Message::new(format!("{doctor} shows {what}"), [doctor])
 }
 
 /// Also deletes the acceptances of clusters and hosts that no longer exist.
@@ -165,7 +170,7 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
             "{} does not have the finding {}, so there is nothing to accept",
             target.name, target.check.code
         );
-        return Err(Error::invalid("code", why).with_hint("`mainstay doctor` shows the findings"));
+        return Err(Error::invalid("code", why).with_hint(doctor_shows("the findings")));
     }
     let acceptance =
         Acceptance { by: by.name.clone(), at: app.now(), reason: reason.map(String::from) };

@@ -7,8 +7,8 @@ use crate::{
 };
 use mainstay_drivers::notifier::{NotificationChannel, Notifier, NotifierSpec};
 use mainstay_model::{
-    AlertId, Error, ErrorCode, ErrorKind, Name, NotifierId, OptionalExtension, ProjectId, Result,
-    Secret,
+    ActionKind, AlertId, Error, ErrorCode, ErrorKind, Message, Name, NotifierId, OptionalExtension,
+    ProjectId, Result, Secret,
     alert::{AlertCondition, AlertKind},
     manual,
     notification::{EventFilter, Notification, NotificationKind},
@@ -177,11 +177,13 @@ async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Res
     } else {
         let row = store::notifiers::get(&mut tx, id).await?;
         let name = row.name.to_string();
+        let test = ActionKind::TestNotifier.target(&name).without_program();
         let sentence = format!(
-            "notification channel {name} does not reach all its recipients: {}. Repair the mailbox and run `notifier test {name}`, \
-             or remove the channel and add it again without the address",
+            "notification channel {name} does not reach all its recipients: {}. Repair the \
+             mailbox and run {test}, or remove the channel and add it again without the address",
             refusals.join("; ")
         );
+        let sentence = Message::new(sentence, [test]);
         let condition = AlertCondition::for_object(
             &row.project,
             AlertKind::NotifierUnwell,

@@ -16,7 +16,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, ErrorCode, HostId, NodeId, OperationId, Result,
+    Error, ErrorCode, HostId, Message, NodeId, OperationId, Result,
     cluster::{Cluster, ClusterMode},
     engine::RecommendedSetting,
     shard::HashSlots,
@@ -34,7 +34,7 @@ pub struct PlannedReshard {
     pub hosts: Vec<String>,
     /// The names of the nodes that are deleted.
     pub removed: Vec<String>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
     state: reshard::State,
     lower_sizes: Vec<RecommendedSetting>,
 }
@@ -83,8 +83,8 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
             warnings.len()
         });
     }
-    warnings.extend(placed.warnings);
-    warnings.extend(large_key_warnings(app, &topology, &moves).await?);
+    let large_keys = large_key_warnings(app, &topology, &moves).await?;
+    warnings.extend(placed.warnings.into_iter().chain(large_keys).map(Message::from));
     let lower_sizes =
         if converts { lower_sizes(app, cluster, &placed.hosts).await? } else { vec![] };
     warnings.extend(
@@ -154,7 +154,7 @@ async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
     let refuse = |why: String| {
         Err(Error::conflict(
             ErrorCode::NotShardable,
-            format!("{} cannot be sharded: {why}", cluster.name),
+            format!("cluster {} cannot be sharded: {why}", cluster.name),
         ))
     };
     if let Some(node) = topology.nodes.iter().find(|node| node.phase.is_some()) {

@@ -2,7 +2,7 @@
 
 use crate::{App, requests::people::sso_accounts};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, ProjectId, Result, Role, UserId,
+    ActionKind, Error, ErrorCode, ErrorKind, ProjectId, Result, Role, UserId,
     project::Project,
     user::{User, lookup_key},
 };
@@ -19,11 +19,12 @@ pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Resul
     let mut tx = app.store.begin_write().await?;
     if store::members::of_project(&mut tx, &project.id).await?.iter().any(|m| m.user.id == user.id)
     {
+        let change = ActionKind::ChangeMemberRole.target(&user.name).short();
         let why = format!(
-            "{} is already a member of {}; change the role with `member role`",
+            "user {} is already a member of {}; change the role with {change}",
             user.name, project.name
         );
-        return Err(Error::conflict(ErrorCode::AlreadyMember, why));
+        return Err(Error::conflict(ErrorCode::AlreadyMember, why).with_action(change));
     }
     store::members::put(&mut tx, &project.id, &user.id, role, app.now()).await?;
     store::commit(tx).await?;
@@ -42,7 +43,8 @@ async fn found(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
         .find(|m| is(&m.user, named))
         .ok_or_else(|| Error::not_found("member", named))?;
     let why = format!(
-        "{} has this role through a group of the identity provider; change the group or its mapping",
+        "user {} has this role through a group of the identity provider; change the group or its \
+         mapping",
         member.user.name
     );
     Err(Error::conflict(ErrorCode::NotAllowed, why))
@@ -56,7 +58,8 @@ async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Resu
     if leaving.role != Role::Owner || others {
         return Ok(());
     }
-    let why = format!("{} must have an owner; make another member an owner first", project.name);
+    let why =
+        format!("project {} must have an owner; make another member an owner first", project.name);
     Err(Error::new(ErrorKind::Conflict, ErrorCode::LastOwner, why))
 }
 

@@ -77,7 +77,7 @@ pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
 }
 
 fn as_invalid_issuer(e: Error) -> Error {
-    if e.is_transient() { Error::invalid("issuer", e.message).with_code(e.code) } else { e }
+    if e.is_transient() { Error::invalid("issuer", &e).with_code(e.code) } else { e }
 }
 
 fn changed(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoSettings> {

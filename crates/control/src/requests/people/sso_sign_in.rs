@@ -329,6 +329,6 @@ fn no_role(identity: &Identity, settings: &SsoSettings) -> Error {
     } else {
         format!("none of the groups is mapped to a role ({})", groups.join(", "))
     };
-    Error::forbidden(format!("{name} has no role in Mainstay: {why}; ask an administrator"))
+    Error::forbidden(format!("user {name} has no role in Mainstay: {why}; ask an administrator"))
         .with_code(ErrorCode::NoProject)
 }

@@ -7,7 +7,7 @@
 use crate::{App, requests::people::sso_sign_in::PENDING_SECONDS, services::people::sso};
 use mainstay_identity::oidc::{self, Authorization, Identity, IdentityProvider};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Result, Role, Secret, Time,
+    ActionKind, Error, ErrorCode, ErrorKind, Result, Role, Secret, Time,
     sso::{CHECK_SECONDS, CONFIRMATION_HOURS, SsoSettings},
 };
 use mainstay_operations::Tx;
@@ -151,11 +151,13 @@ async fn new_report(tx: &mut Tx, settings: &SsoSettings, identity: &Identity) ->
         problems.push(sso::GROUPS_OMITTED.to_string());
     } else if identity.groups.is_empty() {
         problems.push(format!(
-            "the claim \"{}\" names no groups; have the provider send it, or choose another with `mainstay sso set --groups-claim`",
+            "the claim \"{}\" names no groups; have the provider send it, or choose another with \
+             `mainstay sso set --groups-claim`",
             settings.groups_claim
         ));
     } else if rights.is_empty() {
-        problems.push("none of the groups has a role; give one with `mainstay sso map`".into());
+        let map = ActionKind::MapSsoGroup.action();
+        problems.push(format!("none of the groups has a role; give one with {map}"));
     }
     let mut roles = BTreeMap::new();
     for (project, role) in &rights.roles {

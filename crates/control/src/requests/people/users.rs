@@ -53,7 +53,7 @@ async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
         ErrorKind::Conflict,
         ErrorCode::LastAdmin,
         format!(
-            "{} is the last administrator; make another user an administrator first",
+            "user {} is the last administrator; make another user an administrator first",
             leaving.name
         ),
     ))

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result, Secret, alert::AlertKind, project::Project,
+    ActionKind, Error, ErrorCode, OperationId, Result, Secret, alert::AlertKind, project::Project,
 };
 use mainstay_rpc::verbs::RemoveRepository;
 use mainstay_store as store;
@@ -65,8 +65,9 @@ pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
 /// `default` can read. A storage must have a newer backup first, and its key must be saved.
 pub async fn delete_earlier_backups(app: &App) -> Result<()> {
     if control_plane_key::saved_at(app).await?.is_none() {
-        let why = "nobody has saved the key of the newer backups; first run `mainstay backup control-plane --save-kit FILE`";
-        return Err(Error::conflict(ErrorCode::NoBackups, why));
+        let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
+        let why = format!("nobody has saved the key of the newer backups; first run {save}");
+        return Err(Error::conflict(ErrorCode::NoBackups, why).with_action(save));
     }
     for row in
         self_backup::all_storages(app).await?.iter().filter(|row| location::as_of(row).is_none())
@@ -80,11 +81,12 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
                 .last
                 .is_none_or(|last| last.repository.is_none())
         {
+            let back_up = ActionKind::BackUpControlPlane.action();
             let why = format!(
-                "storage {} has no newer backup of Mainstay; first run `mainstay backup control-plane --now`",
+                "storage {} has no newer backup of Mainstay; first run {back_up}",
                 row.name
             );
-            return Err(Error::conflict(ErrorCode::NoBackups, why));
+            return Err(Error::conflict(ErrorCode::NoBackups, why).with_action(back_up));
         }
         let id = OperationId::new();
         let deleted = app

@@ -47,16 +47,17 @@ impl Overwrite {
         }
         if damage::is_damaged(backup) || backup.may_have_intact_copy() && !self.skip_safety_backup {
             return Err(refused(
-                "this backup may fail the checks of a restore, after the current files were overwritten",
+                "this backup may fail the checks of a restore, after the current files were \
+                 overwritten",
             ));
         }
         let support = app
             .agent
             .call(&CheckDelta { plan: topology.primary_plan()?, facts: backup.metadata.clone() })
             .await?;
-        let method = support
-            .method
-            .ok_or_else(|| refused(&format!("{} has no delta restores", cluster.engine)))?;
+        let method = support.method.ok_or_else(|| {
+            refused(&format!("the engine {} has no delta restores", cluster.engine))
+        })?;
         if self.skip_safety_backup {
             plan.loses.push(format!(
                 "no safety backup of {} will be made, so this restore cannot be undone",
@@ -64,12 +65,14 @@ impl Overwrite {
             ));
         } else {
             if !app.observed(&topology.primary()?.id).is_serving() {
+                let advice = delta::without_safety_backup();
                 let why = format!(
-                    "{} does not run, so no safety backup can be made; start it, {}",
-                    cluster.name,
-                    delta::SKIP_SAFETY
+                    "cluster {} does not run, so no safety backup can be made; start it, {advice}",
+                    cluster.name
                 );
-                return Err(Error::conflict(ErrorCode::NotRunning, why));
+                return Err(
+                    Error::conflict(ErrorCode::NotRunning, why).with_actions(advice.actions)
+                );
             }
         }
         let steps = DeltaRestore::STEPS
@@ -94,24 +97,26 @@ impl Overwrite {
             support.free_bytes,
         )?;
         if support.has_reflinks {
-            plan.warnings.push(
-                "blocks that the data shares with copies or snapshots need new space when they are overwritten; this is not counted".into(),
+            plan.warn(
+                "blocks that the data shares with copies or snapshots need new space when they \
+                 are overwritten; this is not counted",
             );
         }
         if cluster.is_masked() && backup.cluster != cluster.id {
-            plan.warnings.push(format!(
-                "the masking script runs after the files were overwritten; if it fails, {} stays down until it is restored again",
+            plan.warn(format!(
+                "the masking script runs after the files were overwritten; if it fails, {} stays \
+                 down until it is restored again",
                 cluster.name
             ));
         }
-        plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare));
+        plan.warn_all(delta::warnings(method == DeltaMethod::Compare));
         if !self.skip_safety_backup {
             let days = app.options.replaced_data_days;
             plan.notes
                 .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
             let volatile =
                 engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
-            plan.warnings.extend(volatile.map(|tables| {
+            plan.warn_all(volatile.map(|tables| {
                 format!("an undo does not bring back the rows of {tables}, as no backup has them")
             }));
         }

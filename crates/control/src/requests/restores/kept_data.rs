@@ -13,7 +13,7 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
     let target = &topology.cluster;
     let primary = topology.primary()?;
     if !target.has_own_failover() && app.observed(&primary.id).needs_data() {
-        plan.warnings.push(format!(
+        plan.warn(format!(
             "{} has no data, so no safety backup can be made, and the restore cannot be undone",
             primary.name
         ));
@@ -24,15 +24,20 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
         app.options.replaced_data_days
     ));
     if target.desired_state == DesiredState::Stopped {
-        plan.warnings.push(format!(
-            "{} is stopped, so no safety backup can be made; the cluster runs after the restore",
+        plan.warn(format!(
+            "cluster {} is stopped, so no safety backup can be made; the cluster runs after the \
+             restore",
             target.name
         ));
         return Ok(());
     }
-    plan.notes.push("a safety backup will be made first if the database can be read; to get back later writes, undo the restore".into());
+    plan.notes.push(
+        "a safety backup will be made first if the database can be read; to get back later \
+         writes, undo the restore"
+            .into(),
+    );
     let note = engines::backup_note(app, &target.engine).await?;
-    plan.warnings.extend(
+    plan.warn_all(
         note.map(|note| format!("the safety backup is made of the running cluster. {note}")),
     );
     Ok(())

@@ -32,7 +32,7 @@ use crate::{
 };
 use mainstay_drivers::{storage::REFLINK_KIND, upgrade::compare_versions};
 use mainstay_model::{
-    ClusterName, Error, ErrorCode, OptionalExtension, ProjectId, Result, Time,
+    ActionKind, ClusterName, Error, ErrorCode, Message, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, StoredCopy},
     build::plain_version,
     cluster::{Cluster, ClusterMode, CopyConfig, DesiredState, VersionConfig},
@@ -79,10 +79,10 @@ pub async fn plan(
         return Err(neither_nor_both());
     }
     if request.to.is_some() && request.shards.is_some() {
-        return Err(Error::invalid(
-            "shards",
-            "an existing cluster keeps its number of shards; change it with `mainstay cluster shards`",
-        ));
+        let change = ActionKind::ChangeShards.action();
+        let why =
+            format!("an existing cluster keeps its number of shards; change it with {change}");
+        return Err(Error::invalid("shards", why).with_action(change));
     }
     if request.delta && request.to.is_none() {
         return Err(Error::invalid("delta", "a delta restore needs an existing cluster (to)"));
@@ -101,29 +101,32 @@ pub async fn plan(
         (None, Some(new)) => plan_new(app, project, source, copy, new, request).await,
         _ => Err(neither_nor_both()),
     }?;
-    planned.plan.warnings.extend(source::time_warning(app, &planned.backup.engine, request).await);
+    planned.plan.warn_all(source::time_warning(app, &planned.backup.engine, request).await);
     if request.undoes.is_none() && !request.is_copy {
         let inventory = services::backups::offsite::inventory(
             &mut *app.store.read().await?,
             &planned.backup.cluster,
         )
         .await?;
-        planned.plan.warnings.extend(
+        planned.plan.warn_all(
             inventory.newer_than(planned.plan.recovery_point, &planned.backup.cluster_name),
         );
-        planned.plan.warnings.extend(inventory.replaced(&planned.backup));
-        planned.plan.warnings.extend(inventory.older_with_messages(&planned.backup));
+        planned.plan.warn_all(inventory.replaced(&planned.backup));
+        planned.plan.warn_all(inventory.older_with_messages(&planned.backup));
     }
     if request.accept_differences {
         planned.accept_differences = true;
-        planned.plan.warnings.extend(
+        planned.plan.warn_all(
             planned
                 .backup
                 .error
                 .as_ref()
                 .map(|why| format!("this backup has failed before: {why}")),
         );
-        planned.plan.warnings.push("counts that differ from those of the backup are accepted and listed; other checks must pass".into());
+        planned.plan.warn(
+            "counts that differ from those of the backup are accepted and listed; other checks \
+             must pass",
+        );
     }
     // Data restored from a snapshot on this host shares its disk blocks.
     if planned.copy_kind != REFLINK_KIND && !request.delta && planned.shares_with.is_none() {
@@ -216,7 +219,7 @@ async fn plan_into(
         ));
     }
     plan.loses.extend(lost_with_data(app, &source, &target).await?);
-    plan.warnings.extend(restore::other_build(
+    plan.warn_all(restore::other_build(
         &backup.engine_version,
         upgrade.as_ref().map_or(&target.version, |to| &to.version),
     ));
@@ -239,15 +242,14 @@ async fn plan_into(
         Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
         None => kept_data::describe(app, &topology, &mut plan).await?,
     }
-    plan.warnings.extend(kept_data::of_replicas(app, &topology, request.skip_safety_backup).await?);
+    plan.warn_all(kept_data::of_replicas(app, &topology, request.skip_safety_backup).await?);
     let accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning =
         services::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
-    plan.warnings
-        .extend(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
+    plan.warn_all(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
-    plan.warnings.extend(
+    plan.warn_all(
         engine_warnings(
             app,
             backup,
@@ -310,12 +312,15 @@ async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Resu
                 .previous_version
                 .as_ref()
                 .is_some_and(|previous| previous.release.version == *made);
-            let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
+            let undo = ActionKind::UndoUpgrade.on(&target.name).short();
+            let or = if can_undo { format!(", or run {undo} first") } else { String::new() };
             let why = format!(
-                "the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}",
+                "the backup needs exactly version {made}, but {} has {has}; restore it to a new \
+                 cluster{or}",
                 target.name
             );
-            Err(Error::invalid("to", why).with_code(ErrorCode::WrongVersion))
+            Err(Error::invalid("to", Message::quoting(why, &[undo]))
+                .with_code(ErrorCode::WrongVersion))
         }
         _ => check_engine(backup, &target.engine, &target.version),
     }
@@ -336,10 +341,10 @@ async fn refuse_lost_extensions(
         return Ok(());
     }
     let name = &target.name;
-    let why = format!(
-        "the backup may need {lost}, which {name} lacks; run `mainstay cluster upgrade {name} --with {lost}` first"
-    );
+    let upgrade = ActionKind::UpgradeCluster.on(name).with_args(format!("--with {lost}"));
+    let why = format!("the backup may need {lost}, which {name} lacks; run {upgrade} first");
     Err(Error::invalid("to", why)
+        .with_action(upgrade)
         .with_hint("or restore it to a new cluster")
         .with_code(ErrorCode::WrongVersion))
 }
@@ -436,8 +441,8 @@ async fn plan_new(
     check_engine(&source.backup, &source.backup.engine, &version)?;
     let mut plan =
         base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
-    plan.warnings.extend(source.emptied());
-    plan.warnings.extend(restore::other_build(&source.backup.engine_version, &version));
+    plan.warn_all(source.emptied());
+    plan.warn_all(restore::other_build(&source.backup.engine_version, &version));
     let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster)
         .await
         .optional()?;
@@ -453,21 +458,24 @@ async fn plan_new(
     let settings = origin.as_ref().map(|c| c.settings.clone()).unwrap_or_default();
     let url_setting = engines::public_url_setting(app, &source.backup.engine).await?;
     if let Some(setting) = url_setting.filter(|setting| settings.contains_key(setting)) {
-        plan.warnings.push(format!(
-            "the setting {setting} is not copied, as it leads users to the original; set it with \
-             `mainstay cluster settings {} --set {setting}=URL`",
-            plan.target
-        ));
+        let set =
+            ActionKind::ChangeSettings.on(&plan.target).with_args(format!("--set {setting}=URL"));
+        let warning = format!(
+            "the setting {setting} is not copied, as it leads users to the original; set it \
+             with {set}"
+        );
+        plan.warn(Message::new(warning, [set]));
     }
-    plan.warnings
-        .extend(engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?);
+    plan.warn_all(
+        engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?,
+    );
     if let Some(shards) = shards {
         plan.notes.push(format!(
-            "{} gets {}, each with one node",
+            "cluster {} gets {}, each with one node",
             plan.target,
             mainstay_model::text::pluralize(shards, "shard")
         ));
-        plan.warnings.extend(crate::plan::nodes::shards::warnings(shards as usize, 0));
+        plan.warn_all(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
     let shares_with = if request.is_copy {
         services::restores::copy_basis::for_new_copy(app, &source.backup).await?

@@ -27,7 +27,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{STORAGE_EMPTY, StorageLocation, StorageSpec, Storages};
 use mainstay_model::{
-    Error, ErrorCode, Name, Result, Secret, StorageId, Time,
+    ActionKind, Error, ErrorCode, Name, Result, Secret, StorageId, Time,
     backup::{Backup, BackupStatus, StoredCopy},
     cluster::{Cluster, ClusterStatus, DesiredState},
     restore::RestoreStatus,
@@ -346,9 +346,13 @@ async fn lost(
     };
     let mut count = 0;
     for copy in backup.copies.iter_mut().filter(|c| is_lost(c)) {
-        let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `backup verify`";
-        (copy.status, copy.verified_at, copy.error) =
-            (BackupStatus::Failed, None, Some(why.into()));
+        let verify = ActionKind::VerifyBackup.target(&backup.id).short();
+        let why = format!(
+            "not found when Mainstay's own database was recovered; if the storage is available \
+             again, run {verify}"
+        );
+        (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, Some(why));
+        copy.error_actions = vec![verify];
         count += 1;
     }
     let mut forgotten = false;

@@ -361,7 +361,8 @@ async fn refuse_anothers(
         Some(other) if &other != project => Err(Error::conflict(
             ErrorCode::OtherProject,
             format!(
-                "{} belongs to another project of this installation; recover it in that project",
+                "cluster {} belongs to another project of this installation; recover it in that \
+                 project",
                 repository.name
             ),
         )),

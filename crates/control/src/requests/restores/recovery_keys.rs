@@ -12,7 +12,8 @@ use crate::{
     services::restores::recovery_keys::{self, AdditionalKey, FIRST, RECOVERY},
 };
 use mainstay_model::{
-    Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time, project::Project,
+    ActionKind, Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time,
+    project::Project,
 };
 use mainstay_operations::{LockMode, Submission, Tx};
 use mainstay_store as store;
@@ -156,11 +157,9 @@ pub async fn rotate(app: &App, by: &Actor, project: &Project) -> Result<(Secret,
 
 pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Result<OperationId> {
     if name == FIRST {
-        let why = format!(
-            "the recovery key {FIRST} cannot be removed; replace it with `mainstay project recovery-key {} --rotate`",
-            project.name
-        );
-        return Err(Error::conflict(ErrorCode::FirstKey, why));
+        let rotate = ActionKind::RotateRecoveryKey.target(&project.name);
+        let why = format!("the recovery key {FIRST} cannot be removed; replace it with {rotate}");
+        return Err(Error::conflict(ErrorCode::FirstKey, why).with_action(rotate));
     }
     let mut tx = app.store.begin_write().await?;
     let mut named = recovery_keys::further(&mut tx, &project.id).await?;

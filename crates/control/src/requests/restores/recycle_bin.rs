@@ -49,14 +49,9 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     }
     match found.pop() {
         Some(c) if c.deleted_at.is_some() => Ok(c),
-        Some(c) => Err(purge::not_in_bin(&c)),
+        Some(c) => Err(purge::not_in_bin(c.name.as_str())),
         None if store::clusters::by_name(&mut conn, project, id_or_name).await.is_ok() => {
-            Err(Error::conflict(
-                ErrorCode::NotInBin,
-                format!(
-                    "cluster {id_or_name} is not in the recycle bin; `cluster list --deleted` lists deleted clusters"
-                ),
-            ))
+            Err(purge::not_in_bin(id_or_name))
         }
         None => Err(Error::not_found("deleted cluster", id_or_name)
             .with_hint("the recycle bin holds only clusters that still have backups")),

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, Time,
+    ActionKind, Error, ErrorCode, Message, Result, Time,
     alert::{AlertCondition, AlertKind},
     rehearsal::{Rehearsal, Rehearsals, RehearsedCluster},
 };
@@ -53,25 +53,30 @@ pub async fn get(app: &App, id: &str) -> Result<Rehearsal> {
         .items
         .into_iter()
         .find(is_meant)
-        .ok_or_else(|| Error::no_such_id("rehearsal", id, "rehearsal list"))
+        .ok_or_else(|| Error::no_such_id("rehearsal", id, ActionKind::ShowRehearsals.action()))
 }
 
 async fn require_offsite_storage(app: &App) -> Result<()> {
     if self_backup::all_storages(app).await?.iter().any(location::is_offsite) {
         return Ok(());
     }
-    let why = "a rehearsal recovers from off-site storages, and the project default has none; add one with `mainstay storage add`";
-    Err(Error::conflict(ErrorCode::NoBackups, why))
+    let add = ActionKind::AddStorage.action();
+    let why = format!(
+        "a rehearsal recovers from off-site storages, and the project default has none; add one \
+         with {add}"
+    );
+    Err(Error::conflict(ErrorCode::NoBackups, why).with_action(add))
 }
 
 /// The rehearsal begins within seconds.
 pub async fn request(app: &App) -> Result<Rehearsals> {
     require_offsite_storage(app).await?;
     change(app, |all| match all.requested_at.replace(app.now()) {
-        Some(at) => Err(Error::conflict(
-            ErrorCode::Locked,
-            format!("a rehearsal has been running since {at}; see `mainstay rehearsal list`"),
-        )),
+        Some(at) => {
+            let list = ActionKind::ShowRehearsals.action();
+            let why = format!("a rehearsal has been running since {at}; see {list}");
+            Err(Error::conflict(ErrorCode::Locked, why).with_action(list))
+        }
         None => Ok(()),
     })
     .await
@@ -130,8 +135,11 @@ fn next_after(planned: Time, days: u32, now: Time) -> Time {
 /// knows what both lack.
 async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
     if !offsite::is_kit_current(app).await? {
-        let why = "no saved kit has the key and the login that this rehearsal used; run `mainstay backup control-plane --save-kit FILE`";
-        report.error = Some(why.into());
+        let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
+        report.error = Some(format!(
+            "no saved kit has the key and the login that this rehearsal used; run {save}"
+        ));
+        report.error_actions = vec![save];
     }
     let mut conn = app.store.read().await?;
     for cluster in store::clusters::all_alive(&mut conn).await? {
@@ -145,9 +153,11 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
             && cluster.setup.copy.is_none()
             && !cluster.setup.attached
         {
-            let why = "Mainstay's own off-site backup does not know it yet; run `mainstay backup control-plane --now`";
+            let back_up = ActionKind::BackUpControlPlane.action();
+            let why = format!("Mainstay's own off-site backup does not know it yet; run {back_up}");
             report.clusters.push(RehearsedCluster {
-                reason: Some(why.into()),
+                reason: Some(why),
+                reason_actions: vec![back_up],
                 ..disaster::rehearse::failed(project, &cluster)
             });
         }
@@ -179,8 +189,15 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     }
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
-        let sentence = format!("the rehearsal of the disaster recovery failed: {why}. See `mainstay rehearsal show {}`", report.id);
-        AlertCondition::for_object(&project, AlertKind::RehearsalFailed, ("control_plane", "rehearsal", "Mainstay"), sentence)
+        let show = ActionKind::ShowRehearsal.target(&report.id);
+        let sentence = format!("the rehearsal of the disaster recovery failed: {why}. See {show}");
+        let sentence = Message::quoting(sentence, &report.error_actions).with_action(show);
+        AlertCondition::for_object(
+            &project,
+            AlertKind::RehearsalFailed,
+            ("control_plane", "rehearsal", "Mainstay"),
+            sentence,
+        )
     });
     change(app, |all| {
         (all.requested_at, all.started_at) = (None, None);

@@ -8,7 +8,8 @@ use crate::{
 };
 use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result, StorageId, Time,
+    ActionKind, ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result,
+    StorageId, Time,
     backup::{Backup, StoredCopy},
     restore::is_latest,
     time_input,
@@ -93,7 +94,9 @@ pub(super) async fn find(
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
         let error = services::backups::not_restorable(backup);
         return Err(if backup.may_have_intact_copy() {
-            error.with_hint("to try another copy, name its storage with --storage")
+            let option = ActionKind::OptionReadFromStorage.target(&backup.id);
+            let hint = format!("to try another copy, name its storage with {}", option.command);
+            error.with_hint(hint).with_action(option)
         } else {
             error
         });
@@ -218,10 +221,9 @@ pub(super) async fn choose_copy(
         _ if !unreadable.is_empty() => {
             let why =
                 format!("no copy of backup {} can be read: {}", backup.id, unreadable.join("; "));
-            Error::unavailable(
-                ErrorCode::NoReadableCopy,
-                format!("{why}; run `storage check` for details, or choose another backup"),
-            )
+            let check = ActionKind::CheckStorage.action().short();
+            let hint = format!("run {check} for details, or choose another backup");
+            Error::unavailable(ErrorCode::NoReadableCopy, why).with_hint(hint).with_action(check)
         }
         Some(name) => {
             let let_go = |c: &StoredCopy| wanted.as_ref() == Some(&c.storage) && c.is_discarded();

@@ -6,7 +6,7 @@ use crate::{
     services::{self, clusters::topology, hosts},
 };
 use mainstay_drivers::disk_limits::DiskSpace;
-use mainstay_model::{Error, ErrorCode, ErrorKind, HostId, Result, cluster::Cluster};
+use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, HostId, Result, cluster::Cluster};
 use mainstay_rpc::verbs::DescribeAgent;
 
 /// A restore in place may use the margin that the databases need, as it may be their only way back.
@@ -39,7 +39,7 @@ pub(super) async fn check(
         Some(_) => "logs that replicas need may be deleted",
         None => "the restore fails if other databases run on the host",
     };
-    plan.warnings.push(format!("{sentence}, so {result}"));
+    plan.warn(format!("{sentence}, so {result}"));
     Ok(())
 }
 
@@ -67,7 +67,10 @@ async fn left_beside(
                 && support.method.is_some()
                 && !target.is_multi_primary() =>
         {
-            Err(e.with_hint("or overwrite the current data with `restore run --delta`"))
+            let delta = ActionKind::RestoreDelta.on(&target.name).target(&plan.backup).short();
+            Err(e
+                .with_hint(format!("or overwrite the current data with {delta}"))
+                .with_action(delta))
         }
         checked => checked.map(Some),
     }

@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_drivers::{object_versions::ExpectedRepository, storage::StorageLocation};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OperationId, Result, Time,
+    ActionKind, ClusterId, Error, ErrorCode, OperationId, Result, Time,
     backup::{BackupStatus, Check},
     time_input,
 };
@@ -118,10 +118,9 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     let place = location::place_of(row)?;
     let asked = as_of.map(|text| past_time(text, app.now())).transpose()?;
     let missing = || {
-        Error::invalid(
-            "as_of",
-            format!("a time is required; `mainstay storage check {}` suggests one", row.name),
-        )
+        let check = ActionKind::CheckStorage.target(&row.name);
+        Error::invalid("as_of", format!("a time is required; {check} suggests one"))
+            .with_action(check)
     };
     place.clone().with_as_of(Some(app.now())).map_err(|e| e.with_field("storage"))?;
     let time = asked.or(place.as_of()).ok_or_else(missing)?;

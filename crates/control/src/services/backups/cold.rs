@@ -10,8 +10,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, HostId, Result, Time, amount::approximate_size, backup::Backup,
-    cluster::Cluster, node::Node,
+    ActionKind, ClusterId, Error, ErrorCode, HostId, Result, Time, amount::approximate_size,
+    backup::Backup, cluster::Cluster, node::Node,
 };
 use mainstay_rpc::{
     Verb,
@@ -70,12 +70,13 @@ pub(crate) async fn check(app: &App, topology: &Topology, is_copied: bool) -> Re
     let mut by_host: HashMap<Option<HostId>, u64> = HashMap::new();
     for node in &topology.nodes {
         if node.phase.is_some() {
+            let repair = ActionKind::RepairCluster.on(&topology.cluster.name);
             let sentence = format!(
                 "this backup needs the data of all nodes, but {} is not a full member; see \
-                 `mainstay cluster repair {}`",
-                node.name, topology.cluster.name
+                 {repair}",
+                node.name
             );
-            return Err(Error::conflict(ErrorCode::NoData, sentence));
+            return Err(Error::conflict(ErrorCode::NoData, sentence).with_action(repair));
         }
         let bytes = by_host.entry(node.host.clone()).or_default();
         let verb =

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
+    ActionKind, ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
     backup::{Backup, BackupStatus},
     cluster::Cluster,
     retention::Retention,
@@ -212,12 +212,9 @@ pub(crate) fn may_add(backup: &Backup, row: &StorageRow) -> Result<()> {
                 "the copy of backup {} in storage {} has expired and is being deleted",
                 backup.id, row.name
             );
-            Err(Error::conflict(
-                ErrorCode::CopyDeleting,
-                format!(
-                    "{why}; cancel the deletion with `backup undelete`, if it is still possible"
-                ),
-            ))
+            let undelete = ActionKind::UndeleteBackup.target(&backup.id).short();
+            let hint = format!("cancel the deletion with {undelete}, if it is still possible");
+            Err(Error::conflict(ErrorCode::CopyDeleting, why).with_hint(hint).with_action(undelete))
         }
         _ => Ok(()),
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{ScrubDepth, ScrubReport};
 use mainstay_model::{
-    BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
+    ActionKind, BackupId, ClusterId, Message, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, SIZE_CHECK, StoredCopy, Verification},
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
     text::pluralize,
@@ -260,10 +260,10 @@ pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
         (parts > 0).then(|| format!("{} of WAL archives", pluralize(parts, "part"))),
     ];
     let what = counts.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    let detail = format!(
-        "damaged or missing data affects {what}; check the storage, then run `mainstay storage repair {}`",
-        storage.name
-    );
+    let repair = ActionKind::RepairStorage.target(&storage.name);
+    let detail =
+        format!("damaged or missing data affects {what}; check the storage, then run {repair}");
+    let detail = Message::new(detail, [repair]);
     Ok((!what.is_empty()).then(|| Check::new(ROW, false, detail)))
 }
 

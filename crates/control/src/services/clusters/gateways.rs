@@ -2,7 +2,7 @@
 
 use crate::{App, plan::monitoring::connections::HostConnections, services::hosts};
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Cluster};
+use mainstay_model::{ActionKind, ClusterId, Error, ErrorCode, Message, Result, cluster::Cluster};
 use mainstay_rpc::{
     Verb,
     verbs::{ListConnections, ListRouteStatuses},
@@ -55,7 +55,7 @@ pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()>
 
 /// A sentence for each host that does not confirm that it refuses plain text. A host without the
 /// cluster's endpoints lets nobody in.
-pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
     if !cluster.setup.require_tls || cluster.deleted_at.is_some() {
         return Ok(vec![]);
     }
@@ -66,9 +66,19 @@ pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
         join_all(all.iter().map(|host| hosts::polling::routes(app, host.id_unless_first()))).await;
     for (host, reply) in all.iter().map(|host| &host.name).zip(replies) {
         match reply {
-            Ok(routes) if routes.clusters.get(&cluster.id).is_none_or(|status| status.require_tls) => {}
-            Ok(_) => gaps.push(format!("host {host} still accepts clients without TLS; run `mainstay cluster tls {name} require` again")),
-            Err(e) => gaps.push(format!("it is unknown whether host {host} refuses clients without TLS: {}", e.message)),
+            Ok(routes)
+                if routes.clusters.get(&cluster.id).is_none_or(|status| status.require_tls) => {}
+            Ok(_) => {
+                let require = ActionKind::RequireTls.on(name);
+                let gap =
+                    format!("host {host} still accepts clients without TLS; run {require} again");
+                gaps.push(Message::new(gap, [require]));
+            }
+            Err(e) => {
+                let unknown =
+                    format!("it is unknown whether host {host} refuses clients without TLS");
+                gaps.push(e.context(unknown).into());
+            }
         }
     }
     Ok(gaps)
@@ -82,10 +92,11 @@ pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> 
             Ok(statuses)
                 if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) =>
             {
+                let show = ActionKind::ShowHost.target(&host);
                 let sentence = format!(
-                    "host {host} runs an older version that cannot require TLS; see `mainstay host show {host}`"
+                    "host {host} runs an older version that cannot require TLS; see {show}"
                 );
-                return Err(Error::conflict(ErrorCode::OldGateway, sentence));
+                return Err(Error::conflict(ErrorCode::OldGateway, sentence).with_action(show));
             }
             Err(e) if e.code != ErrorCode::AgentUnreachable => return Err(e),
             _ => {}
@@ -108,11 +119,12 @@ pub async fn confirm_listening(app: &App, cluster: &ClusterId, port: u16) -> Res
             return Err(Error::conflict(ErrorCode::EndpointUnavailable, sentence));
         }
         if status.listens.iter().all(|listen| listen.port != port) {
+            let show = ActionKind::ShowHost.target(&host);
             let sentence = format!(
-                "host {host} or its gateway is of an older version, which has no extra endpoints; \
-                 see `mainstay host show {host}`"
+                "host {host} or its gateway is of an older version, which has no extra \
+                 endpoints; see {show}"
             );
-            return Err(Error::conflict(ErrorCode::OldGateway, sentence));
+            return Err(Error::conflict(ErrorCode::OldGateway, sentence).with_action(show));
         }
     }
     Ok(())

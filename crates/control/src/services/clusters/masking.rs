@@ -52,7 +52,7 @@ pub(crate) async fn accepts_unmasked(
             if is_masked_alike(app, cluster, from).await? {
                 return Ok(());
             }
-            format!("{name} is a masked copy, and this data would not be masked")
+            format!("cluster {name} is a masked copy, and this data would not be masked")
         }
         (None, _) => return Ok(()),
     };

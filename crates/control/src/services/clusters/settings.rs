@@ -27,7 +27,7 @@ pub async fn data_warnings(
 pub fn refusal(cluster: &Cluster, refused: &RefusedSettings) -> String {
     let changes = refused.refused.describe_changes_from(&refused.runs_with);
     format!(
-        "{} did not start with {changes} and runs with its previous settings: {}",
+        "cluster {} did not start with {changes} and runs with its previous settings: {}",
         cluster.name, refused.why
     )
 }

@@ -6,7 +6,9 @@ use crate::{
     services::clusters::topology::{self, Topology},
 };
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, db_user::ReplicationSlot};
+use mainstay_model::{
+    ActionKind, ClusterId, Error, ErrorCode, NodeId, Result, db_user::ReplicationSlot,
+};
 use mainstay_rpc::verbs::{EnableSlotFailover, ListReplicationSlots, ListSyncedSlots};
 use mainstay_store as store;
 use std::time::Duration;
@@ -191,11 +193,13 @@ pub(crate) async fn wait_for_copies(
             let node = &topology.node(replica)?.name;
             let cluster = &topology.cluster.name;
             let slot = &missing.name;
+            let delete = ActionKind::DeleteSlot.on(cluster).target(slot);
             let sentence = format!(
-                "{node} has no copy of the replication slot {slot} yet, so its consumer would miss changes; let the consumer read and try \
-                 again, or delete the slot with `mainstay cluster slots {cluster} --delete {slot}`"
+                "{node} has no copy of the replication slot {slot} yet, so its consumer would \
+                 miss changes; let the consumer read and try again, or delete the slot with \
+                 {delete}"
             );
-            return Err(Error::conflict(ErrorCode::SlotNotSynced, sentence));
+            return Err(Error::conflict(ErrorCode::SlotNotSynced, sentence).with_action(delete));
         }
         sleep(Duration::from_millis(500)).await;
     }

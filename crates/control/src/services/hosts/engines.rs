@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{engine::ClientRouting, upgrade::compare_versions};
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    ActionKind, Error, ErrorCode, Message, Result,
     backup::Backup,
     build::{self, OTHER_VERSIONS_HINT, VersionRequirement},
     cluster::{Cluster, ClusterMode},
@@ -105,7 +105,7 @@ pub async fn choose_for_data(
 }
 
 pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Result<EngineEntry> {
-    let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e.message))?;
+    let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e))?;
     let can = |what: &str| entry.capabilities.iter().any(|capability| capability == what);
     if mode == ClusterMode::Sharded && !can("shards") {
         return Err(Error::invalid("shards", format!("{} has no shards in Mainstay", entry.title)));
@@ -202,13 +202,14 @@ pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
         .find(|entry| entry.name == backup.engine && entry.is_attached())
     {
         None => Ok(()),
-        Some(EngineEntry { title, .. }) => Err(Error::conflict(
-            ErrorCode::Attached,
-            format!(
-                "Mainstay does not run {title}, so it cannot restore or test this backup itself; run `mainstay restore steps {}`",
-                backup.id
-            ),
-        )),
+        Some(EngineEntry { title, .. }) => {
+            let steps = ActionKind::ShowRestoreSteps.target(&backup.id);
+            let why = format!(
+                "Mainstay does not run {title}, so it cannot restore or test this backup \
+                 itself; run {steps}"
+            );
+            Err(Error::conflict(ErrorCode::Attached, why).with_action(steps))
+        }
     }
 }
 
@@ -248,5 +249,8 @@ pub(crate) async fn choose_build(
     choice.map(|choice| choice.version()).ok_or_else(|| Error::invalid("version", why))
 }
 
-pub(crate) const BY_HAND: &str =
-    "to use packages, run `mainstay host add --provider`, install them there, and name that host";
+pub(crate) fn packages_hint() -> Message {
+    let add = ActionKind::AddHost.action().with_args("--provider");
+    let hint = format!("to use packages, run {add}, install them there, and name that host");
+    Message::new(hint, [add])
+}

@@ -3,7 +3,7 @@
 use crate::App;
 use mainstay_drivers::provider::{Provider, ProviderSpec};
 use mainstay_model::{
-    Error, HostId, ProviderId, Result, Secret,
+    ActionKind, Error, HostId, Message, ProviderId, Result, Secret,
     provider::{Machine, ProviderAccount},
 };
 use mainstay_store as store;
@@ -20,11 +20,15 @@ pub async fn all(app: &App) -> Result<Vec<ProviderAccount>> {
 pub async fn resolve(app: &App, id_or_name: &str) -> Result<ProviderAccount> {
     let all = all(app).await?;
     let hint = match all.is_empty() {
-        true => "add one with `mainstay provider add`".into(),
+        true => {
+            let add = ActionKind::AddProvider.action();
+            Message::new(format!("add one with {add}"), [add])
+        }
         false => format!(
             "the providers are {}",
             all.iter().map(|account| account.name.as_str()).collect::<Vec<_>>().join(", ")
-        ),
+        )
+        .into(),
     };
     let found = all.into_iter().find(|account| {
         account.id.as_str() == id_or_name || account.name.eq_ignore_ascii_case(id_or_name.trim())

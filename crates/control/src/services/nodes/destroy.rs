@@ -18,7 +18,7 @@ use crate::{
 };
 use mainstay_drivers::engine::{ClusterPeer, NodePlan};
 use mainstay_model::{
-    BackupId, Error, ErrorCode, HostId, NodeId, Result,
+    ActionKind, BackupId, Error, ErrorCode, HostId, NodeId, Result,
     cluster::{Cluster, DesiredState},
     node::Node,
     output::RebuildResult,
@@ -104,10 +104,12 @@ pub async fn allow_removal(
 ) -> Result<()> {
     let Some(node) = topology.node(node).ok().filter(|_| !accepts_loss) else { return Ok(()) };
     match coverage(app, topology, node).await?.allow_removal(&node.name) {
-        Err(e) if app.observed(&node.id).needs_data() => Err(e.with_hint(format!(
-            "to keep the node, bring its data back, or rebuild it with `mainstay cluster resync {} --node {}`",
-            topology.cluster.name, node.name
-        ))),
+        Err(e) if app.observed(&node.id).needs_data() => {
+            let resync = ActionKind::Resync.on(&topology.cluster.name).target(&node.name);
+            let hint =
+                format!("to keep the node, bring its data back, or rebuild it with {resync}");
+            Err(e.with_hint(hint).with_action(resync))
+        }
         allowed => allowed,
     }
 }
@@ -166,7 +168,7 @@ pub(crate) async fn remove_cluster_nodes(
     if cluster.desired_state != DesiredState::Deleted {
         return Err(Error::conflict(
             ErrorCode::ClusterChanged,
-            format!("{} is not marked as deleted, so its data stays", cluster.name),
+            format!("cluster {} is not marked as deleted, so its data stays", cluster.name),
         ));
     }
     for node in nodes {

@@ -12,7 +12,7 @@ use crate::{
     services::clusters::topology::Topology,
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result, Time,
+    ActionKind, ClusterId, Error, ErrorCode, Result, Time,
     audit::AuditEntry,
     cluster::{Cluster, LastFailover},
     leader::{LeaderRecord, ReplicationMode},
@@ -151,10 +151,10 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
             .iter()
             .all(|member| app.failover.is_member_reachable(member) == Some(false))
     {
-        return Err(Error::unavailable(
-            ErrorCode::EtcdUnreachable,
-            "etcd does not answer, so no node can be stopped or promoted; see `mainstay coordination show`",
-        ));
+        let show = ActionKind::ShowCoordination.action();
+        let why =
+            format!("etcd does not answer, so no node can be stopped or promoted; see {show}");
+        return Err(Error::unavailable(ErrorCode::EtcdUnreachable, why).with_action(show));
     }
     let verb =
         PauseFailover { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };

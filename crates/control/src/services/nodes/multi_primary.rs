@@ -6,7 +6,9 @@ use crate::{
     services::{clusters::topology::Topology, hosts::engines, monitoring::probe},
 };
 use mainstay_drivers::multi_primary::StopReason;
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
+use mainstay_model::{
+    ActionKind, ClusterId, Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node,
+};
 use mainstay_operations::Tx;
 use mainstay_rpc::verbs::CheckCanStop;
 use mainstay_store as store;
@@ -98,9 +100,12 @@ pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
         return Ok(());
     }
     let name = &cluster.name;
+    let restart = ActionKind::RestartNode.on(name).with_args("NODE");
+    let remove = ActionKind::RemoveNode.on(name).with_args("NODE");
     let sentence = format!(
-        "all nodes of {name} accept writes, so none is promoted. If a node fails, clients are sent to another one automatically; to take \
-         a node out of service, run `mainstay node restart {name} NODE` or `mainstay node remove {name} NODE`"
+        "all nodes of {name} accept writes, so none is promoted. If a node fails, clients are \
+         sent to another one automatically; to take a node out of service, run {restart} or \
+         {remove}"
     );
-    Err(Error::conflict(ErrorCode::MultiPrimary, sentence))
+    Err(Error::conflict(ErrorCode::MultiPrimary, sentence).with_actions([restart, remove]))
 }

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    ActionKind, Error, ErrorCode, Result,
     cluster::Cluster,
     fleet::Host,
     leader::{ClusterMembers, MemberNode, ReplicationMode},
@@ -90,10 +90,8 @@ pub async fn allow(app: &App, cluster: &Cluster, wanted: ReplicationMode) -> Res
     if wanted == ReplicationMode::Strict
         && !leader::spans_hosts(&topology::load(app, &cluster.id).await?.nodes)
     {
-        return Err(needs_two_hosts(format!(
-            "add one with `mainstay node add {} --host HOST`",
-            cluster.name
-        )));
+        let add = ActionKind::AddNode.on(&cluster.name).with_args("--host HOST");
+        return Err(needs_two_hosts(format!("add one with {add}")).with_action(add));
     }
     Ok(())
 }
@@ -104,11 +102,9 @@ pub(crate) fn allow_without(topology: &Topology, node: &Node) -> Result<()> {
         && leader::spans_hosts(&topology.nodes);
     if is_strict && !leader::spans_hosts(topology.nodes.iter().filter(|other| other.id != node.id))
     {
-        let name = &topology.cluster.name;
-        return Err(needs_two_hosts(format!(
-            "{} is the last one, so add another first, or run `mainstay cluster replication {name} sync`",
-            node.name
-        )));
+        let sync = ActionKind::UseSyncReplication.on(&topology.cluster.name);
+        let way_out = format!("{} is the last one, so add another first, or run {sync}", node.name);
+        return Err(needs_two_hosts(way_out).with_action(sync));
     }
     Ok(())
 }

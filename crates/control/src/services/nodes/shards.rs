@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result,
+    ActionKind, ClusterId, Error, ErrorCode, Message, Result,
     cluster::{Cluster, LastFailover},
     node::{Node, NodeObservation},
 };
@@ -41,10 +41,9 @@ pub fn latest_probes<'a>(app: &App, nodes: &'a [Node]) -> Vec<(&'a Node, NodeObs
 pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<States> {
     let looks = latest_probes(app, nodes);
     if let Some(why) = shards::down(cluster, &looks) {
-        return Err(Error::unavailable(
-            ErrorCode::ShardDown,
-            format!("{why}; see `mainstay node list {}`", cluster.name),
-        ));
+        let list = ActionKind::ShowNodes.on(&cluster.name);
+        let why = Message::new(format!("{why}; see {list}"), [list]);
+        return Err(Error::unavailable(ErrorCode::ShardDown, why));
     }
     Ok(cluster
         .setup
@@ -106,7 +105,7 @@ pub fn refuse(cluster: &Cluster, what: &str, way_out: &str) -> Result<()> {
     match cluster.is_sharded() {
         true => Err(Error::conflict(
             ErrorCode::Sharded,
-            format!("{} is sharded, so {what}; {way_out}", cluster.name),
+            format!("cluster {} is sharded, so {what}; {way_out}", cluster.name),
         )),
         false => Ok(()),
     }

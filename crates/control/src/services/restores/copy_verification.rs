@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result,
+    ActionKind, ClusterId, Error, ErrorCode, Result,
     backup::{Backup, StoredCopy},
     cluster_copy::VerificationState,
 };
@@ -49,11 +49,16 @@ pub(crate) async fn require_verified(cx: &StepContext<App>, id: &ClusterId) -> R
             VerificationState::Damaged { .. } => true,
         };
         if is_hopeless {
+            let refresh = ActionKind::RefreshCopy.on(name);
+            let skip = ActionKind::OptionSkipFinalBackup.on(name);
             let sentence = format!(
-                "the copy {name} gets no backup and no replica, as {}; replace its data with `mainstay cluster refresh {name}`, or delete it with --skip-final-backup",
-                verification.state
+                "the copy {name} gets no backup and no replica, as {}; replace its data with \
+                 {refresh}, or delete it with {}",
+                verification.state, skip.command
             );
-            return Err(Error::failed(ErrorCode::NotVerified, sentence));
+            return Err(
+                Error::failed(ErrorCode::NotVerified, sentence).with_actions([refresh, skip])
+            );
         }
         if slot.is_none() {
             slot = Some(cx.release_slot());

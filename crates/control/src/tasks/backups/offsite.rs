@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ErrorKind, OptionalExtension, Result,
+    ActionKind, BackupId, ErrorKind, Message, OptionalExtension, Result,
     alert::{AlertCondition, AlertKind},
     backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
@@ -106,9 +106,10 @@ async fn partial_final_backups(app: &App) -> Result<Vec<AlertCondition>> {
         let id = &backup.id;
         let name = &backup.cluster_name;
         let storage = &copy.storage_name;
-        let sentence = format!(
-            "the final backup of {name} is not in storage {storage}; run `mainstay backup copy {id} --storage {storage}`"
-        );
+        let copy = ActionKind::CopyBackup.target(id).with_args(format!("--storage {storage}"));
+        let sentence =
+            format!("the final backup of {name} is not in storage {storage}; run {copy}");
+        let sentence = Message::new(sentence, [copy]);
         Some(AlertCondition::for_object(
             &backup.project,
             AlertKind::OffsiteBehind,

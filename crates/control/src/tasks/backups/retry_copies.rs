@@ -183,6 +183,7 @@ mod tests {
             lock: None,
             expires_at: None,
             deleting_until: None,
+            error_actions: vec![],
         }
     }
 

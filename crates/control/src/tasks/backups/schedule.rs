@@ -10,7 +10,7 @@ use crate::{
     tasks::supervisor::activate,
 };
 use mainstay_model::{
-    Error, ErrorKind, OptionalExtension, Result, ScheduleId, Time,
+    Error, ErrorKind, Message, OptionalExtension, Result, ScheduleId, Time,
     backup::BackupStatus,
     cluster::{Cluster, DesiredState},
     schedule::{OverlapPolicy, RunStatus, Schedule, ScheduleOwner, ScheduleRun},
@@ -69,7 +69,7 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
                         inside = e.internal_detail,
                         "schedule {id} could not run, retrying: {e}"
                     );
-                    postpone(app, id, e.message).await?;
+                    postpone(app, id, e.into()).await?;
                 }
             }
         }
@@ -98,7 +98,7 @@ async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
 enum ScheduleOutcome {
     Done,
     /// The cluster is in use, or the previous backup is still running. Nothing was written.
-    Held(String),
+    Held(Message),
 }
 
 async fn handle_alone(app: &App, id: &ScheduleId) -> Result<()> {
@@ -172,9 +172,9 @@ async fn make(
     tx: &mut Tx,
     schedule: &Schedule,
     scheduled_at: Time,
-) -> Result<Option<String>> {
+) -> Result<Option<Message>> {
     let obstacle = match obstacle(app, tx, schedule).await? {
-        Some(Obstacle::Waits(why)) => return Ok(Some(why)),
+        Some(Obstacle::Waits(why)) => return Ok(Some(why.into())),
         Some(Obstacle::LeftOut(why)) => Some(why),
         None => None,
     };
@@ -185,7 +185,7 @@ async fn make(
     }
     match begin(app, tx, schedule, &mut run).await {
         Ok(()) => {}
-        Err(e) if e.kind == ErrorKind::Conflict => return Ok(Some(e.message)),
+        Err(e) if e.kind == ErrorKind::Conflict => return Ok(Some(e.into())),
         Err(e) => return Err(e),
     }
     store::schedules::set_run(tx, &run).await?;
@@ -296,12 +296,13 @@ async fn absent(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<Option<
 }
 
 /// The run stays due and is tried again soon.
-async fn postpone(app: &App, id: &ScheduleId, why: String) -> Result<()> {
+async fn postpone(app: &App, id: &ScheduleId, why: Message) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     match store::schedules::get(&mut tx, id).await {
         Ok(mut schedule) if schedule.enabled => {
             (schedule.next_at, schedule.waiting) =
-                (Some(app.now().plus_seconds(AGAIN_SECONDS)), Some(why));
+                (Some(app.now().plus_seconds(AGAIN_SECONDS)), Some(why.text));
+            schedule.waiting_actions = why.actions;
             // A time in the future would be found again at once.
             schedule.done_until = schedule.done_until.min(app.now());
             store::schedules::update(&mut tx, &schedule).await?;

@@ -21,7 +21,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{CONTROL_PLANE_KIND, SnapshotLabel};
 use mainstay_model::{
-    BackupId, Error, OperationId, Result, Time,
+    ActionKind, BackupId, Error, Message, OperationId, Result, Time,
     alert::{AlertCondition, AlertKind},
     history::Provenance,
 };
@@ -392,9 +392,12 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
     if app.options.self_backup_dir.is_none() || control_plane_key::saved_at(app).await?.is_some() {
         return Ok(None);
     }
-    let sentence = "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits of projects do not open new \
-                    ones. If this machine is lost, Mainstay cannot be recovered from them. Run `mainstay backup control-plane --save-kit \
-                    FILE`, and keep the file on another machine";
+    let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
+    let sentence = format!(
+        "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits \
+         of projects do not open new ones. If this machine is lost, Mainstay cannot be recovered \
+         from them. Run {save}, and keep the file on another machine"
+    );
     for row in self_backup::all_storages(app).await? {
         if self_backup::standing(app, &row).await?.last.is_some() {
             let object = ("control_plane", control_plane_key::ALERT_OBJECT, "Mainstay");
@@ -402,7 +405,7 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
                 &row.project,
                 AlertKind::ControlPlaneKeyUnsaved,
                 object,
-                sentence.into(),
+                Message::new(sentence, [save]),
             )));
         }
     }

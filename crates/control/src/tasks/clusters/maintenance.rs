@@ -7,7 +7,7 @@ use crate::{
     services::{clusters::topology::cached_clusters, monitoring::alerts},
 };
 use mainstay_model::{
-    ErrorCode, Result,
+    ActionKind, ErrorCode, Message, Result,
     alert::{AlertCondition, AlertKind},
     cluster::{Cluster, PlannedMaintenance},
 };
@@ -61,11 +61,16 @@ async fn begin(app: &App, cluster: &Cluster, planned: &PlannedMaintenance) -> Re
 
 fn refusal(cluster: &Cluster) -> Option<AlertCondition> {
     let planned = cluster.setup.maintenance.as_ref()?;
-    let verb = if planned.size.is_some() { "resize" } else { "restart" };
+    let (verb, cancel) = match planned.size {
+        Some(_) => ("resize", ActionKind::CancelResize),
+        None => ("restart", ActionKind::CancelRestart),
+    };
     let name = &cluster.name;
     let problem = planned.problem.as_ref()?;
+    let cancel = cancel.on(name);
     let sentence = format!(
-        "the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`"
+        "the planned {verb} of cluster {name} could not start: {problem}. To cancel it: {cancel}"
     );
+    let sentence = Message::new(sentence, [cancel]);
     Some(AlertCondition::for_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
 }

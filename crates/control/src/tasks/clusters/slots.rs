@@ -14,7 +14,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Result,
+    ActionKind, Message, Result,
     alert::{Alert, AlertCondition, AlertKind},
     amount::approximate_size,
     cluster::Cluster,
@@ -141,26 +141,28 @@ async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<S
 
 fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
     let name = &slot.name;
-    let delete = format!("`mainstay cluster slots {} --delete {}`", cluster.name, slot.name);
+    let delete = ActionKind::DeleteSlot.on(&cluster.name).target(name);
     let sentence = match slot.retained_bytes.zip(slot.limit_bytes) {
         _ if slot.lost => format!(
-            "the replication slot {name} of cluster {} is lost: changes that its consumer has not read are gone. Delete it with {delete}, and \
-             start the consumer again from a new snapshot",
+            "the replication slot {name} of cluster {} is lost: changes that its consumer has not \
+             read are gone. Delete it with {delete}, and start the consumer again from a new \
+             snapshot",
             cluster.name
         ),
         Some((retained, limit)) if retained > limit / 2 => format!(
-            "the replication slot {name} of cluster {} holds back more than {} of WAL, and is lost at {}. Start its consumer, raise the \
-             setting max_slot_wal_keep_size, or delete the slot with {delete}",
+            "the replication slot {name} of cluster {} holds back more than {} of WAL, and is \
+             lost at {}. Start its consumer, raise the setting max_slot_wal_keep_size, or delete \
+             the slot with {delete}",
             cluster.name,
             approximate_size(limit / 2),
             approximate_size(limit)
         ),
         _ => return None,
     };
-    Some(condition(cluster, AlertKind::SlotBehind, name, sentence))
+    Some(condition(cluster, AlertKind::SlotBehind, name, Message::new(sentence, [delete])))
 }
 
-fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: String) -> AlertCondition {
+fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: Message) -> AlertCondition {
     AlertCondition {
         object_kind: "slot".into(),
         object: object(cluster, slot),

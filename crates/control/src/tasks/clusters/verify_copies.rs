@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, Time,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, Message, OptionalExtension, Result, Time,
     alert::{AlertCondition, AlertKind},
     cluster::{Cluster, ClusterStatus},
     cluster_copy::{CopyVerification, VerificationState},
@@ -111,10 +111,12 @@ async fn raise_alerts(
     const KIND: AlertKind = AlertKind::DataDamaged;
     let name = &copy.name;
     for node in store::nodes::of_cluster(tx, &copy.id).await? {
+        let refresh = ActionKind::RefreshCopy.on(name);
         let sentence = format!(
-            "the copy {name} started from damaged data of its source: {damage}. Replace its data with `mainstay cluster refresh {name}` \
-             or delete it, and acknowledge this alert"
+            "the copy {name} started from damaged data of its source: {damage}. Replace its \
+             data with {refresh} or delete it, and acknowledge this alert"
         );
+        let sentence = Message::new(sentence, [refresh]);
         alerts::hold(tx, now, &AlertCondition::for_node(copy, &node, KIND, sentence)).await?;
     }
     let Some(node) = store::nodes::get(tx, &verification.source_node).await.optional()? else {
@@ -122,8 +124,9 @@ async fn raise_alerts(
     };
     let source = store::clusters::get(tx, &node.cluster).await?;
     let sentence = format!(
-        "the copy {name} has found damage in the files of node {} of cluster {}: {damage}. Rebuild the node from another one, or \
-         restore the damaged tables from a backup. Check the disk and the memory of the host, and acknowledge this alert",
+        "the copy {name} has found damage in the files of node {} of cluster {}: {damage}. \
+         Rebuild the node from another one, or restore the damaged tables from a backup. Check the \
+         disk and the memory of the host, and acknowledge this alert",
         node.name, source.name
     );
     alerts::hold(tx, now, &AlertCondition::for_node(&source, &node, KIND, sentence)).await

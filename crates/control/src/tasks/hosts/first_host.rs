@@ -9,7 +9,7 @@ use crate::{
     services::{clusters::topology::cached_clusters, hosts, monitoring::alerts},
 };
 use mainstay_model::{
-    ClusterId, ProjectId, Result, StorageId,
+    ActionKind, ClusterId, Message, ProjectId, Result, StorageId,
     alert::{AlertCondition, AlertKind},
     cluster::Cluster,
     notification::NotificationKind,
@@ -143,12 +143,15 @@ fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> AlertCo
         .filter(|more| *more > 0)
         .map(|more| format!(" and {more} more"))
         .unwrap_or_default();
+    let add = ActionKind::AddStorage.action();
+    let pitr = ActionKind::ChangePitr.action();
     let sentence = format!(
-        "backups or WAL archives of {}{more} are stored only in directories of the first host, {first}. If it is lost, they are lost with \
-         it, and a standby cannot continue them. Add a storage elsewhere with `mainstay storage add`, and use it in `mainstay schedule set` \
-         and `mainstay cluster pitr`",
+        "backups or WAL archives of {}{more} are stored only in directories of the first host, \
+         {first}. If it is lost, they are lost with it, and a standby cannot continue them. Add a \
+         storage elsewhere with {add}, and use it in `mainstay schedule set` and {pitr}",
         names.into_iter().take(MOST_NAMED).collect::<Vec<_>>().join(", ")
     );
+    let sentence = Message::new(sentence, [add, pitr]);
     let of_host = AlertCondition::for_object(
         project,
         AlertKind::BackupsOnFirstHost,

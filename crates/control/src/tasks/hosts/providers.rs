@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ProjectId, Result,
+    ActionKind, Message, ProjectId, Result,
     alert::{AlertCondition, AlertKind},
     fleet::Host,
     provider::ProviderAccount,
@@ -58,16 +58,22 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
         };
         let way_out = match hosts.iter().find(|host| host.id == machine.host) {
             Some(host) if host.drained || host.member.is_none() || has_nodes(host) => continue,
-            Some(Host { name, .. }) => format!(
-                "run `mainstay host remove {name} --destroy`, or keep it with `mainstay host drain {name}`"
-            ),
-            None => format!("run `mainstay provider destroy-machine {}`", machine.name),
+            Some(Host { name, .. }) => {
+                let remove = ActionKind::RemoveHostAndMachine.target(name);
+                let drain = ActionKind::DrainHost.target(name);
+                Message::new(format!("run {remove}, or keep it with {drain}"), [remove, drain])
+            }
+            None => {
+                let destroy = ActionKind::DestroyMachine.target(&machine.name);
+                Message::new(format!("run {destroy}"), [destroy])
+            }
         };
         let sentence = format!(
             "machine {} has no nodes, and costs {}; {way_out}",
             machine.name,
             machine.format_cost()
         );
+        let sentence = Message::new(sentence, way_out.actions);
         holding.push(AlertCondition::for_object(
             &project,
             AlertKind::MachineUnused,
@@ -88,8 +94,9 @@ pub async fn check_unknown_machines(app: &App) -> Result<()> {
             Ok(found) if found.is_empty() => {}
             Ok(found) => {
                 let sentence = format!(
-                    "{name} has {} with the label of this installation, but Mainstay has no record of them. They are paid for, and Mainstay \
-                     never deletes them; delete them at the provider if they are not needed",
+                    "provider {name} has {} with the label of this installation, but Mainstay has \
+                     no record of them. They are paid for, and Mainstay never deletes them; delete \
+                     them at the provider if they are not needed",
                     found.join(", ")
                 );
                 holding.push(condition(&project, AlertKind::UnknownMachines, &account, sentence));
@@ -100,6 +107,7 @@ pub async fn check_unknown_machines(app: &App) -> Result<()> {
                     .map(|alert| &alert.condition)
                     .find(|c| c.is_about(AlertKind::UnknownMachines, account.id.as_str()));
                 let sentence = format!("the machines at {name} could not be checked: {e}");
+                let sentence = Message::new(sentence, e.actions.clone());
                 holding.extend(before.cloned().into_iter().chain([condition(
                     &project,
                     AlertKind::ProviderUnreachable,
@@ -138,7 +146,7 @@ fn condition(
     project: &ProjectId,
     kind: AlertKind,
     account: &ProviderAccount,
-    sentence: String,
+    sentence: impl Into<Message>,
 ) -> AlertCondition {
     AlertCondition::for_object(
         project,

@@ -236,6 +236,11 @@ fn cluster_conditions(
     all.extend(collations::condition(cluster, &nodes, open));
     all.extend(damaged_nodes::conditions(health, open));
     all.extend(engine_warnings::conditions(health, open, pending, now));
+    // The sentences quote what the nodes have reported.
+    let reported: Vec<_> = health.nodes.iter().flat_map(|n| n.seen.all_actions()).collect();
+    for condition in &mut all {
+        condition.actions = condition.message().with_quoted(&reported).actions;
+    }
     all
 }
 

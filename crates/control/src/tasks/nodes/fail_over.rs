@@ -19,7 +19,7 @@ use crate::{
 };
 use futures::{StreamExt, stream};
 use mainstay_model::{
-    Error, ErrorKind, NodeId, Result, Time,
+    ActionKind, Error, ErrorKind, Message, NodeId, Result, Time,
     alert::{AlertCondition, AlertKind},
     cluster::{Cluster, DesiredState, LastFailover},
     leader::ReplicationMode,
@@ -272,6 +272,8 @@ fn condition(
     name: &str,
     sentence: String,
 ) -> AlertCondition {
+    // The sentence may be the stored outcome of a failover.
+    let sentence = Message::quoting(sentence, &[ActionKind::RepairCluster.on(&cluster.name)]);
     let object_kind = object_kind.into();
     let object = object.into();
     let object_name = name.into();

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorKind, Result, Time,
+    ActionKind, ClusterId, Error, ErrorKind, Message, Result, Time,
     alert::{AlertCondition, AlertKind},
     cluster::{Cluster, DesiredState},
     node::Node,
@@ -149,10 +149,13 @@ async fn crowded(
         .into_iter()
         .find(|host| host.id_unless_first() == *key)
         .map_or("unknown".into(), |host| host.name);
+    let add = ActionKind::AddNode.on(name).with_args("--shard NUMBER --host HOST");
     let sentence = format!(
-        "host {host} has {most} of the {count} primaries of cluster {name}. If it is lost, no replica takes over and the cluster is down. \
-         Mainstay promotes a replica as soon as one runs on a host with fewer primaries; if there is none, bring the other hosts back, \
-         or add one with `mainstay node add {name} --shard NUMBER --host HOST`"
+        "host {host} has {most} of the {count} primaries of cluster {name}. If it is lost, no \
+         replica takes over and the cluster is down. Mainstay promotes a replica as soon as one \
+         runs on a host with fewer primaries; if there is none, bring the other hosts back, or add \
+         one with {add}"
     );
+    let sentence = Message::new(sentence, [add]);
     Ok(Some(AlertCondition::for_cluster(cluster, AlertKind::PrimariesOnOneHost, sentence)))
 }

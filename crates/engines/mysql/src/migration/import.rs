@@ -126,7 +126,7 @@ fn with_advice(error: Error) -> Error {
         .and_then(|rest| rest.split(' ').next()?.parse::<u16>().ok());
     match ADVICE.iter().find(|(numbers, _)| number.is_some_and(|number| numbers.contains(&number)))
     {
-        Some((_, advice)) => error.with_hint(advice),
+        Some((_, advice)) => error.with_hint(*advice),
         None => error,
     }
 }

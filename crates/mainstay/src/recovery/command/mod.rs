@@ -229,6 +229,8 @@ async fn recover_control_plane(common: &Common, kit: Kit, backup: Option<&str>) 
             steps: vec![],
             warnings: rebuilt.warnings,
             numbers: Default::default(),
+            summary_messages: vec![],
+            warning_messages: vec![],
         };
         return output::show(&plan, common.output.unwrap_or_default()).map(|()| Exit::Done);
     }

@@ -78,6 +78,7 @@ fn backup(status: BackupStatus, copies: &[(&StorageId, BackupStatus)]) -> Backup
             lock: None,
             expires_at: None,
             deleting_until: None,
+            error_actions: vec![],
         })
         .collect();
     b

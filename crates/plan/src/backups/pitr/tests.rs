@@ -54,6 +54,7 @@ pub(crate) fn base(stop: u64) -> Backup {
         restore_test: None,
         error: None,
         copies: vec![copy],
+        error_actions: vec![],
     }
 }
 

@@ -44,16 +44,34 @@ impl fmt::Display for KeepReason {
     }
 }
 
+fn of_schedule(schedule: Option<&str>) -> String {
+    schedule.map(|name| format!(" of schedule {name}")).unwrap_or_default()
+}
+
 impl KeepReason {
+    /// The rule that keeps a backup until a time, without that time. `None` for other reasons.
+    pub fn rule(&self, schedule: Option<&str>) -> Option<String> {
+        match self {
+            KeepReason::Until { days: Some(1), .. } => {
+                Some(format!("1 day{}", of_schedule(schedule)))
+            }
+            KeepReason::Until { days: Some(days), .. } => {
+                Some(format!("{days} days{}", of_schedule(schedule)))
+            }
+            KeepReason::Bin(Some(_)) => Some("in the recycle bin".into()),
+            KeepReason::Final(Some(_)) => Some("final".into()),
+            _ => None,
+        }
+    }
+
     /// The text for users. `schedule` is the name of the schedule whose rule it is.
     pub fn words(&self, schedule: Option<&str>) -> String {
-        let of = schedule.map(|name| format!(" of schedule {name}")).unwrap_or_default();
+        if let Some((rule, until)) = self.rule(schedule).zip(self.until()) {
+            return format!("{rule}, until {until}");
+        }
+        let of = of_schedule(schedule);
         match self {
-            KeepReason::Until { until, days: Some(1) } => format!("1 day{of}, until {until}"),
-            KeepReason::Until { until, days: Some(days) } => {
-                format!("{days} days{of}, until {until}")
-            }
-            KeepReason::Until { until, days: None } => format!("kept until {until}"),
+            KeepReason::Until { until, .. } => format!("kept until {until}"),
             KeepReason::KeepLast(n) => format!("one of the newest {n}{of}"),
             KeepReason::KeepLastFailed(n) => format!(
                 "one of the newest {n} failed{of}: kept so that you can investigate the failure"
@@ -62,8 +80,7 @@ impl KeepReason {
                 format!("newest of its {}{of}, {n} of them are kept", period.noun())
             }
             KeepReason::MaxBytes(n) => format!("within the newest {n} bytes{of}"),
-            KeepReason::Bin(Some(until)) => format!("in the recycle bin, until {until}"),
-            KeepReason::Final(Some(until)) => format!("final, until {until}"),
+
             KeepReason::MinKeep(n) => {
                 format!("one of the newest {n} good backups, which are always kept")
             }

@@ -2,12 +2,13 @@
 
 use super::{Holder, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
 use mainstay_model::{
+    Action, ActionKind,
     remedy::{Remedy, RemedyAction},
     text::operation_title,
 };
 
 pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
-    let command = format!("operation retry {}", holder.id);
+    let command = ActionKind::RetryOperation.target(&holder.id);
     let retry = holder
         .choices
         .may_retry
@@ -23,7 +24,7 @@ pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
         holder,
         RemedyAction::Abandon,
         "Abandon",
-        format!("operation abandon {}", holder.id),
+        ActionKind::AbandonOperation.target(&holder.id),
     );
     // The cluster is closed afterwards, until a user chooses which data counts.
     Some(if holder.choices.is_diverged { with_unknown_loss(abandon) } else { abandon })
@@ -35,7 +36,7 @@ pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
     let id = &holder.id;
     let wait = Remedy {
         until: Some(holder.deadline),
-        ..decision(holder, RemedyAction::Wait, "Wait for", format!("operation watch {id}"))
+        ..decision(holder, RemedyAction::Wait, "Wait for", ActionKind::WatchOperation.target(id))
     };
     let is_overdue = |node: &NodeFacts| {
         node.unhealthy_since
@@ -45,18 +46,20 @@ pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
         return vec![wait];
     }
     let end = match holder.choices.may_cancel && !holder.is_rolling_back {
-        true => decision(holder, RemedyAction::Cancel, "Cancel", format!("operation cancel {id}")),
+        true => {
+            decision(holder, RemedyAction::Cancel, "Cancel", ActionKind::CancelOperation.target(id))
+        }
         false => decision(
             holder,
             RemedyAction::ForceCancel,
             "Interrupt",
-            format!("operation cancel {id} --force"),
+            ActionKind::InterruptOperation.target(id),
         ),
     };
     vec![wait, end]
 }
 
-fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: String) -> Remedy {
+fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: Action) -> Remedy {
     let what = operation_title(&holder.kind);
     let state = match holder {
         Holder { is_stuck: true, .. } => "stuck",

@@ -3,6 +3,7 @@
 use super::{NodeFacts, RemedyFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss};
 use crate::nodes::candidate;
 use mainstay_model::{
+    Action, ActionKind,
     node::EngineState,
     remedy::{Remedy, RemedyAction},
 };
@@ -29,7 +30,7 @@ pub(super) fn interrupted(facts: &RemedyFacts) -> Vec<Remedy> {
             Some(id.as_str()),
             title,
             reason,
-            Some(format!("restore undo {id}")),
+            Some(ActionKind::UndoRestore.target(id)),
         ))
     });
     let mut with_data: Vec<_> = facts
@@ -182,7 +183,7 @@ fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
             None,
             title,
             reason,
-            Some(format!("cluster start {name} --empty")),
+            Some(ActionKind::StartClusterEmpty.on(name)),
         )));
     }
     all
@@ -190,8 +191,11 @@ fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
 
 fn restore(facts: &RemedyFacts, point: &RestorePoint, reason: &str) -> Remedy {
     let RestorePoint { backup, until, as_of, is_replaced } = point;
-    let option = until.map(|until| format!(" --until {until}")).unwrap_or_default();
-    let command = format!("restore run {backup} --to {}{option}", facts.cluster.name);
+    let mut command = ActionKind::Restore.on(&facts.cluster.name).target(backup);
+    if let Some(at) = until {
+        // The command of a remedy has always had the time with a `Z`.
+        command = Action { until: *until, ..command.with_args(format!("--until {at}")) };
+    }
     let title = if *is_replaced {
         format!("Restore backup {backup}, although its data was replaced since")
     } else if until.is_some() {

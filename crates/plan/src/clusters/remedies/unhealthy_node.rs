@@ -3,6 +3,7 @@
 use super::{NodeFacts, RemedyFacts, remedy};
 use crate::nodes::better_copy;
 use mainstay_model::{
+    ActionKind,
     node::EngineState,
     remedy::{Remedy, RemedyAction},
 };
@@ -64,7 +65,7 @@ pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
 fn rejoin(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let reason = format!("{name} is fenced, as another node has taken over");
-    let command = format!("cluster resync {} --node {name} --rewind", facts.cluster.name);
+    let command = ActionKind::Rewind.on(&facts.cluster.name).target(name);
     let rewind = node.with_its_loss(remedy(
         RemedyAction::Rewind,
         Some(name),
@@ -82,7 +83,7 @@ fn replace(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
 
 fn resync(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Remedy {
     let name = &node.node.name;
-    let command = format!("cluster resync {} --node {name}", facts.cluster.name);
+    let command = ActionKind::Resync.on(&facts.cluster.name).target(name);
     node.with_its_loss(remedy(
         RemedyAction::Resync,
         Some(name),

@@ -4,7 +4,9 @@ use crate::{
     backups::offsite::Obstacle,
     monitoring::doctor::facts::{ClusterFacts, Gap, HostLoss, NodeCertificate, ScheduleFacts},
 };
-use mainstay_model::{cluster::DesiredState, maintenance::PendingUpdateKind};
+use mainstay_model::{
+    Action, ActionKind, Message, cluster::DesiredState, maintenance::PendingUpdateKind,
+};
 
 /// A renewal is due 30 days before the end, so it has failed for more than a week by then.
 const CERTIFICATE_DAYS_LEFT: i64 = 21;
@@ -56,8 +58,11 @@ pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
                 .run_in(f.project, &format!("schedule set {}", f.cluster.name)),
         );
     };
-    let command = format!("schedule resume {}", schedule_arguments(f, paused));
-    Some(Gap::new(format!("the schedule {} is paused", paused.name)).run_in(f.project, &command))
+    let resume = ActionKind::ResumeSchedule
+        .on(&f.cluster.name)
+        .without_names()
+        .with_args(schedule_arguments(f, paused));
+    Some(Gap::new(format!("the schedule {} is paused", paused.name)).advise_in(f.project, resume))
 }
 
 /// It goes by what has arrived off-site. A project without off-site storage, and a cluster without
@@ -66,44 +71,44 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
     let assessment = f.offsite.as_ref()?;
     let name = &f.cluster.name;
     if let Some(stop) = &assessment.unsaved_stop {
-        let (why, command) = stop.advice(f.cluster, &assessment.storage);
+        let (why, action) = stop.advice(f.cluster, &assessment.storage);
         let detail =
             format!("the last writes before the stop at {} are not off-site: {why}", stop.at);
-        return Some(Gap::new(detail).run_in(f.project, &command));
+        return Some(Gap::new(detail).advise_in(f.project, action));
     }
-    let use_storage = format!("storage use {} --cluster {name}", assessment.storage);
+    let use_storage = ActionKind::UseStorage.on(name).target(&assessment.storage);
     let point = match &assessment.offsite {
         Ok(point) => point,
         Err(obstacle) => {
             let gap = Gap::new(obstacle.reason());
             return Some(match obstacle {
-                Obstacle::NoStorage | Obstacle::NoBackup => gap.run_in(f.project, &use_storage),
-                Obstacle::KitNotSaved => {
-                    gap.run("mainstay backup control-plane --save-kit control-plane.kit")
-                }
-                Obstacle::OwnBackupMissing => gap.run("mainstay backup control-plane --now"),
+                Obstacle::NoStorage | Obstacle::NoBackup => gap.advise_in(f.project, use_storage),
+                Obstacle::KitNotSaved => gap.advise(
+                    ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit"),
+                ),
+                Obstacle::OwnBackupMissing => gap.advise(ActionKind::BackUpControlPlane.action()),
                 Obstacle::StorageUnreachable => {
-                    gap.run_in(f.project, &format!("storage check {}", assessment.storage))
+                    gap.advise_in(f.project, ActionKind::CheckStorage.target(&assessment.storage))
                 }
             });
         }
     };
     let has_schedule = f.schedules.iter().any(|schedule| schedule.is_enabled);
-    let (why, command) = if f.cluster.pitr.is_some() && !assessment.archives_offsite {
+    let (why, action) = if f.cluster.pitr.is_some() && !assessment.archives_offsite {
         ("the WAL archive stays on this machine", use_storage)
     } else if has_schedule && assessment.interval_seconds.is_none() {
         ("no active schedule writes to an off-site storage", use_storage)
     } else {
         match &assessment.outdated(f.cluster, f.now)?.group {
             Some(group) if !point.replays_wal => {
-                ("its group has no newer backup there", format!("group backup {group}"))
+                ("its group has no newer backup there", ActionKind::BackUpGroup.target(group))
             }
             _ => ("newer data has not arrived there", use_storage),
         }
     };
     Some(
         Gap::new(format!("the off-site restore point is {}: {why}", point.at))
-            .run_in(f.project, &command),
+            .advise_in(f.project, action),
     )
 }
 
@@ -113,9 +118,9 @@ pub fn restore_not_tested(f: &ClusterFacts) -> Option<Gap> {
     }
     Some(match &f.last_backup {
         Some(backup) => Gap::new("no restore test has passed")
-            .run_in(f.project, &format!("backup test {backup}")),
+            .advise_in(f.project, ActionKind::TestRestore.target(backup)),
         None => Gap::new("the cluster has no good backup yet")
-            .run_in(f.project, &format!("backup create {}", f.cluster.name)),
+            .advise_in(f.project, ActionKind::BackUp.on(&f.cluster.name)),
     })
 }
 
@@ -125,7 +130,7 @@ pub fn tls_not_required(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let detail = format!("the endpoint {} accepts connections without TLS", cluster.read_write);
-    Some(Gap::new(detail).run_in(f.project, &format!("cluster tls {} require", cluster.name)))
+    Some(Gap::new(detail).advise_in(f.project, ActionKind::RequireTls.on(&cluster.name)))
 }
 
 pub fn no_allow_list(f: &ClusterFacts) -> Option<Gap> {
@@ -133,10 +138,10 @@ pub fn no_allow_list(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let detail = format!("the endpoint {} has no allow-list", f.cluster.read_write);
-    Some(
-        Gap::new(detail)
-            .run_in(f.project, &format!("cluster allow {} --set NETWORK", f.cluster.name)),
-    )
+    Some(Gap::new(detail).advise_in(
+        f.project,
+        ActionKind::ChangeAllowList.on(&f.cluster.name).with_args("--set NETWORK"),
+    ))
 }
 
 pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
@@ -146,47 +151,48 @@ pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
     let name = &f.cluster.name;
     Some(match &f.host_loss {
         HostLoss::Survives => return None,
-        HostLoss::OnlyHost => {
-            Gap::new("Mainstay has only one host").run("mainstay host add NAME --ssh USER@ADDRESS")
-        }
+        HostLoss::OnlyHost => Gap::new("Mainstay has only one host")
+            .advise(ActionKind::AddHost.action().with_args("NAME --ssh USER@ADDRESS")),
         HostLoss::NodesOnOneHost => {
-            Gap::new("all nodes are on one host").run_in(f.project, &format!("node add {name}"))
+            Gap::new("all nodes are on one host").advise_in(f.project, ActionKind::AddNode.on(name))
         }
         HostLoss::NotReady(why) if f.cluster.auto_failover => {
-            Gap::new(why).run_in(f.project, &format!("cluster show {name}"))
+            Gap::new(why.clone()).advise_in(f.project, ActionKind::ShowCluster.on(name))
         }
         HostLoss::NotReady(why) => {
-            Gap::new(why).run_in(f.project, &format!("cluster failover {name} on"))
+            Gap::new(why.clone()).run_in(f.project, &format!("cluster failover {name} on"))
         }
     })
 }
 
 pub fn updates_pending(f: &ClusterFacts) -> Option<Gap> {
     let all = f.updates.sentences(f.cluster, f.now);
-    let waiting: Vec<String> = all
+    let waiting: Vec<Message> = all
         .into_iter()
         .filter(|update| update.kind != PendingUpdateKind::EndOfLife)
-        .map(|update| update.sentence)
+        .map(|update| Message::new(update.sentence, update.actions))
         .collect();
     if waiting.is_empty() {
         return None;
     }
     let name = &f.cluster.name;
-    let command = match &f.updates.new_build {
-        Some(version) => format!("cluster upgrade {name} --to {}", shell_word(version)),
-        None if f.updates.is_package_gone => format!("cluster upgrade {name}"),
-        None => format!("cluster restart {name}"),
+    let upgrade = ActionKind::UpgradeCluster.on(name);
+    let action = match &f.updates.new_build {
+        Some(version) => Action {
+            target: Some(version.clone()),
+            ..upgrade.with_args(format!("--to {}", shell_word(version)))
+        },
+        None if f.updates.is_package_gone => upgrade,
+        None => ActionKind::RestartCluster.on(name),
     };
-    Some(Gap::new(waiting.join("; ")).run_in(f.project, &command))
+    Some(Gap::new(Message::join(&waiting, "; ")).advise_in(f.project, action))
 }
 
 pub fn end_of_life(f: &ClusterFacts) -> Option<Gap> {
     let all = f.updates.sentences(f.cluster, f.now);
     let update = all.into_iter().find(|update| update.kind == PendingUpdateKind::EndOfLife)?;
-    Some(
-        Gap::new(update.sentence)
-            .run_in(f.project, &format!("cluster upgrade {} --to VERSION", f.cluster.name)),
-    )
+    let upgrade = ActionKind::UpgradeCluster.on(&f.cluster.name).with_args("--to VERSION");
+    Some(Gap::new(Message::new(update.sentence, update.actions)).advise_in(f.project, upgrade))
 }
 
 pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
@@ -230,7 +236,7 @@ pub fn node_certificate_not_renewed(f: &ClusterFacts) -> Option<Gap> {
         ))),
     });
     let worst = gaps.min_by_key(|gap| gap.is_unknown)?;
-    Some(worst.run_in(f.project, &format!("cluster show {}", f.cluster.name)))
+    Some(worst.advise_in(f.project, ActionKind::ShowCluster.on(&f.cluster.name)))
 }
 
 pub fn old_password_overdue(f: &ClusterFacts) -> Option<Gap> {
@@ -240,12 +246,8 @@ pub fn old_password_overdue(f: &ClusterFacts) -> Option<Gap> {
     let (user, until) =
         f.overlaps.iter().find(|(_, until)| until.plus_seconds(OVERLAP_GRACE_SECONDS) <= f.now)?;
     let detail = format!("the old password of user {user} should have been removed at {until}");
-    Some(
-        Gap::new(detail).run_in(
-            f.project,
-            &format!("db-user end-overlap {} {}", f.cluster.name, shell_word(user)),
-        ),
-    )
+    let end = ActionKind::EndOldPassword.on(&f.cluster.name).with_args(shell_word(user));
+    Some(Gap::new(detail).advise_in(f.project, Action { target: Some(user.to_string()), ..end }))
 }
 
 /// The name of a database user can have any character, and people paste commands into a shell.
@@ -260,9 +262,11 @@ pub fn public_url_not_https(f: &ClusterFacts) -> Option<Gap> {
     if is_https || !f.cluster.setup.require_tls {
         return None;
     }
-    let command = format!("cluster settings {} --set {setting}=https://NAME", f.cluster.name);
+    let set = ActionKind::ChangeSettings
+        .on(&f.cluster.name)
+        .with_args(format!("--set {setting}=https://NAME"));
     Some(
         Gap::new(format!("the setting {setting} is not an https:// address"))
-            .run_in(f.project, &command),
+            .advise_in(f.project, set),
     )
 }

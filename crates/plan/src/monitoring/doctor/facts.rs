@@ -4,7 +4,7 @@ use crate::{
     backups::offsite::Assessment,
     clusters::{lost_endpoint::LostEndpoint, updates::AwaitingUpdates},
 };
-use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};
+use mainstay_model::{Action, Message, Time, cluster::Cluster, gateway::GatewayState, project};
 use std::cmp::Ordering;
 
 /// What the caller may see.
@@ -81,7 +81,7 @@ pub enum HostLoss {
     OnlyHost,
     NodesOnOneHost,
     /// With the reason.
-    NotReady(String),
+    NotReady(Message),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -159,16 +159,19 @@ pub struct Gap {
     pub detail: String,
     /// Words in capitals are for the user to fill in.
     pub command: Option<String>,
+    /// Those that `detail` and `command` quote.
+    pub actions: Vec<Action>,
     /// The check could not be made.
     pub is_unknown: bool,
 }
 
 impl Gap {
-    pub fn new(detail: impl Into<String>) -> Gap {
-        Gap { detail: detail.into(), command: None, is_unknown: false }
+    pub fn new(detail: impl Into<Message>) -> Gap {
+        let Message { text: detail, actions, .. } = detail.into();
+        Gap { detail, command: None, actions, is_unknown: false }
     }
 
-    pub fn unknown(detail: impl Into<String>) -> Gap {
+    pub fn unknown(detail: impl Into<Message>) -> Gap {
         Gap { is_unknown: true, ..Gap::new(detail) }
     }
 
@@ -176,7 +179,24 @@ impl Gap {
         Gap { command: Some(command.into()), ..self }
     }
 
-    /// `arguments` are those of a command of Mainstay.
+    /// Sets the command to that of an action.
+    pub fn advise(mut self, action: Action) -> Gap {
+        self.command = Some(action.command.clone());
+        if !self.actions.contains(&action) {
+            self.actions.push(action);
+        }
+        self
+    }
+
+    pub fn advise_in(self, project: &str, action: Action) -> Gap {
+        if project == project::DEFAULT_NAME {
+            self.advise(action)
+        } else {
+            self.advise(action.with_args(format!("--project {project}")))
+        }
+    }
+
+    /// `arguments` are those of a command of Mainstay that is no action.
     pub fn run_in(self, project: &str, arguments: &str) -> Gap {
         if project == project::DEFAULT_NAME {
             self.run(format!("mainstay {arguments}"))

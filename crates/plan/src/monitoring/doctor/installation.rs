@@ -1,7 +1,7 @@
 //! The checks of a project, of a host, and of the installation as a whole.
 
 use crate::monitoring::doctor::facts::{Gap, HostFacts, InstallationFacts, KitFacts, ProjectFacts};
-use mainstay_model::text::pluralize;
+use mainstay_model::{ActionKind, text::pluralize};
 
 /// How many names a detail lists.
 const NAMES_SHOWN: usize = 5;
@@ -33,18 +33,17 @@ fn kit_gap(kit: &KitFacts) -> Option<Gap> {
 }
 
 pub fn no_offsite_storage(f: &ProjectFacts) -> Option<Gap> {
-    let command = "storage add offsite --kind s3 --endpoint URL --bucket BUCKET --access-key KEY --secret-key-file FILE";
+    let args =
+        "offsite --kind s3 --endpoint URL --bucket BUCKET --access-key KEY --secret-key-file FILE";
+    let add = ActionKind::AddStorage.action().with_args(args);
     (!f.has_off_site_storage)
-        .then(|| Gap::new("all storages are on Mainstay's own machine").run_in(&f.name, command))
+        .then(|| Gap::new("all storages are on Mainstay's own machine").advise_in(&f.name, add))
 }
 
 pub fn recovery_kit_not_saved(f: &ProjectFacts) -> Option<Gap> {
-    Some(
-        kit_gap(&f.kit)?.run(format!(
-            "mainstay project recovery-key {0} --with-storages --file {0}.kit",
-            f.name
-        )),
-    )
+    let save =
+        ActionKind::SaveRecoveryKit.target(&f.name).with_args(format!("--file {}.kit", f.name));
+    Some(kit_gap(&f.kit)?.advise(save))
 }
 
 pub fn no_notification_channel(f: &ProjectFacts) -> Option<Gap> {
@@ -96,12 +95,13 @@ pub fn gateway_outdated(f: &HostFacts) -> Option<Gap> {
         (None, 0) => return None,
         (None, open) => format!("a replaced gateway still holds {}", pluralize(open, "connection")),
     };
-    Some(Gap::new(detail).run(format!("mainstay host replace-gateway {}", f.name)))
+    Some(Gap::new(detail).advise(ActionKind::ReplaceGateway.target(&f.name)))
 }
 
 pub fn control_plane_kit_not_saved(f: &InstallationFacts) -> Option<Gap> {
     Some(
-        kit_gap(f.kit.as_ref()?)?.run("mainstay backup control-plane --save-kit control-plane.kit"),
+        kit_gap(f.kit.as_ref()?)?
+            .advise(ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit")),
     )
 }
 

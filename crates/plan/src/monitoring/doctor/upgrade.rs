@@ -5,7 +5,7 @@ use crate::monitoring::doctor::{
     facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, InvalidNotifier, ProjectFacts},
     installation::some_of,
 };
-use mainstay_model::cluster::CopyConfig;
+use mainstay_model::{ActionKind, cluster::CopyConfig};
 use std::cmp::Ordering;
 
 const BY_HAND: &str = "sudo apt install ./PACKAGE.deb";
@@ -21,7 +21,7 @@ pub fn host_outdated(f: &HostFacts) -> Option<Gap> {
             "the host runs version {version}, which is newer than the first host's; upgrade the first host"
         )),
         Ordering::Less if f.has_ssh_login => {
-            Gap::new(older).run(format!("mainstay host upgrade {}", f.name))
+            Gap::new(older).advise(ActionKind::UpgradeHosts.target(&f.name))
         }
         Ordering::Less => {
             let how = "install the first host's package there, or run its install.sh";
@@ -36,7 +36,7 @@ pub fn restart_after_upgrade(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let detail = format!("an earlier version of Mainstay set up or started {}", some_of(&nodes));
-    Some(Gap::new(detail).run_in(f.project, &format!("cluster restart {}", f.cluster.name)))
+    Some(Gap::new(detail).advise_in(f.project, ActionKind::RestartCluster.on(&f.cluster.name)))
 }
 
 pub fn masked_copy_outdated(f: &ClusterFacts) -> Option<Gap> {
@@ -44,16 +44,16 @@ pub fn masked_copy_outdated(f: &ClusterFacts) -> Option<Gap> {
     let name = &f.cluster.name;
     if copy.masking_revision < CopyConfig::MASKING_REVISION {
         let found = "an earlier version of Mainstay masked its data";
-        let (detail, arguments) = if f.upgrade.is_source_deleted {
+        let (detail, action) = if f.upgrade.is_source_deleted {
             // A final backup would keep the original values, and a stopped copy cannot have one.
             let detail = format!("{found}, and its source is deleted");
-            (detail, format!("delete {name} --skip-final-backup"))
+            (detail, ActionKind::DeleteCluster.on(name).with_args("--skip-final-backup"))
         } else if is_running(f) {
-            (found.to_string(), format!("refresh {name}"))
+            (found.to_string(), ActionKind::RefreshCopy.on(name))
         } else {
-            (format!("{found}, and it must run for a refresh"), format!("start {name}"))
+            (format!("{found}, and it must run for a refresh"), ActionKind::StartCluster.on(name))
         };
-        return Some(Gap::new(detail).run_in(f.project, &format!("cluster {arguments}")));
+        return Some(Gap::new(detail).advise_in(f.project, action));
     }
     let user = f.upgrade.replication_user.as_ref()?;
     let reads = "can read the original values in the copy's files";
@@ -67,8 +67,8 @@ pub fn masked_copy_outdated(f: &ClusterFacts) -> Option<Gap> {
 
 pub fn pooled_port_shared(f: &ClusterFacts) -> Option<Gap> {
     let detail = "an earlier version of Mainstay restored it with the pooled port of its source";
-    let command = format!("cluster pooling {} off", f.cluster.name);
-    f.upgrade.shares_pooled_port.then(|| Gap::new(detail).run_in(f.project, &command))
+    let disable = ActionKind::DisablePooling.on(&f.cluster.name);
+    f.upgrade.shares_pooled_port.then(|| Gap::new(detail).advise_in(f.project, disable))
 }
 
 pub fn settings_outdated(f: &ClusterFacts) -> Option<Gap> {
@@ -76,8 +76,8 @@ pub fn settings_outdated(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let detail = "its settings are those of Mainstay 0.1.0, which did not size them for the host";
-    let command = format!("cluster settings {} --recommended --yes", f.cluster.name);
-    Some(Gap::new(detail).run_in(f.project, &command))
+    let change = ActionKind::ChangeSettings.on(&f.cluster.name).with_args("--recommended --yes");
+    Some(Gap::new(detail).advise_in(f.project, change))
 }
 
 pub fn notification_channel_invalid(f: &ProjectFacts) -> Option<Gap> {
@@ -96,13 +96,15 @@ pub fn earlier_control_plane_backups(f: &InstallationFacts) -> Option<Gap> {
     let kit = f.kit.as_ref()?;
     let detail = "the owners of the project default can read the secrets of all projects in them";
     Some(match (kit.saved_at, &f.storage_without_newer_backup) {
-        (Some(_), None) => Gap::new(detail).run("mainstay backup control-plane --delete-earlier"),
+        (Some(_), None) => {
+            Gap::new(detail).advise(ActionKind::DeleteEarlierControlPlaneBackups.action())
+        }
         (Some(_), Some(storage)) => {
             Gap::new(format!("{detail}; the storage {storage} needs a newer backup first"))
-                .run("mainstay backup control-plane --now")
+                .advise(ActionKind::BackUpControlPlane.action())
         }
         (None, _) => Gap::new(format!("{detail}; save the control-plane kit first"))
-            .run("mainstay backup control-plane --save-kit control-plane.kit"),
+            .advise(ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit")),
     })
 }
 

@@ -29,7 +29,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ActionKind, ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{ClusterStatus, DesiredState, RecycleBinEntry},
     output,
     wal::WalArchiveState,
@@ -265,12 +265,13 @@ async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     // again.
     let endpoints: &[&str] = if cluster.bin.is_some() { &[] } else { &["rw", "ro"] };
     addresses::release(tx, &s.cluster, &s.nodes, endpoints).await?;
+    let undelete = ActionKind::UndeleteCluster.action().short();
     let why = match &cluster.bin {
-        Some(_) => "it is in the recycle bin; `cluster undelete` restores it",
-        None if s.keep_backups => "it had no backup to restore it from",
-        None => "its backups were deleted too",
+        Some(_) => format!("it is in the recycle bin; {undelete} restores it"),
+        None if s.keep_backups => "it had no backup to restore it from".into(),
+        None => "its backups were deleted too".into(),
     };
-    (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Deleted), Some(why.into()));
+    (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Deleted), Some(why));
     store::clusters::update(tx, &cluster).await
 }
 

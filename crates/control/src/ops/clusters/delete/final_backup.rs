@@ -22,7 +22,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, Result,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, Result,
     backup::{BackupKind, ReadPreference},
     cluster::ClusterStatus,
     node::{EngineState, Node, NodeObservation},
@@ -31,7 +31,12 @@ use mainstay_operations::StepContext;
 use mainstay_rpc::verbs::{EnsureAccounts, RefuseClients};
 use mainstay_store as store;
 
-const WAY_OUT: &str = "or delete the cluster without a final backup (`--skip-final-backup`)";
+/// Adds the two ways out to an error: `first_try`, and to do without a final backup.
+fn with_ways_out(error: Error, first_try: &str) -> Error {
+    let skip = ActionKind::OptionSkipFinalBackup.action();
+    let hint = format!("{first_try}, or delete the cluster without a final backup ({skip})");
+    error.with_hint(hint).with_action(skip)
+}
 
 pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId> {
     let topology = shards::load(&cx.app, cluster).await?;
@@ -48,12 +53,11 @@ pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<B
         close(cx, &topology).await?;
     }
     let name = &topology.cluster.name;
-    let failed = |e: Error| Error {
-        message: format!(
-            "the final backup failed, so {name} is not deleted and clients can connect again: {}; try again, {WAY_OUT}",
-            e.message
-        ),
-        ..e
+    let failed = |e: Error| {
+        let what = format!(
+            "the final backup failed, so {name} is not deleted and clients can connect again"
+        );
+        with_ways_out(e.context(what), "try again")
     };
     back_up(cx, cluster, is_cold).await.map_err(failed)
 }
@@ -115,10 +119,9 @@ async fn close_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()
 /// Only stopped nodes of such an engine give all their data. They stay stopped, so that the backup
 /// needs no space for copies.
 async fn stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
-    cold::check(&cx.app, topology, false).await.map_err(|e| Error {
-        message: format!("no final backup can be made: {}; correct that, {WAY_OUT}", e.message),
-        ..e
-    })?;
+    cold::check(&cx.app, topology, false)
+        .await
+        .map_err(|e| with_ways_out(e.context("no final backup can be made"), "correct that"))?;
     close_endpoint(cx, topology).await?;
     node_steps::stop_nodes(cx, topology.replicas_first()).await
 }

@@ -16,9 +16,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result,
-    cluster::{Cluster, RecycleBinEntry},
-    output,
+    ActionKind, ClusterId, Error, ErrorCode, Result, cluster::RecycleBinEntry, output,
 };
 use mainstay_operations::{Operation, StepContext, Tx, steps};
 use mainstay_store as store;
@@ -97,21 +95,17 @@ async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         ));
     }
     if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(over) {
-        return Err(not_in_bin(&cluster));
+        return Err(not_in_bin(cluster.name.as_str()));
     }
     backups::all_unread(tx, &s.cluster).await?;
     s.bin = cluster.bin.take();
     store::clusters::update(tx, &cluster).await
 }
 
-pub(crate) fn not_in_bin(cluster: &Cluster) -> Error {
-    Error::conflict(
-        ErrorCode::NotInBin,
-        format!(
-            "cluster {} is not in the recycle bin; `cluster list --deleted` lists deleted clusters",
-            cluster.name
-        ),
-    )
+pub(crate) fn not_in_bin(cluster: &str) -> Error {
+    let list = ActionKind::ShowRecycleBin.action().short();
+    let why = format!("cluster {cluster} is not in the recycle bin; {list} lists deleted clusters");
+    Error::conflict(ErrorCode::NotInBin, why).with_action(list)
 }
 
 async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {

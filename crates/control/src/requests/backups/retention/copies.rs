@@ -8,7 +8,7 @@ use crate::{
     services::backups,
 };
 use mainstay_model::{
-    Result, StorageId,
+    ActionKind, Result, StorageId,
     backup::{Backup, BackupStatus, StoredCopy},
 };
 use mainstay_operations::Tx;
@@ -80,8 +80,9 @@ fn words(backup: &Backup, copy: &StoredCopy, plan: Option<&CopyPlan>) -> Option<
             "expired in this storage and deleted; other copies of the backup are kept".into()
         }
         (BackupStatus::Deleting, Some(until), _) => {
+            let undelete = ActionKind::UndeleteBackup.action().short();
             format!(
-                "expired in this storage and being deleted; `backup undelete` cancels this until {until}"
+                "expired in this storage and being deleted; {undelete} cancels this until {until}"
             )
         }
         (BackupStatus::Deleting, ..) => "expired in this storage and being deleted".into(),

@@ -124,6 +124,7 @@ fn blank_failure(project: String, cluster: String, engine: String) -> RehearsedC
         seconds: None,
         checks: vec![],
         notes: vec![],
+        reason_actions: vec![],
     }
 }
 

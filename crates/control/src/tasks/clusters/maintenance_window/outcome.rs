@@ -11,7 +11,7 @@ use crate::{
     services::monitoring::{alerts, notices},
 };
 use mainstay_model::{
-    AuditEntry, AuditResult, ErrorCode, Result, Time,
+    ActionKind, AuditEntry, AuditResult, ErrorCode, Message, Result, Time,
     alert::{AlertCondition, AlertKind},
     build::plain_version,
     cluster::Cluster,
@@ -131,9 +131,8 @@ impl WindowOutcome {
                 format!("{what} did not start, as the backup before it failed ({id}): {why}")
             }
             MaintenanceStage::Restart if operation.status == ExecutionStatus::Stuck => {
-                format!(
-                    "{what} is stuck, and nodes may be down; see `mainstay operation show {id}`: {why}"
-                )
+                let show = ActionKind::ShowOperation.target(id);
+                format!("{what} is stuck, and nodes may be down; see {show}: {why}")
             }
             MaintenanceStage::Restart => format!("{what} failed ({id}): {why}"),
         };
@@ -240,12 +239,22 @@ fn conditions(cluster: &Cluster) -> Vec<AlertCondition> {
         let last = log.last.as_ref().filter(|last| {
             last.result == result && last.alert_for.as_ref() == Some(&cluster.version)
         })?;
-        Some(format!("in the maintenance window of cluster {name}, {}", last.sentence))
+        Some(format!("in the maintenance window of cluster {name}, {}", last.sentence).into())
     };
-    let bad_build = log.bad_build.as_ref().filter(|bad| bad.from == cluster.version).map(|BadBuild { from, to, why }| {
-        let state = format!("{} of cluster {name} failed, and the cluster stays on {}", updates::update_to(from, to), plain_version(from));
-        format!("{state}: {why}. No window tries this build again; to try it now: `mainstay cluster upgrade {name} --to {to}`")
-    });
+    let bad_build = log.bad_build.as_ref().filter(|bad| bad.from == cluster.version).map(
+        |BadBuild { from, to, why }| {
+            let state = format!(
+                "{} of cluster {name} failed, and the cluster stays on {}",
+                updates::update_to(from, to),
+                plain_version(from)
+            );
+            let upgrade = ActionKind::UpgradeCluster.on(name).target(to);
+            let sentence = format!(
+                "{state}: {why}. No window tries this build again; to try it now: {upgrade}"
+            );
+            Message::new(sentence, [upgrade])
+        },
+    );
     let failed = bad_build.or(last(MaintenanceResult::Failed));
     let skipped = last(MaintenanceResult::Skipped).or(last(MaintenanceResult::Done));
     let both = [(AlertKind::MaintenanceFailed, failed), (AlertKind::MaintenanceSkipped, skipped)];

@@ -25,7 +25,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, HostId, Result, StorageId,
+    ActionKind, Error, ErrorCode, HostId, Result, StorageId,
     backup::BackupKind,
     build::{build_ids, compare_versions, is_pinned, plain_version},
     cluster::{Cluster, VersionConfig},
@@ -244,12 +244,13 @@ async fn target(
             .call(&PlanUpgrade { plan: topology.plan(node)?, version: Some(version.clone()) })
             .await?;
         if !found.restart_only || !updates::is_patch(from, &found.version, patch_numbers) {
+            let upgrade = ActionKind::UpgradeCluster.on(name);
             let why = format!(
-                "{} would get version {}, which needs `mainstay cluster upgrade {name}`",
+                "{} would get version {}, which needs {upgrade}",
                 node.name,
                 plain_version(&found.version)
             );
-            return Err(Error::conflict(ErrorCode::NotSupported, why));
+            return Err(Error::conflict(ErrorCode::NotSupported, why).with_action(upgrade));
         }
         releases.push(VersionConfig { version: found.version, settings: found.settings });
     }
