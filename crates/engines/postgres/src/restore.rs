@@ -95,7 +95,7 @@ impl Backups for Postgres {
         let mut checks = vec![check_system_id(&status, facts)];
         rename_user_and_database(&session, node, facts).await?;
         self.ensure(node).await?;
-        migration::live::forget(node).await?;
+        migration::live::drop_restored_subscriptions(node).await?;
         roles::ensure_manageable(node).await?;
         checks.extend(collations::check_restored(node).await?);
         if let Some(edition) = edition::for_node(node) {

@@ -1,7 +1,7 @@
 //! Compares the catalogues of both sides, and lists what has not arrived.
 
 use super::{
-    OWN_SCHEMA,
+    IS_USER_SCHEMA,
     checksum::SETTINGS,
     psql_session::{PsqlSession, SessionPair},
     settings,
@@ -10,14 +10,14 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::error::sanitize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// So many names are in one note.
-const NAMED: usize = 50;
+/// The most names that one note lists.
+const MAX_NAMED: usize = 50;
 
-/// What a live migration creates at the source has such a name.
-const OURS: &str = "'^mainstay_op_'";
+/// The pattern for the names of the objects that a live migration creates at the source.
+const MIGRATION_NAMES: &str = "'^mainstay_op_'";
 
-/// The objects of the database, each with the transaction that last changed it and its definition.
-/// Those in the outer query stand for columns that older servers lack.
+/// Selects the objects of the database, each with the age of its last change and its definition.
+/// For columns that older servers lack, the outer query has defaults.
 const OBJECTS: &str = "
 SELECT 'pg_namespace'::regclass AS class, oid, NULL::text AS part, age(xmin) AS age, ''::text AS definition, nspowner AS owner, nspacl AS acl
   FROM pg_namespace WHERE oid IN (SELECT oid FROM schemas)
@@ -61,13 +61,13 @@ UNION ALL SELECT class, oid, NULL, 0, '', NULL, NULL FROM (
         UNION ALL SELECT 'pg_publication'::regclass, oid, NULL FROM pg_publication WHERE pubname !~ {ours}) others
  WHERE oid >= 16384 AND (schema IS NULL OR schema IN (SELECT oid FROM schemas)) AND (class::oid, oid) NOT IN (SELECT * FROM parts)";
 
-/// Defines `objects`, without the parts of extensions and of other objects. Newer versions quote
-/// more names.
+/// Returns a `WITH` clause that defines `objects`, without the members of extensions and the parts
+/// of other objects. Quotes are removed from names, as newer versions quote more of them.
 fn with_objects() -> String {
     let absent = "FROM (SELECT 0::oid AS conparentid, 0::oid AS tgparentid) absent";
     format!(
         "{SETTINGS}
-WITH schemas AS (SELECT n.oid FROM pg_namespace n WHERE {OWN_SCHEMA} AND n.nspname !~ {OURS} AND NOT EXISTS (
+WITH schemas AS (SELECT n.oid FROM pg_namespace n WHERE {IS_USER_SCHEMA} AND n.nspname !~ {MIGRATION_NAMES} AND NOT EXISTS (
     SELECT FROM pg_depend WHERE classid = 'pg_namespace'::regclass AND objid = n.oid AND deptype = 'e')),
 parts AS (SELECT classid, objid FROM pg_depend WHERE objsubid = 0 AND (deptype = 'e' OR deptype = 'i' AND objid >= 16384
     AND classid IN ('pg_proc'::regclass, 'pg_cast'::regclass))),
@@ -77,13 +77,14 @@ relations AS (SELECT c.oid, c.relkind FROM pg_class c LEFT JOIN pg_index i ON i.
 types AS (SELECT oid FROM pg_type WHERE typnamespace IN (SELECT oid FROM schemas) AND typtype IN ('e', 'd', 'r')
     AND ('pg_type'::regclass::oid, oid) NOT IN (SELECT * FROM parts)),
 objects AS (SELECT o.*, i.type, translate(i.identity, '\"', '') AS identity {absent}, LATERAL ({}) o, pg_identify_object(o.class, o.oid, 0) i)",
-        OBJECTS.replace("{ours}", OURS)
+        OBJECTS.replace("{ours}", MIGRATION_NAMES)
     )
 }
 
-/// Versions print the same definition in different ways. So definitions count only where they are
-/// younger than the publication, which is created before they are copied.
-const DEFINED: &str = "
+/// Selects each [`Object`]. Versions print the same definition in different ways. So a definition
+/// is compared only if it is younger than the publication, which is created before the definitions
+/// are copied.
+const DEFINITIONS: &str = "
 SELECT coalesce(json_agg(json_build_array(concat(part, type), identity, md5(convert_to(concat(definition), 'UTF8')), coalesce(age <= (
            SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}), false))), '[]')
   FROM (SELECT part, type, identity, definition, age FROM objects
@@ -91,8 +92,8 @@ SELECT coalesce(json_agg(json_build_array(concat(part, type), identity, md5(conv
           FROM objects o JOIN pg_description d ON d.classoid = o.class AND d.objoid = o.oid
          WHERE part IS NULL AND type NOT IN ('extension', 'schema', 'event trigger', 'publication') GROUP BY type, identity) x;";
 
-/// What belongs to the roles and the server of the source, and is never copied. `PUBLIC` may use
-/// functions and types unless that is revoked.
+/// Selects what belongs to the roles and the server of the source, and is never copied. `PUBLIC`
+/// may use functions and types unless that is revoked.
 const NEVER_COPIED: &str = ",
 grants AS (
     SELECT class, identity, owner, acl FROM objects WHERE acl IS NOT NULL
@@ -118,8 +119,8 @@ SELECT coalesce(json_agg(json_build_array(kind, name)), '[]') FROM (
     UNION SELECT 'security labels', identity FROM objects o JOIN pg_seclabel l ON l.classoid = o.class AND l.objoid = o.oid
     UNION SELECT 'tablespace', spcname::text FROM pg_tablespace WHERE oid IN (SELECT reltablespace FROM pg_class WHERE NOT relisshared)) x;";
 
-/// Tables of extensions to which users have added rows, such as PostGIS' `spatial_ref_sys` and the
-/// jobs of `pg_cron`.
+/// Selects the tables of extensions to which users have added rows, such as PostGIS'
+/// `spatial_ref_sys` and the jobs of `pg_cron`.
 const ADDED_ROWS: &str = "
 SELECT coalesce(json_object_agg(name, rows) FILTER (WHERE rows <> '0'), '{}') FROM (
     SELECT c.oid::regclass::text AS name, CASE WHEN has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(c.relnamespace, 'USAGE') THEN
@@ -128,89 +129,98 @@ SELECT coalesce(json_object_agg(name, rows) FILTER (WHERE rows <> '0'), '{}') FR
       FROM pg_extension e, unnest(e.extconfig, e.extcondition) x(id, condition) JOIN pg_class c ON c.oid = x.id
      WHERE c.relkind = 'r' AND e.extname <> 'timescaledb') t;";
 
-/// Its kind, its name, a hash of its definition, and whether that has changed since the copy.
+/// An object's kind, its name, a hash of its definition, and whether that has changed since the
+/// copy.
 type Object = (String, String, String, bool);
 
-/// Names by what is said about them.
-type Listed = BTreeMap<String, BTreeSet<String>>;
+/// The names of objects, grouped by the finding about them.
+type Findings = BTreeMap<String, BTreeSet<String>>;
 
-/// A word that changes with every object and privilege of the database, and is much cheaper to get
-/// than they are. Objects of other kinds than these have rows in `pg_depend`. The migration itself
-/// rewrites the comment of its publication.
-pub(super) async fn stamp(session: &mut PsqlSession) -> Result<String> {
+/// Returns a hash that changes with every object and privilege of the database, and is much cheaper
+/// to get than they are. Objects in other catalogues than these have rows in `pg_depend`. The
+/// comments of publications are left out, as the migration itself rewrites one.
+pub(super) async fn fingerprint(session: &mut PsqlSession) -> Result<String> {
     const CATALOGUES: &str = "attrdef attribute class constraint database default_acl depend enum index inherits namespace policy proc \
         publication publication_rel rewrite seclabel sequence trigger type";
-    let all =
+    let catalogues =
         CATALOGUES.split(' ').chain(["description WHERE classoid <> 'pg_publication'::regclass"]);
-    let sums: Vec<String> = all
+    let sums: Vec<String> = catalogues
         .map(|name| {
             format!("(SELECT concat(count(*), '/', sum(xmin::text::bigint)) FROM pg_{name})")
         })
         .collect();
-    session.ask(&format!("SELECT md5(concat_ws(' ', {}));", sums.join(", "))).await
+    session.query_text(&format!("SELECT md5(concat_ws(' ', {}));", sums.join(", "))).await
 }
 
-/// One sentence for each kind of thing that differs. Without `of_objects`, only for what [`stamp`]
-/// does not notice.
+/// Returns one note for each kind of difference. Without `compares_objects`, it covers only what
+/// [`fingerprint`] does not notice.
 pub(super) async fn notes(
     node: &Node,
     sides: &mut SessionPair,
-    of_objects: bool,
+    compares_objects: bool,
 ) -> Result<Vec<String>> {
-    let mut listed = Listed::new();
-    let mut never = Vec::<(String, String)>::new();
-    if of_objects {
-        let (theirs, ours) =
-            sides.read::<Vec<Object>>(&(with_objects() + &DEFINED.replace("{ours}", OURS))).await?;
-        listed = differences(&theirs, &ours);
-        never = sides.source.read(&(with_objects() + NEVER_COPIED)).await?;
+    let mut findings = Findings::new();
+    let mut never_copied = Vec::<(String, String)>::new();
+    if compares_objects {
+        let (in_source, in_cluster) = sides
+            .query_json::<Vec<Object>>(
+                &(with_objects() + &DEFINITIONS.replace("{ours}", MIGRATION_NAMES)),
+            )
+            .await?;
+        findings = differences(&in_source, &in_cluster);
+        never_copied = sides.source.query_json(&(with_objects() + NEVER_COPIED)).await?;
     }
-    let (their_rows, our_rows) = sides.read::<BTreeMap<String, String>>(ADDED_ROWS).await?;
+    let (source_rows, cluster_rows) =
+        sides.query_json::<BTreeMap<String, String>>(ADDED_ROWS).await?;
     let settings = settings::notes(node, &mut sides.source).await?;
-    let rows = their_rows.iter().filter(|(table, rows)| our_rows.get(*table) != Some(*rows));
-    for (kind, name) in never
+    let rows = source_rows.iter().filter(|(table, rows)| cluster_rows.get(*table) != Some(*rows));
+    for (kind, name) in never_copied
         .into_iter()
         .chain(rows.map(|(table, _)| ("rows in tables of extensions".into(), table.clone())))
     {
-        listed.entry(format!("not copied: {}", sanitize(&kind))).or_default().insert(name);
+        findings.entry(format!("not copied: {}", sanitize(&kind))).or_default().insert(name);
     }
-    Ok(listed.iter().map(|(about, names)| sentence(about, names)).chain(settings).collect())
+    Ok(findings
+        .iter()
+        .map(|(finding, names)| format_note(finding, names))
+        .chain(settings)
+        .collect())
 }
 
-fn differences(theirs: &[Object], ours: &[Object]) -> Listed {
-    let mut here: BTreeMap<_, _> =
-        ours.iter().map(|(kind, name, definition, _)| ((kind, name), definition)).collect();
-    let mut listed = Listed::new();
-    let mut list = |how: &str, kind: &str, name: &str| {
-        listed.entry(format!("{how}: {}", sanitize(kind))).or_default().insert(name.into())
+fn differences(in_source: &[Object], in_cluster: &[Object]) -> Findings {
+    let mut unmatched: BTreeMap<_, _> =
+        in_cluster.iter().map(|(kind, name, definition, _)| ((kind, name), definition)).collect();
+    let mut findings = Findings::new();
+    let mut list = |finding: &str, kind: &str, name: &str| {
+        findings.entry(format!("{finding}: {}", sanitize(kind))).or_default().insert(name.into())
     };
-    // What is said of an object is not repeated for its columns, options or query.
+    // A finding about an object is not repeated for its columns, options or query.
     let is_part = |kind: &str| kind.contains(" of ");
-    for (kind, name, definition, is_changed) in theirs {
-        match here.remove(&(kind, name)) {
+    for (kind, name, definition, is_changed) in in_source {
+        match unmatched.remove(&(kind, name)) {
             None if !is_part(kind) => list("not copied", kind, name),
-            Some(ours) if *is_changed && ours != definition => {
+            Some(copied) if *is_changed && copied != definition => {
                 list("changed at the source after the copy", kind, name)
             }
             _ => continue,
         };
     }
-    for (kind, name) in here
+    for (kind, name) in unmatched
         .into_keys()
         .filter(|(kind, _)| !is_part(kind) && !["extension", "schema"].contains(&kind.as_str()))
     {
         list("only in the cluster", kind, name);
     }
-    listed
+    findings
 }
 
-fn sentence(about: &str, names: &BTreeSet<String>) -> String {
-    let more = (names.len() > NAMED).then(|| format!("and {} more", names.len() - NAMED));
+fn format_note(finding: &str, names: &BTreeSet<String>) -> String {
+    let more = (names.len() > MAX_NAMED).then(|| format!("and {} more", names.len() - MAX_NAMED));
     format!(
-        "{about} ({})",
+        "{finding} ({})",
         names
             .iter()
-            .take(NAMED)
+            .take(MAX_NAMED)
             .map(|name| sanitize(name))
             .chain(more)
             .collect::<Vec<_>>()

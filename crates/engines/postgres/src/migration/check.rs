@@ -1,12 +1,12 @@
 //! Preflight checks for a migration. Each check that finds a problem says how to fix it.
 
 use super::{
-    Keyless, OWN, OriginalSource,
+    FROM_USER_TABLES, KeylessTable, OriginalSource,
     hypertables::Hypertables,
     logical_readiness,
-    login::{self, ask, block},
+    login::{self, do_block, query_text},
     policies, settings,
-    target::{creatable, target},
+    target::{connect_target, installed_extensions},
     unreplicated,
 };
 use crate::{
@@ -22,7 +22,7 @@ use mainstay_drivers::{
     migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::{
-    migrating::{PREFLIGHT_TIMEOUT, disk_space_check, preflight_with_checks, source_timeout_check},
+    migrating::{WITHIN, only, room, silent},
     version_key,
 };
 use mainstay_model::{
@@ -31,32 +31,34 @@ use mainstay_model::{
 use serde::Deserialize;
 use tokio::time::timeout;
 
-/// The oldest version that the tools of today's servers read.
-const OLDEST: u32 = 10;
+/// The oldest major version that the tools of supported servers can read.
+const OLDEST_MAJOR: u32 = 10;
 
-/// Earlier tools can be made to run programs by the server that they read from.
+/// The first safe minor release of each major version. A malicious source can make earlier tools
+/// run programs.
 const SAFE_TOOLS: [(u32, u32); 4] = [(15, 20), (16, 16), (17, 12), (18, 7)];
 
-/// Sessions that this role may end: its own and those of roles it belongs to, and with
-/// `pg_signal_backend` all but a superuser's.
-pub(super) const MAY_END: &str =
+/// A condition for the sessions that this role may terminate: its own, those of roles it belongs
+/// to, and with `pg_signal_backend` all but a superuser's.
+pub(super) const MAY_TERMINATE: &str =
     "(pg_has_role(a.usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')
     AND NOT EXISTS (SELECT FROM pg_roles r WHERE r.oid = a.usesysid AND r.rolsuper))";
 
-/// Roles that may write and have a session that cannot be ended. Such a session does not become
-/// read-only. Managed services watch every database as a superuser of their own.
-pub(super) fn strangers() -> String {
+/// Returns a query for the roles that may write and have a session that cannot be terminated. Such
+/// a session does not become read-only. The superusers with which managed services monitor every
+/// database are left out.
+pub(super) fn unstoppable_writers() -> String {
     format!(
         "SELECT usename FROM (SELECT DISTINCT a.usename, a.usesysid FROM pg_stat_activity a
-  WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL AND NOT {MAY_END}
+  WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL AND NOT {MAY_TERMINATE}
     AND a.usename NOT IN ('rdsadmin', 'cloudsqladmin', 'azuresu', 'azure_superuser', 'supabase_admin', 'cloud_admin')
     AND a.application_name <> 'TimescaleDB Background Worker Scheduler' AND a.pid NOT IN (SELECT pid FROM pg_stat_replication)) s
- WHERE EXISTS (SELECT {OWN} AND has_table_privilege(s.usesysid, c.oid, 'INSERT, UPDATE, DELETE')) LIMIT 10"
+ WHERE EXISTS (SELECT {FROM_USER_TABLES} AND has_table_privilege(s.usesysid, c.oid, 'INSERT, UPDATE, DELETE')) LIMIT 10"
     )
 }
 
-/// Tables, materialized views and sequences that a dump reads. Those of extensions come with the
-/// extensions.
+/// Selects the [`SourceFacts`]. `mine` has the tables, materialized views and sequences that a dump
+/// reads. Those of extensions come with the extensions.
 const FACTS: &str = "
 WITH mine AS (
     SELECT c.oid, c.oid::regclass::text AS name, c.relkind,
@@ -101,30 +103,31 @@ struct SourceFacts {
     encoding: String,
     collation: String,
     uses_icu: bool,
-    /// Only where the role may not change the database.
+    /// The owner of the database, if the role may not alter it.
     owned_by: Option<String>,
     standby: bool,
     tables: u64,
     unreadable: Vec<String>,
     unreadable_large_objects: u64,
-    /// Tables of which the role sees only some rows.
+    /// The tables of which row-level security hides rows from the role.
     filtered: Vec<String>,
     prepared: u64,
-    /// Roles whose sessions cannot be ended.
+    /// The roles whose sessions cannot be terminated.
     strangers: Vec<String>,
+    /// The database's own setting of `default_transaction_read_only`.
     before: Option<String>,
     extensions: Vec<SourceExtension>,
     #[serde(default)]
     is_live: bool,
-    /// Tables whose replica identity changes while the source is followed.
+    /// The tables whose replica identity a live migration changes.
     #[serde(default)]
-    keyless: Vec<Keyless>,
+    keyless: Vec<KeylessTable>,
 }
 
 #[derive(Debug, Deserialize)]
 struct SourceExtension {
     name: String,
-    /// A column has one of its types.
+    /// Whether a column has one of the extension's types.
     used: bool,
 }
 
@@ -133,47 +136,50 @@ pub(super) async fn check(
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
     let mut checks = vec![
-        empty_target(node).await?,
-        tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some()),
+        check_target_is_empty(node).await?,
+        check_tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some()),
     ];
-    let Some(source) = source else { return Ok(preflight_with_checks(checks)) };
-    let facts = match timeout(PREFLIGHT_TIMEOUT, facts(node, source, &mut checks)).await {
+    let Some(source) = source else { return Ok(only(checks)) };
+    let facts = match timeout(WITHIN, read_facts(node, source, &mut checks)).await {
         Ok(facts) => facts?,
         Err(_) => {
-            checks.push(source_timeout_check());
+            checks.push(silent());
             None
         }
     };
-    let Some(facts) = facts else { return Ok(preflight_with_checks(checks)) };
+    let Some(facts) = facts else { return Ok(only(checks)) };
     let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
-    checks.push(disk_space_check(facts.bytes, free));
-    checks.extend(judge(&facts, source));
+    checks.push(room(facts.bytes, free));
+    checks.extend(check_facts(&facts, source));
     if facts.uses_icu && icu::is_missing(node) {
         let found = "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";
         checks.push(MigrationCheck::stop("collations", found, icu::SERVERS_WITH_ICU));
     }
-    checks.extend(extensions(node, &facts.extensions).await?);
-    let before =
+    checks.extend(check_extensions(node, &facts.extensions).await?);
+    let source_state =
         serde_json::to_string(&OriginalSource { read_only: facts.before, keyless: facts.keyless })
             .map_err(Error::internal)?;
     Ok(MigrationPreflight {
         checks,
         bytes: facts.bytes,
         tables: facts.tables,
-        source_state: Some(before),
+        source_state: Some(source_state),
         supports_live: facts.is_live,
         drains_source: false,
     })
 }
 
-/// `None` where a check that failed already says why there are none.
-async fn facts(
+/// Logs in to the source and reads its facts. Returns `None` if a failed check already explains why
+/// there are none.
+async fn read_facts(
     node: &Node,
     source: &SourceDatabase,
     checks: &mut Vec<MigrationCheck>,
 ) -> Result<Option<SourceFacts>> {
     let login = login::source(node, source).await?;
-    let version = match ask(node, login.clone(), "the source", "SHOW server_version_num;").await {
+    let version = match query_text(node, login.clone(), "the source", "SHOW server_version_num;")
+        .await
+    {
         Ok(version) => version,
         Err(e) if e.code == ErrorCode::ToolMissing => return Err(e),
         Err(e) => {
@@ -184,30 +190,33 @@ async fn facts(
     };
     checks.push(MigrationCheck::ok("login", format!("{} can log in", sanitize(&source.user))));
     let major = version.parse::<u32>().unwrap_or_default() / 10_000;
-    let check =
-        versions(major, version_key(&node.installed.version).first().copied().unwrap_or_default());
+    let check = check_versions(
+        major,
+        version_key(&node.installed.version).first().copied().unwrap_or_default(),
+    );
     let fits = check.fix.is_none();
     checks.push(check);
     if !fits {
         return Ok(None);
     }
-    let question = FACTS.replace("{strangers}", &strangers()).replace("{uses_icu}", icu::IS_USED);
-    let answer = ask(node, login.clone(), "the source", &question).await?;
-    let unread = |e| {
+    let query =
+        FACTS.replace("{strangers}", &unstoppable_writers()).replace("{uses_icu}", icu::IS_USED);
+    let result = query_text(node, login.clone(), "the source", &query).await?;
+    let unreadable = |e| {
         Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood")
             .with_internal_detail(e)
     };
-    let facts: SourceFacts = serde_json::from_str(&answer).map_err(unread)?;
-    let hypertables = Hypertables::of(node, &login).await?;
+    let facts: SourceFacts = serde_json::from_str(&result).map_err(unreadable)?;
+    let hypertables = Hypertables::from_source(node, &login).await?;
     let (live, is_live, keyless) =
         logical_readiness::check(node, login, major, !hypertables.is_empty()).await?;
     checks.extend(hypertables.checks(node).into_iter().chain(live));
     Ok(Some(SourceFacts { is_live, keyless, ..facts }))
 }
 
-fn versions(source: u32, target: u32) -> MigrationCheck {
+fn check_versions(source: u32, target: u32) -> MigrationCheck {
     let found = format!("PostgreSQL {source} to {target}");
-    if source < OLDEST {
+    if source < OLDEST_MAJOR {
         MigrationCheck::stop("version", found, "upgrade the source to PostgreSQL 10 or later first")
     } else if source > target {
         MigrationCheck::stop(
@@ -220,22 +229,26 @@ fn versions(source: u32, target: u32) -> MigrationCheck {
     }
 }
 
-/// A dump may be anybody's, but its owner chose it.
-fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
+/// Checks the client tools for known weaknesses. For a dump they are only a warning, as the user
+/// has chosen that file.
+fn check_tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
     let key = version_key(version);
     let major = key.first().copied().unwrap_or_default();
     let minor = key.get(1).copied().unwrap_or_default();
-    let since = SAFE_TOOLS.iter().find(|(of, _)| *of == major).map_or(0, |(_, since)| *since);
+    let safe_minor = SAFE_TOOLS
+        .iter()
+        .find(|(safe_major, _)| *safe_major == major)
+        .map_or(0, |(_, safe_minor)| *safe_minor);
     let update = match is_build {
         true => format!(
-            "run `mainstay engine update postgres`, and then `mainstay cluster upgrade NAME` if it finds {major}.{since} or later. If it \
+            "run `mainstay engine update postgres`, and then `mainstay cluster upgrade NAME` if it finds {major}.{safe_minor} or later. If it \
              finds none, create the cluster on the packages of apt.postgresql.org"
         ),
-        false => format!("update the packages to {major}.{since} or later"),
+        false => format!("update the packages to {major}.{safe_minor} or later"),
     };
     let found = format!("PostgreSQL's tools have version {version}");
     let risk = "a manipulated source could use known weaknesses of this version to run programs on this host";
-    match (minor >= since, has_source) {
+    match (minor >= safe_minor, has_source) {
         (true, _) => MigrationCheck::ok("tools", found),
         (_, true) => MigrationCheck::stop(
             "tools",
@@ -250,7 +263,8 @@ fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
     }
 }
 
-fn judge(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationCheck> {
+/// Returns the checks that follow from the facts of the source.
+fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationCheck> {
     let database = sanitize(&source.database);
     let user = sanitize(&source.user);
     let mut checks = vec![];
@@ -336,48 +350,57 @@ fn judge(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationCheck> {
     checks
 }
 
-async fn extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<MigrationCheck>> {
-    let here = creatable(node).await?;
+async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<MigrationCheck>> {
+    let installed = installed_extensions(node).await?;
     let known = Postgres::PLAIN.list(node, None).await?;
-    let hint =
-        |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
-    let one = |e: &SourceExtension| {
-        let name = sanitize(&e.name);
-        let edition = edition::ALL.iter().find(|edition| edition.extension == e.name);
-        let is_created =
-            is_offered(&e.name) || edition.is_some_and(|edition| edition.name == node.plan.engine);
-        let (found, fix) = match here.get(&e.name).map(|by_user| *by_user || is_created) {
-            Some(true) if known.iter().any(|k| k.name == e.name && k.preload) => {
-                let fix = format!(
-                    "after the migration, run `mainstay cluster extensions {} --create {name}`",
-                    node.plan.cluster_name
-                );
-                return MigrationCheck::warning(
-                    "extension",
-                    format!("{name} is created, but works only if the server loads it"),
-                    &fix,
-                );
-            }
-            Some(true) => {
-                return MigrationCheck::ok(
-                    "extension",
-                    format!("{name} is created in the cluster"),
-                );
-            }
-            _ if e.name == "timescaledb" => (
-                format!("extension {name} works only in a TimescaleDB cluster"),
-                "create the cluster with --engine timescaledb".into(),
-            ),
-            None => (
-                format!("extension {name} is not installed on this host"),
-                hint(&e.name).unwrap_or_else(|| "install its package".into()),
-            ),
-            Some(false) => (
-                format!("extension {name} can be created only by a superuser"),
-                format!("remove it at the source: DROP EXTENSION {name}"),
-            ),
-        };
-        match e.used {
+    let hint = |name: &str| {
+        known
+            .iter()
+            .find(|extension| extension.name == name)
+            .and_then(|extension| extension.install_hint.clone())
+    };
+    let check_extension = |extension: &SourceExtension| {
+        let name = sanitize(&extension.name);
+        let edition = edition::ALL.iter().find(|edition| edition.extension == extension.name);
+        let is_created = is_offered(&extension.name)
+            || edition.is_some_and(|edition| edition.name == node.plan.engine);
+        let (found, fix) =
+            match installed.get(&extension.name).map(|by_user| *by_user || is_created) {
+                Some(true)
+                    if known
+                        .iter()
+                        .any(|offered| offered.name == extension.name && offered.preload) =>
+                {
+                    let fix = format!(
+                        "after the migration, run `mainstay cluster extensions {} --create {name}`",
+                        node.plan.cluster_name
+                    );
+                    return MigrationCheck::warning(
+                        "extension",
+                        format!("{name} is created, but works only if the server loads it"),
+                        &fix,
+                    );
+                }
+                Some(true) => {
+                    return MigrationCheck::ok(
+                        "extension",
+                        format!("{name} is created in the cluster"),
+                    );
+                }
+                _ if extension.name == "timescaledb" => (
+                    format!("extension {name} works only in a TimescaleDB cluster"),
+                    "create the cluster with --engine timescaledb".into(),
+                ),
+                None => (
+                    format!("extension {name} is not installed on this host"),
+                    hint(&extension.name).unwrap_or_else(|| "install its package".into()),
+                ),
+                Some(false) => (
+                    format!("extension {name} can be created only by a superuser"),
+                    format!("remove it at the source: DROP EXTENSION {name}"),
+                ),
+            };
+        match extension.used {
             true => MigrationCheck::stop("extension", found, &fix),
             false => MigrationCheck::warning(
                 "extension",
@@ -386,68 +409,70 @@ async fn extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<Migrati
             ),
         }
     };
-    Ok(used.iter().map(one).collect())
+    Ok(used.iter().map(check_extension).collect())
 }
 
-const OBJECTS: &str = "
+const COUNT_OBJECTS: &str = "
 SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
 
-/// An existing database is never overwritten.
-async fn empty_target(node: &Node) -> Result<MigrationCheck> {
-    let objects: i64 = target(node)
+/// Checks that the cluster's database is empty, as an existing one is never overwritten.
+async fn check_target_is_empty(node: &Node) -> Result<MigrationCheck> {
+    let objects: i64 = connect_target(node)
         .await?
-        .query_one_scalar(OBJECTS, &[])
+        .query_one_scalar(COUNT_OBJECTS, &[])
         .await
         .map_err(sql("counting the tables of the cluster"))?;
     Ok(match objects {
         0 => MigrationCheck::ok("target", "the database of the cluster is empty"),
-        n => {
+        count => {
             let found = format!(
                 "the database of the cluster is not empty: it has {}",
-                pluralize(n.unsigned_abs(), "object")
+                pluralize(count.unsigned_abs(), "object")
             );
             MigrationCheck::stop("target", found, "create a new cluster for the migration")
         }
     })
 }
 
-/// Removes what a migration created. Extensions that Mainstay created for the owner stay.
-pub(super) async fn empty(node: &Node) -> Result<()> {
-    const DOING: &str = "emptying the database of the cluster";
+/// Removes everything that a migration has created, except the extensions that Mainstay created for
+/// the owner.
+pub(super) async fn clear_target(node: &Node) -> Result<()> {
+    const ACTION: &str = "emptying the database of the cluster";
     const PUBLIC: &str = "CREATE SCHEMA IF NOT EXISTS public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC";
-    let admin = target(node).await?;
+    let admin = connect_target(node).await?;
     let user = &node.plan.accounts.user.user;
-    // A statement goes on after its tool was killed, and holds its locks.
-    let end_statements = format!(
+    // A statement continues after its tool was killed, and holds its locks.
+    let terminate_statements = format!(
         "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
           WHERE datname = current_database() AND usename = {} AND backend_type = 'client backend' AND state <> 'idle'",
         literal(user)
     );
-    // TimescaleDB tidies its catalogue in an event trigger.
+    // TimescaleDB cleans up its catalogue in an event trigger.
     let with_triggers =
         "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers'"
             .into();
-    for statement in [end_statements, with_triggers, drop_tables(user)] {
-        admin.batch_execute(&statement).await.map_err(sql(DOING))?;
+    for statement in [terminate_statements, with_triggers, drop_tables(user)] {
+        admin.batch_execute(&statement).await.map_err(sql(ACTION))?;
     }
     unreplicated::drop_large_objects(node).await?;
     admin
         .batch_execute(&format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(user)))
         .await
-        .map_err(sql(DOING))?;
+        .map_err(sql(ACTION))?;
     policies::undo(node).await?;
     settings::restore(node).await
 }
 
-/// One transaction for each, as the server has room for a few thousand locks. Chunks go with their
-/// hypertable. Rows that the user has added to the tables of extensions are deleted.
+/// Returns a statement that drops each table in its own transaction, as the server has room for
+/// only a few thousand locks. Chunks are dropped with their hypertable. Rows that the user has
+/// added to the tables of extensions are deleted.
 fn drop_tables(user: &str) -> String {
     let user = literal(user);
-    block(&format!(
+    do_block(&format!(
         "DECLARE statement text; BEGIN
-FOR statement IN (SELECT format('DROP TABLE IF EXISTS %I.%I CASCADE', n.nspname, c.relname) {OWN} AND pg_get_userbyid(c.relowner) = {user}
+FOR statement IN (SELECT format('DROP TABLE IF EXISTS %I.%I CASCADE', n.nspname, c.relname) {FROM_USER_TABLES} AND pg_get_userbyid(c.relowner) = {user}
                    ORDER BY c.relispartition DESC, c.oid DESC)
     UNION ALL (SELECT format('DELETE FROM %s %s', c.oid::regclass, x.condition)
                  FROM pg_extension e, unnest(e.extconfig, e.extcondition) x(id, condition) JOIN pg_class c ON c.oid = x.id
@@ -484,7 +509,7 @@ mod tests {
     }
 
     fn results(facts: SourceFacts) -> Vec<(String, MigrationCheckResult)> {
-        judge(&facts, &source()).into_iter().map(|c| (c.name, c.result)).collect()
+        check_facts(&facts, &source()).into_iter().map(|c| (c.name, c.result)).collect()
     }
 
     #[test]
@@ -508,7 +533,7 @@ mod tests {
 
     #[test]
     fn versions_and_disk_have_to_fit() {
-        let result = |source, target| versions(source, target).result;
+        let result = |source, target| check_versions(source, target).result;
         assert_eq!(
             [result(9, 17), result(10, 17), result(17, 17), result(18, 17)]
                 .map(|r| r == MigrationCheckResult::Ok),
@@ -518,12 +543,14 @@ mod tests {
 
     #[test]
     fn old_tools_read_only_from_those_who_are_trusted() {
-        let result = |version: &str, has_source| tools(version, false, has_source).result;
+        let result = |version: &str, has_source| check_tools(version, false, has_source).result;
         assert_eq!(
             (result("17.12", true), result("17.11", true), result("17.11", false)),
             (MigrationCheckResult::Ok, MigrationCheckResult::Stop, MigrationCheckResult::Warning)
         );
         assert_eq!(result("19.0", true), MigrationCheckResult::Ok);
-        assert!(format!("{:?}", tools("18.6", true, true)).contains("mainstay engine update"));
+        assert!(
+            format!("{:?}", check_tools("18.6", true, true)).contains("mainstay engine update")
+        );
     }
 }

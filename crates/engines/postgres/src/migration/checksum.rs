@@ -5,13 +5,13 @@
 use crate::connect::ident;
 use serde::Deserialize;
 
-/// What a session runs first, so that equal values are equal text.
+/// The settings with which a session prints equal values as equal text.
 pub(crate) const SETTINGS: &str = "SET search_path = pg_catalog; SET datestyle = 'ISO, MDY'; SET intervalstyle = postgres;
 SET timezone = 'UTC'; SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET quote_all_identifiers = off;
 SET row_security = off;";
 
-/// An expression for the [`Columns`] of the table `c` of `pg_class`, as JSON. Servers without
-/// `attgenerated` read the outer one.
+/// An expression for the [`Columns`] of the table `c` of `pg_class`, as JSON. On servers without
+/// `attgenerated`, the outer query supplies that column.
 pub(crate) const COLUMNS: &str = "(SELECT (
     SELECT json_build_object('written', coalesce(json_agg(attname) FILTER (WHERE attgenerated = ''), '[]'),
                              'generated', coalesce(json_agg(attname) FILTER (WHERE attgenerated = 's'), '[]'))
@@ -29,12 +29,12 @@ pub(crate) struct Columns {
 pub(crate) struct Checksum {
     pub rows: u64,
     pub written: u64,
-    /// A copy computes these columns anew, and a function such as `upper` may give other results
-    /// there.
+    /// The sum of the generated columns. A copy computes them again, and a function such as `upper`
+    /// may give other results there.
     pub generated: u64,
 }
 
-/// A query for the [`Checksum`] as JSON in one text. `from` is what follows `KEY_FROM`, such as
+/// Returns a query for the [`Checksum`] as JSON in one text. `from` is what follows `FROM`, such as
 /// `ONLY "public"."orders"`.
 pub(crate) fn query(from: &str, columns: &Columns) -> String {
     let sum = |names: &[String]| {
@@ -43,7 +43,7 @@ pub(crate) fn query(from: &str, columns: &Columns) -> String {
         if quoted.is_empty() {
             "0".into()
         } else {
-            sum_of(&format!("ROW({})::text", quoted.join(", ")))
+            hash_sum(&format!("ROW({})::text", quoted.join(", ")))
         }
     };
     format!(
@@ -53,10 +53,10 @@ pub(crate) fn query(from: &str, columns: &Columns) -> String {
     )
 }
 
-/// The sum of 64 bits of the hash of each text, modulo 2^64.
-pub(super) fn sum_of(text: &str) -> String {
-    const ALL: &str = "18446744073709551616";
+/// Returns an expression for the sum of 64 bits of the hash of each text, modulo 2^64.
+pub(super) fn hash_sum(text: &str) -> String {
+    const MODULUS: &str = "18446744073709551616";
     format!(
-        "(coalesce(sum(('x' || left(md5(convert_to({text}, 'UTF8')), 16))::bit(64)::bigint), 0) % {ALL} + {ALL}) % {ALL}"
+        "(coalesce(sum(('x' || left(md5(convert_to({text}, 'UTF8')), 16))::bit(64)::bigint), 0) % {MODULUS} + {MODULUS}) % {MODULUS}"
     )
 }

@@ -1,8 +1,8 @@
 //! Compares the data of the source and the cluster: table rows, large objects and sequence values.
 
 use super::{
-    NOT_OF_EXTENSIONS, OWN_SCHEMA,
-    checksum::{self, COLUMNS, Checksum, Columns, sum_of},
+    IS_USER_SCHEMA, NOT_IN_EXTENSION,
+    checksum::{self, COLUMNS, Checksum, Columns, hash_sum},
     login::Login,
     psql_session::{PsqlSession, SessionPair},
 };
@@ -12,29 +12,29 @@ use mainstay_model::{Error, error::sanitize, text::pluralize};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// A larger table is read in parts of so many pages, so that no statement runs for hours, or long
+/// A larger table is read in parts of this many pages, so that no statement runs for hours, or long
 /// after it was cancelled.
-const PART: u64 = 1 << 17;
-/// From then on a server reads a range of pages without the rest of the table.
-const READS_PARTS: u32 = 14;
-/// Servers before it print floating-point numbers with other last digits.
-const SHORTEST_FLOATS: u32 = 12;
-/// So many differences are named.
-const NAMED: usize = 5;
+const PART_PAGES: u64 = 1 << 17;
+/// The first version that reads a range of pages without the rest of the table.
+const TID_RANGE_SCANS_SINCE: u32 = 14;
+/// The first version that prints floating-point numbers in their shortest exact form.
+const SHORTEST_FLOATS_SINCE: u32 = 12;
+/// The most differences that an error names.
+const MAX_NAMED: usize = 5;
 
 /// The schema and the name of a table or sequence.
-pub(super) type Name = (String, String);
+pub(super) type QualifiedName = (String, String);
 
-pub(super) fn quoted((schema, name): &Name) -> String {
+pub(super) fn quoted((schema, name): &QualifiedName) -> String {
     format!("{}.{}", ident(schema), ident(name))
 }
 
-pub(super) fn displayed((schema, name): &Name) -> String {
+pub(super) fn displayed((schema, name): &QualifiedName) -> String {
     sanitize(&format!("{schema}.{name}"))
 }
 
-/// A condition that the table `c` in the schema `n` is one of these.
-pub(super) fn among(names: &[Name]) -> String {
+/// Returns a condition that the table `c` in the schema `n` is one of these.
+pub(super) fn is_among(names: &[QualifiedName]) -> String {
     let pairs: Vec<String> = names
         .iter()
         .map(|(schema, name)| format!("({}, {})", literal(schema), literal(name)))
@@ -54,67 +54,76 @@ struct Table {
     pages: u64,
 }
 
-/// Tables, and materialized views that are filled.
-fn tables(which: &str) -> String {
+/// Returns a query for the tables and populated materialized views that meet the condition.
+fn tables_query(condition: &str) -> String {
     format!(
         "SELECT coalesce(json_agg(json_build_array(json_build_array(n.nspname, c.relname), json_build_object(
     'columns', {COLUMNS}, 'is_view', c.relkind = 'm', 'has_chunks', {HAS_CHUNKS},
     'pages', CASE WHEN c.relam = 2 THEN coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int ELSE 0 END))), '[]')
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE c.relkind IN ('r', 'm') AND c.relispopulated AND {OWN_SCHEMA} AND {NOT_OF_EXTENSIONS} AND {which};"
+ WHERE c.relkind IN ('r', 'm') AND c.relispopulated AND {IS_USER_SCHEMA} AND {NOT_IN_EXTENSION} AND {condition};"
     )
 }
 
-async fn checksum_of(
+async fn read_checksum(
     session: &mut PsqlSession,
     parts: Vec<String>,
     columns: &Columns,
 ) -> Result<Checksum> {
-    let mut all = Checksum::default();
+    let mut total = Checksum::default();
     for from in parts {
-        let part: Checksum = session.read(&format!("{};", checksum::query(&from, columns))).await?;
-        all.rows = all.rows.wrapping_add(part.rows);
-        all.written = all.written.wrapping_add(part.written);
-        all.generated = all.generated.wrapping_add(part.generated);
+        let part: Checksum =
+            session.query_json(&format!("{};", checksum::query(&from, columns))).await?;
+        total.rows = total.rows.wrapping_add(part.rows);
+        total.written = total.written.wrapping_add(part.written);
+        total.generated = total.generated.wrapping_add(part.generated);
     }
-    Ok(all)
+    Ok(total)
 }
 
-/// How many there are, and their checksum.
-fn large_objects() -> String {
+/// Returns a query for the number of large objects and their checksum.
+fn large_objects_query() -> String {
     format!(
         "WITH RECURSIVE piece(object, start, bytes, hash) AS (
     SELECT oid, -1048576::bigint, 1048576, '' FROM pg_largeobject_metadata
     UNION ALL SELECT object, start + bytes, length(data), md5(data)
       FROM piece, lo_get(object, start + bytes, 1048576) data WHERE bytes = 1048576)
 SELECT json_build_array(count(*) FILTER (WHERE start = 0), {}) FROM piece;",
-        sum_of("concat_ws(' ', object, start, hash)")
+        hash_sum("concat_ws(' ', object, start, hash)")
     )
 }
 
-/// What follows `KEY_FROM` for each part of a table. The rows of a hypertable are in its chunks.
-fn parts(name: &Name, table: &Table, major: u32) -> Vec<String> {
+/// Returns what follows `FROM` for each part of a table. The rows of a hypertable are in its
+/// chunks.
+fn table_parts(name: &QualifiedName, table: &Table, major: u32) -> Vec<String> {
     let name = quoted(name);
     if table.has_chunks {
         return vec![name];
     }
-    let last = if major < READS_PARTS { 0 } else { table.pages.min(u32::MAX.into()) / PART };
-    let part = |n: u64| match (n * PART, n == last) {
+    let last = if major < TID_RANGE_SCANS_SINCE {
+        0
+    } else {
+        table.pages.min(u32::MAX.into()) / PART_PAGES
+    };
+    let part = |number: u64| match (number * PART_PAGES, number == last) {
         (0, true) => format!("ONLY {name}"),
         (first, true) => format!("ONLY {name} WHERE ctid >= '({first},0)'"),
         (first, false) => {
-            format!("ONLY {name} WHERE ctid >= '({first},0)' AND ctid < '({},0)'", first + PART)
+            format!(
+                "ONLY {name} WHERE ctid >= '({first},0)' AND ctid < '({},0)'",
+                first + PART_PAGES
+            )
         }
     };
     (0..=last).map(part).collect()
 }
 
-/// Reads both sides at once, and collects what differs.
+/// Reads both sides at the same time, and collects the differences.
 pub(super) struct Comparison {
     pub sides: SessionPair,
     /// The major versions of the source and of the cluster.
     majors: (u32, u32),
-    arrived: MigratedData,
+    migrated: MigratedData,
     differences: Vec<String>,
 }
 
@@ -122,98 +131,108 @@ impl Comparison {
     pub async fn open(node: &Node, from: &Login) -> Result<Comparison> {
         let mut sides = SessionPair::open(node, from).await?;
         let majors: (u32, u32) = sides
-            .read(&format!(
+            .query_json(&format!(
                 "{} SELECT current_setting('server_version_num')::int / 10000;",
                 checksum::SETTINGS
             ))
             .await?;
-        if majors.0 < SHORTEST_FLOATS {
-            sides.ask("SET extra_float_digits = 0;").await?;
+        if majors.0 < SHORTEST_FLOATS_SINCE {
+            sides.query_text("SET extra_float_digits = 0;").await?;
         }
         Ok(Comparison {
             sides,
             majors,
-            arrived: MigratedData { rows: Some(0), ..MigratedData::default() },
+            migrated: MigratedData { rows: Some(0), ..MigratedData::default() },
             differences: vec![],
         })
     }
 
-    /// `which` is a condition on the table `c` in the schema `n`.
-    pub async fn tables(&mut self, which: &str) -> Result<()> {
-        let (theirs, ours) = self.sides.read::<Vec<(Name, Table)>>(&tables(which)).await?;
-        let theirs = BTreeMap::from_iter(theirs);
-        let ours = BTreeMap::from_iter(ours);
-        for (name, table) in &theirs {
-            let Some(here) = ours.get(name) else {
+    /// Compares the tables that meet `condition`, which is about the table `c` in the schema `n`.
+    pub async fn compare_tables(&mut self, condition: &str) -> Result<()> {
+        let (in_source, in_cluster) =
+            self.sides.query_json::<Vec<(QualifiedName, Table)>>(&tables_query(condition)).await?;
+        let in_source = BTreeMap::from_iter(in_source);
+        let in_cluster = BTreeMap::from_iter(in_cluster);
+        for (name, table) in &in_source {
+            let Some(copy) = in_cluster.get(name) else {
                 self.differences.push(format!("{} is missing", displayed(name)));
                 continue;
             };
-            let (there, here) = tokio::try_join!(
-                checksum_of(
+            let (at_source, at_cluster) = tokio::try_join!(
+                read_checksum(
                     &mut self.sides.source,
-                    parts(name, table, self.majors.0),
+                    table_parts(name, table, self.majors.0),
                     &table.columns
                 ),
-                checksum_of(
+                read_checksum(
                     &mut self.sides.cluster,
-                    parts(name, here, self.majors.1),
+                    table_parts(name, copy, self.majors.1),
                     &table.columns
                 )
             )?;
-            self.judge(&displayed(name), table.is_view, there, here);
+            self.compare_checksums(&displayed(name), table.is_view, at_source, at_cluster);
         }
         Ok(())
     }
 
-    /// What the cluster computes by itself may differ although everything has arrived.
-    fn judge(&mut self, name: &str, is_view: bool, there: Checksum, here: Checksum) {
+    /// Records the difference between two checksums. Values that the cluster computes by itself may
+    /// differ although all data has arrived, and get only a note.
+    fn compare_checksums(
+        &mut self,
+        name: &str,
+        is_view: bool,
+        at_source: Checksum,
+        at_cluster: Checksum,
+    ) {
         if is_view {
             let note = format!(
                 "the materialized view {name} was refreshed, and has other rows than at the source"
             );
-            self.arrived.notes.extend((there != here).then_some(note));
+            self.migrated.notes.extend((at_source != at_cluster).then_some(note));
             return;
         }
-        self.count(there.rows);
-        if there.rows != here.rows {
+        self.add_table(at_source.rows);
+        if at_source.rows != at_cluster.rows {
             self.differences.push(format!(
                 "{name} has {}, the source {}",
-                pluralize(here.rows, "row"),
-                there.rows
+                pluralize(at_cluster.rows, "row"),
+                at_source.rows
             ));
-        } else if there.written != here.written {
+        } else if at_source.written != at_cluster.written {
             self.differences.push(format!("{name} has other values than at the source"));
-        } else if there.generated != here.generated {
-            let why = "the cluster computes them with its own version and locale";
-            self.arrived.notes.push(format!(
-                "generated columns of {name} have other values than at the source: {why}"
+        } else if at_source.generated != at_cluster.generated {
+            let reason = "the cluster computes them with its own version and locale";
+            self.migrated.notes.push(format!(
+                "generated columns of {name} have other values than at the source: {reason}"
             ));
         }
     }
 
-    /// Adds a table to what has arrived.
-    pub fn count(&mut self, rows: u64) {
-        self.arrived.tables += 1;
-        self.arrived.rows = self.arrived.rows.map(|before| before.saturating_add(rows));
+    /// Counts a table with this many rows as migrated.
+    pub fn add_table(&mut self, rows: u64) {
+        self.migrated.tables += 1;
+        self.migrated.rows = self.migrated.rows.map(|before| before.saturating_add(rows));
     }
 
-    /// For a source that is read-only.
-    pub async fn large_objects_and_sequences(&mut self) -> Result<()> {
-        let (there, here) = self.sides.read::<(u64, u64)>(&large_objects()).await?;
-        if there.0 != here.0 {
+    /// Compares the large objects and the sequences. The source must be read-only.
+    pub async fn compare_large_objects_and_sequences(&mut self) -> Result<()> {
+        let (at_source, at_cluster) =
+            self.sides.query_json::<(u64, u64)>(&large_objects_query()).await?;
+        if at_source.0 != at_cluster.0 {
             self.differences.push(format!(
                 "it has {}, the source {}",
-                pluralize(here.0, "large object"),
-                there.0
+                pluralize(at_cluster.0, "large object"),
+                at_source.0
             ));
-        } else if there != here {
+        } else if at_source != at_cluster {
             self.differences.push("large objects have other content than at the source".into());
         }
-        let (theirs, ours) = tokio::try_join!(
-            sequences(&mut self.sides.source),
-            sequences(&mut self.sides.cluster)
+        let (in_source, in_cluster) = tokio::try_join!(
+            read_sequences(&mut self.sides.source),
+            read_sequences(&mut self.sides.cluster)
         )?;
-        let differing = theirs.iter().filter(|(name, value)| ours.get(*name) != Some(*value));
+        let differing =
+            in_source.iter().filter(|(name, value)| in_cluster.get(*name) != Some(*value));
         self.differences.extend(
             differing
                 .map(|(name, _)| format!("the sequence {} has another value", displayed(name))),
@@ -222,12 +241,12 @@ impl Comparison {
     }
 
     pub fn result(&self) -> Result<MigratedData> {
-        let mut named: Vec<String> = self.differences.iter().take(NAMED).cloned().collect();
-        if self.differences.len() > NAMED {
-            named.push(format!("and {} more", self.differences.len() - NAMED));
+        let mut named: Vec<String> = self.differences.iter().take(MAX_NAMED).cloned().collect();
+        if self.differences.len() > MAX_NAMED {
+            named.push(format!("and {} more", self.differences.len() - MAX_NAMED));
         }
         match named.is_empty() {
-            true => Ok(self.arrived.clone()),
+            true => Ok(self.migrated.clone()),
             false => Err(Error::integrity(format!(
                 "the copy differs from the source: {}",
                 named.join("; ")
@@ -236,19 +255,21 @@ impl Comparison {
     }
 }
 
-/// The last value of each, and whether it was given out.
-pub(super) async fn sequences(session: &mut PsqlSession) -> Result<BTreeMap<Name, (i64, bool)>> {
-    let question = format!(
+/// Returns the last value of each sequence, and whether `nextval` has returned it.
+pub(super) async fn read_sequences(
+    session: &mut PsqlSession,
+) -> Result<BTreeMap<QualifiedName, (i64, bool)>> {
+    let query = format!(
         "SELECT coalesce(json_agg(json_build_array(
            name, json_build_array(substring(x FROM '<v>(-?[0-9]+)</v>')::bigint, x LIKE '%<c>true</c>%'))), '[]')
   FROM (SELECT json_build_array(n.nspname, c.relname) AS name,
                query_to_xml(format('SELECT last_value AS v, is_called AS c FROM %s', c.oid::regclass), false, true, '')::text AS x
-          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'S' AND {OWN_SCHEMA} AND {NOT_OF_EXTENSIONS}) s;"
+          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'S' AND {IS_USER_SCHEMA} AND {NOT_IN_EXTENSION}) s;"
     );
-    Ok(session.read::<Vec<(Name, (i64, bool))>>(&question).await?.into_iter().collect())
+    Ok(session.query_json::<Vec<(QualifiedName, (i64, bool))>>(&query).await?.into_iter().collect())
 }
 
-/// Whether the rows of the table `c` are in chunks.
+/// A condition: whether the rows of the table `c` are in chunks.
 pub(super) const HAS_CHUNKS: &str = "EXISTS (SELECT FROM pg_inherits JOIN pg_class k ON k.oid = inhrelid
     JOIN pg_namespace s ON s.oid = k.relnamespace WHERE inhparent = c.oid AND s.nspname = '_timescaledb_internal')";
 
@@ -260,12 +281,12 @@ mod tests {
     fn the_parts_of_a_table_leave_no_page_out() {
         let columns = serde_json::from_str(r#"{"written": [], "generated": []}"#).unwrap();
         let name = ("s".into(), "t".into());
-        let table = Table { columns, is_view: false, has_chunks: false, pages: PART + 1 };
+        let table = Table { columns, is_view: false, has_chunks: false, pages: PART_PAGES + 1 };
         let halves = [
             r#"ONLY "s"."t" WHERE ctid >= '(0,0)' AND ctid < '(131072,0)'"#,
             r#"ONLY "s"."t" WHERE ctid >= '(131072,0)'"#,
         ];
-        assert_eq!(parts(&name, &table, 14), halves);
-        assert_eq!(parts(&name, &table, 13), [r#"ONLY "s"."t""#]);
+        assert_eq!(table_parts(&name, &table, 14), halves);
+        assert_eq!(table_parts(&name, &table, 13), [r#"ONLY "s"."t""#]);
     }
 }

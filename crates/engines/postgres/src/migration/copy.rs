@@ -1,17 +1,18 @@
-//! Copying a database with PostgreSQL's own tools: definitions, rows, then indexes and constraints.
-//! All of it is created as the cluster's user, so that nothing of the source runs with more rights.
+//! Copies a database with PostgreSQL's own tools: definitions, rows, and then indexes and
+//! constraints. Everything is created as the cluster's user, so that no code of the source runs
+//! with more rights.
 
 use super::{
-    OWN,
-    check::empty,
-    content::{Name, quoted},
+    FROM_USER_TABLES,
+    check::clear_target,
+    content::{QualifiedName, quoted},
     hypertables::{CHUNK_SCHEMA, Hypertables},
-    login::{self, Login, ask, read},
-    pipe::{LEFT_OUT, copy_rows, restore},
+    login::{self, Login, query_json, query_text},
+    pipe::{EXCLUDE_OPTIONS, copy_rows, restore_tool},
     policies,
     psql_session::PsqlSession,
     settings,
-    target::{creatable, target},
+    target::{connect_target, installed_extensions},
 };
 use crate::{
     cells::Cells,
@@ -31,9 +32,9 @@ use std::{
 };
 use tokio::time::sleep;
 
-const MOST_JOBS: u32 = 4;
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Every so many looks the database is measured.
+const MAX_JOBS: u32 = 4;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// The database is measured at every tenth update of the progress.
 const MEASURE_EVERY: u64 = 10;
 
 pub(super) async fn copy(
@@ -41,40 +42,40 @@ pub(super) async fn copy(
     source: &SourceDatabase,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let archive = SchemaDump::of(node);
+    let archive = SchemaDump::for_node(node);
     let from = login::source(node, source).await?;
     let copied =
-        told(node, progress, "copying the database", copy_parts(node, from, &archive)).await;
+        with_progress(node, progress, "copying the database", copy_parts(node, from, &archive))
+            .await;
     archive.remove().await?;
     copied
 }
 
 async fn copy_parts(node: &Node, from: Login, archive: &SchemaDump) -> Result<Vec<String>> {
-    empty(node).await?;
+    clear_target(node).await?;
     archive.fetch(node, from.clone()).await?;
     let entries = archive.restore_tables(node, &from).await?;
-    let hypertables = Hypertables::of(node, &from).await?;
+    let hypertables = Hypertables::from_source(node, &from).await?;
     copy_all_rows(node, &from).await?;
     let notes = policies::create_roles(node, &from).await?;
     archive.restore(node, &entries, "--section=post-data").await?;
-    policies::bypass(node, true).await?;
+    policies::set_bypass_rls(node, true).await?;
     hypertables.copy(node, &from).await?;
-    policies::bypass(node, false).await?;
+    policies::set_bypass_rls(node, false).await?;
     settings::copy(node, &mut PsqlSession::open(node, from.clone(), SOURCE).await?).await?;
-    refresh(node, from).await?;
+    refresh_views(node, from).await?;
     analyze(node).await?;
     Ok([notes, hypertables.left_out()].concat())
 }
 
-/// The definitions of a source on their way to the cluster, and the list of those that are
-/// restored.
+/// The files with a source's definitions, and with the list of those that are restored.
 pub(super) struct SchemaDump {
     schema: PathBuf,
     list: PathBuf,
 }
 
 impl SchemaDump {
-    pub fn of(node: &Node) -> SchemaDump {
+    pub fn for_node(node: &Node) -> SchemaDump {
         SchemaDump {
             schema: node.paths.run.join("migration.schema"),
             list: node.paths.run.join("migration.list"),
@@ -90,11 +91,12 @@ impl SchemaDump {
         remove_file(&self.list).await
     }
 
-    /// Without chunks, and without the schema that a live migration has created at the source.
+    /// Dumps the source's definitions, without chunks and without the schema that a live migration
+    /// has created there.
     pub async fn fetch(&self, node: &Node, from: Login) -> Result<()> {
         let definitions = [
             &["-w", "-Fc", "--schema-only", "-N", CHUNK_SCHEMA, "-N", "mainstay_op_*"][..],
-            &LEFT_OUT,
+            &EXCLUDE_OPTIONS,
             &["-f"],
         ]
         .concat();
@@ -105,39 +107,42 @@ impl SchemaDump {
             .map(drop)
     }
 
-    /// Everything that the cluster's user can create. A hypertable gets its own trigger from
-    /// TimescaleDB.
+    /// Lists the dump's entries that the cluster's user can create. A hypertable gets its own
+    /// trigger from TimescaleDB.
     pub async fn entries(&self, node: &Node) -> Result<String> {
         let args = vec!["-l".into(), arg(&self.schema)];
         let listed =
             Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
                 .run_checked(node)
                 .await?;
-        let (kept, _) = entries(&String::from_utf8_lossy(&listed.stdout), &creatable(node).await?);
-        Ok(without(&kept, |entry| {
+        let (remaining, _) = without_superuser_entries(
+            &String::from_utf8_lossy(&listed.stdout),
+            &installed_extensions(node).await?,
+        );
+        Ok(without_entries(&remaining, |entry| {
             entry.contains(" TRIGGER ") && entry.contains(" ts_insert_blocker ")
         }))
     }
 
-    /// Creates the extensions that Mainstay offers, then all that comes before the rows. Returns
-    /// the [`Self::entries`].
+    /// Creates the extensions that Mainstay offers, and then all definitions that precede the rows.
+    /// Returns the [`Self::entries`].
     pub async fn restore_tables(&self, node: &Node, from: &Login) -> Result<String> {
-        // An extension is younger than those that it requires.
-        const QUESTION: &str = "SELECT json_build_array(
+        // Ordered by OID, each extension comes after those that it requires.
+        const EXTENSIONS_AND_SCHEMAS: &str = "SELECT json_build_array(
     (SELECT coalesce(json_agg(json_build_array(extname, nspname) ORDER BY e.oid), '[]')
        FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace),
     (SELECT json_object_agg(nspname, oid::text) FROM pg_namespace));";
         const SCHEMAS: &str =
             "SELECT nspname::text, pg_has_role($1::text, nspowner, 'USAGE') FROM pg_namespace";
-        let (mut used, oids): (Vec<Name>, BTreeMap<String, String>) =
-            read(node, from.clone(), SOURCE, QUESTION).await?;
-        let installed = creatable(node).await?;
+        let (mut used, oids): (Vec<QualifiedName>, BTreeMap<String, String>) =
+            query_json(node, from.clone(), SOURCE, EXTENSIONS_AND_SCHEMAS).await?;
+        let installed = installed_extensions(node).await?;
         used.retain(|(name, _)| extensions::is_offered(name) && installed.contains_key(name));
         for (name, schema) in &used {
             extensions::create_in(node, name, schema).await?;
         }
         let mut present = vec![];
-        for row in target(node)
+        for row in connect_target(node)
             .await?
             .query(SCHEMAS, &[&node.plan.accounts.user.user])
             .await
@@ -148,7 +153,7 @@ impl SchemaDump {
             present.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
             present.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
         }
-        let entries = without(&self.entries(node).await?, |entry| {
+        let entries = without_entries(&self.entries(node).await?, |entry| {
             present.iter().any(|start| entry.starts_with(start))
         });
         self.restore(node, &entries, "--section=pre-data").await?;
@@ -158,123 +163,132 @@ impl SchemaDump {
     pub async fn restore(&self, node: &Node, entries: &str, section: &str) -> Result<()> {
         let list = private_file(self.list.clone(), entries);
         node.put_files(vec![list]).await?;
-        let jobs = jobs(node).await?.to_string();
-        restore(node, &[section, "-j", &jobs, "-L", &arg(&self.list), &arg(&self.schema)])
+        let jobs = job_count(node).await?.to_string();
+        restore_tool(node, &[section, "-j", &jobs, "-L", &arg(&self.list), &arg(&self.schema)])
             .run_checked(node)
             .await
             .map(drop)
     }
 }
 
-/// An entry is what follows the number of its line.
-fn without(list: &str, is_left_out: impl Fn(&str) -> bool) -> String {
+/// Removes entries from a list of `pg_restore -l`. An entry is the text after the number of its
+/// line.
+fn without_entries(list: &str, is_left_out: impl Fn(&str) -> bool) -> String {
     list.lines()
         .filter(|line| !line.split_once("; ").is_some_and(|(_, entry)| is_left_out(entry)))
         .flat_map(|line| [line, "\n"])
         .collect()
 }
 
-/// Indexes that `REPLICA IDENTITY USING INDEX` names.
-pub(super) async fn identity_indexes(node: &Node, login: Login, whom: &str) -> Result<Vec<Name>> {
+/// Lists the indexes that `REPLICA IDENTITY USING INDEX` names.
+pub(super) async fn identity_indexes(
+    node: &Node,
+    login: Login,
+    server_name: &str,
+) -> Result<Vec<QualifiedName>> {
     const INDEXES: &str = "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]')
   FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE indisreplident;";
-    read(node, login, whom, INDEXES).await
+    query_json(node, login, server_name, INDEXES).await
 }
 
-/// Keys with what attaches them to those of partitioned tables and the indexes that are named, and
-/// all other entries.
-pub(super) fn split_keys(entries: &str, indexes: &[Name]) -> (String, String) {
+/// Splits the entries in two. The first list has the keys, their attachments to those of
+/// partitioned tables, and the given `indexes`. The second has the rest.
+pub(super) fn split_keys(entries: &str, indexes: &[QualifiedName]) -> (String, String) {
     let words = |line: &str| line.split(' ').skip(3).map(String::from).collect::<Vec<_>>();
-    let is = |line: &[String], kind: &[&str]| {
+    let is_kind = |line: &[String], kind: &[&str]| {
         line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len()
     };
-    let named = entries.lines().map(words).filter(|line| is(line, &["CONSTRAINT"]));
-    let keys: BTreeSet<String> = named.filter_map(|line| line.get(3).cloned()).collect();
-    let mut first = String::new();
+    let constraints = entries.lines().map(words).filter(|line| is_kind(line, &["CONSTRAINT"]));
+    let keys: BTreeSet<String> = constraints.filter_map(|line| line.get(3).cloned()).collect();
+    let mut key_entries = String::new();
     let mut rest = String::new();
     for line in entries.lines() {
         let entry = words(line);
-        let is_key = is(&entry, &["CONSTRAINT"])
-            || is(&entry, &["INDEX", "ATTACH"])
+        let is_key = is_kind(&entry, &["CONSTRAINT"])
+            || is_kind(&entry, &["INDEX", "ATTACH"])
                 && entry.get(3).is_some_and(|name| keys.contains(name));
         let is_named = indexes
             .iter()
             .any(|(schema, name)| entry.join(" ").starts_with(&format!("INDEX {schema} {name} ")));
-        let part = if is_key || is_named { &mut first } else { &mut rest };
+        let part = if is_key || is_named { &mut key_entries } else { &mut rest };
         part.extend([line, "\n"]);
     }
-    (first, rest)
+    (key_entries, rest)
 }
 
 const VIEWS: &str = "
 SELECT coalesce(json_agg(format('%I.%I', n.nspname, c.relname)), '[]')
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'm' AND c.relispopulated";
 
-/// Fills the materialized views that the source has filled. One may read from another, which has to
-/// be first.
-pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
+/// Refreshes the materialized views that are populated at the source, and returns their number. A
+/// view that fails is tried again after the others, as it may read from one of them.
+pub(super) async fn refresh_views(node: &Node, from: Login) -> Result<usize> {
     let names =
-        |answer: String| serde_json::from_str::<Vec<String>>(&answer).map_err(Error::internal);
-    let filled = names(ask(node, from, "the source", &format!("{VIEWS};")).await?)?;
-    // The names that are run are the cluster's own.
-    let mut views =
-        names(ask(node, login::target(node), "the cluster", &format!("{VIEWS} = false;")).await?)?;
+        |result: String| serde_json::from_str::<Vec<String>>(&result).map_err(Error::internal);
+    let filled = names(query_text(node, from, "the source", &format!("{VIEWS};")).await?)?;
+    // Only names from the cluster's own catalogue are put into statements.
+    let mut views = names(
+        query_text(node, login::target(node), "the cluster", &format!("{VIEWS} = false;")).await?,
+    )?;
     views.retain(|view| filled.contains(view));
     let count = views.len();
     let client = login::target_client(node).await?;
     while !views.is_empty() {
-        let mut later = vec![];
-        let mut refused = None;
+        let mut failed = vec![];
+        let mut last_error = None;
         for view in &views {
             if let Err(e) = client.batch_execute(&format!("REFRESH MATERIALIZED VIEW {view}")).await
             {
-                later.push(view.clone());
-                refused =
+                failed.push(view.clone());
+                last_error =
                     Some(sql(&format!("filling the materialized view {}", sanitize(view)))(e));
             }
         }
-        match refused {
-            Some(e) if later.len() == views.len() => return Err(e),
-            _ => views = later,
+        match last_error {
+            Some(e) if failed.len() == views.len() => return Err(e),
+            _ => views = failed,
         }
     }
     Ok(count)
 }
 
-async fn jobs(node: &Node) -> Result<u32> {
-    Ok(node.runtime.host_resources(&node.paths.root).await?.cpus.clamp(1, MOST_JOBS))
+async fn job_count(node: &Node) -> Result<u32> {
+    Ok(node.runtime.host_resources(&node.paths.root).await?.cpus.clamp(1, MAX_JOBS))
 }
 
-/// Several tables at once. The source is read-only, so they are all of one moment.
+/// Copies several tables in parallel. The source is read-only, so they are consistent with each
+/// other.
 async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
     let largest = format!(
         "SELECT coalesce(json_agg(json_build_array(nspname, relname, bytes)), '[]') FROM (
-    SELECT n.nspname, c.relname, pg_table_size(c.oid) AS bytes {OWN} AND c.relkind = 'r' ORDER BY 3 DESC LIMIT 200) x;"
+    SELECT n.nspname, c.relname, pg_table_size(c.oid) AS bytes {FROM_USER_TABLES} AND c.relkind = 'r' ORDER BY 3 DESC LIMIT 200) x;"
     );
     let largest: Vec<(String, String, u64)> =
-        serde_json::from_str(&ask(node, from.clone(), "the source", &largest).await?)
+        serde_json::from_str(&query_text(node, from.clone(), "the source", &largest).await?)
             .map_err(Error::internal)?;
     let largest = largest
         .into_iter()
         .map(|(schema, name, bytes)| (format!("{}.{}", ident(&schema), ident(&name)), bytes));
-    let mut shares = shares(largest, jobs(node).await?);
-    shares[0].extend(rows_left_out(node, from).await?);
+    let mut shares = distribute_tables(largest, job_count(node).await?);
+    shares[0].extend(exclusion_args(node, from).await?);
     futures::future::try_join_all(
-        shares.into_iter().map(|which| copy_rows(node, from.clone(), which, login::target(node))),
+        shares.into_iter().map(|args| copy_rows(node, from.clone(), args, login::target(node))),
     )
     .await
     .map(drop)
 }
 
-/// Arguments of `pg_dump` against chunks, and the tables of extensions that the cluster's user may
-/// not write to.
-async fn rows_left_out(node: &Node, from: &Login) -> Result<Vec<String>> {
+/// Returns the arguments of `pg_dump` that exclude chunks, and the tables of extensions that the
+/// cluster's user may not write to.
+async fn exclusion_args(node: &Node, from: &Login) -> Result<Vec<String>> {
     const TABLES: &str = "SELECT coalesce(json_agg(json_build_array(extname, json_build_array(n.nspname, c.relname))), '[]')
   FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig) JOIN pg_namespace n ON n.oid = c.relnamespace;";
-    let tables: Vec<(String, Name)> = read(node, from.clone(), SOURCE, TABLES).await?;
-    let here = creatable(node).await?;
-    let is_filled =
-        |name: &str| here.get(name).is_some_and(|by_user| *by_user || extensions::is_offered(name));
+    let tables: Vec<(String, QualifiedName)> =
+        query_json(node, from.clone(), SOURCE, TABLES).await?;
+    let installed = installed_extensions(node).await?;
+    let is_filled = |name: &str| {
+        installed.get(name).is_some_and(|by_user| *by_user || extensions::is_offered(name))
+    };
     let others = tables
         .iter()
         .filter(|(extension, _)| !is_filled(extension))
@@ -282,8 +296,12 @@ async fn rows_left_out(node: &Node, from: &Login) -> Result<Vec<String>> {
     Ok(others.chain([format!("--exclude-schema={CHUNK_SCHEMA}")]).collect())
 }
 
-/// Arguments of `pg_dump` for each job. The first takes whatever the others do not.
-fn shares(largest_first: impl Iterator<Item = (String, u64)>, jobs: u32) -> Vec<Vec<String>> {
+/// Distributes the tables, and returns the arguments of `pg_dump` for each job. The first job
+/// copies every table that no other does.
+fn distribute_tables(
+    largest_first: impl Iterator<Item = (String, u64)>,
+    jobs: u32,
+) -> Vec<Vec<String>> {
     let mut shares = vec![(0, vec![]); jobs as usize];
     for (name, bytes) in largest_first {
         if let Some((sum, names)) = shares.iter_mut().min_by_key(|(sum, _)| *sum) {
@@ -298,21 +316,25 @@ fn shares(largest_first: impl Iterator<Item = (String, u64)>, jobs: u32) -> Vec<
         .collect()
 }
 
-/// Only a superuser may create event triggers and some extensions. A table that needs one of those
-/// fails later, by name.
-pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String, Vec<String>) {
-    let mut kept = String::new();
+/// Removes the entries that only a superuser may create: event triggers and some extensions.
+/// Returns the remaining list and a note for each. A table that needs one of them fails later, with
+/// its name.
+pub(super) fn without_superuser_entries(
+    list: &str,
+    creatable: &BTreeMap<String, bool>,
+) -> (String, Vec<String>) {
+    let mut remaining = String::new();
     let mut notes = vec![];
     for line in list.lines() {
         let entry = line.splitn(4, ' ').nth(3).unwrap_or_default();
-        let (about, entry) =
-            entry.strip_prefix("COMMENT - ").map_or((false, entry), |of| (true, of));
-        let of = |kind: &str| {
+        let (is_comment, entry) =
+            entry.strip_prefix("COMMENT - ").map_or((false, entry), |object| (true, object));
+        let name_after = |kind: &str| {
             entry.strip_prefix(kind).map(|rest| {
                 rest.trim_start_matches(['-', ' ']).split(' ').next().unwrap_or_default()
             })
         };
-        let left_out = match (of("EXTENSION "), of("EVENT TRIGGER ")) {
+        let left_out = match (name_after("EXTENSION "), name_after("EVENT TRIGGER ")) {
             (Some(name), _) if creatable.get(name) != Some(&true) => {
                 Some(format!("extension {}", sanitize(name)))
             }
@@ -320,14 +342,14 @@ pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String
             _ => None,
         };
         match left_out {
-            None => kept.extend([line, "\n"]),
-            Some(what) if !about => {
-                notes.push(format!("left out: {what}, which only a superuser can create"))
+            None => remaining.extend([line, "\n"]),
+            Some(object) if !is_comment => {
+                notes.push(format!("left out: {object}, which only a superuser can create"))
             }
             Some(_) => {}
         }
     }
-    (kept, notes)
+    (remaining, notes)
 }
 
 pub(super) async fn analyze(node: &Node) -> Result<()> {
@@ -338,40 +360,40 @@ pub(super) async fn analyze(node: &Node) -> Result<()> {
         .map_err(sql("updating the statistics"))
 }
 
-/// Says for how long `work` has been running and how large the database is, until the work ends or
-/// is cancelled.
-pub(super) async fn told<T>(
+/// Runs `work` until it ends or is cancelled, and reports the elapsed time and the size of the
+/// database meanwhile.
+pub(super) async fn with_progress<T>(
     node: &Node,
     progress: &Progress,
-    doing: &str,
+    action: &str,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     tokio::select! {
-        done = work => done,
-        cancelled = tell(node, progress, doing) => Err(cancelled),
+        result = work => result,
+        cancelled = report_until_cancelled(node, progress, action) => Err(cancelled),
     }
 }
 
-async fn tell(node: &Node, progress: &Progress, doing: &str) -> Error {
-    let begun = Instant::now();
+async fn report_until_cancelled(node: &Node, progress: &Progress, action: &str) -> Error {
+    let started = Instant::now();
     let mut megabytes = 0;
-    for look in 0u64.. {
-        if look.is_multiple_of(MEASURE_EVERY) {
-            megabytes = size(node).await.unwrap_or(megabytes);
+    for round in 0u64.. {
+        if round.is_multiple_of(MEASURE_EVERY) {
+            megabytes = database_megabytes(node).await.unwrap_or(megabytes);
         }
         progress.start_phase(&format!(
-            "{doing}: {megabytes} MB, {} min",
-            begun.elapsed().as_secs() / 60
+            "{action}: {megabytes} MB, {} min",
+            started.elapsed().as_secs() / 60
         ));
-        sleep(LOOK_EVERY).await;
+        sleep(PROGRESS_INTERVAL).await;
         if progress.is_cancelled() {
             break;
         }
     }
-    Error::conflict(ErrorCode::Cancelled, format!("{doing} was cancelled"))
+    Error::conflict(ErrorCode::Cancelled, format!("{action} was cancelled"))
 }
 
-async fn size(node: &Node) -> Result<i64> {
+async fn database_megabytes(node: &Node) -> Result<i64> {
     const SIZE: &str = "SELECT pg_database_size($1::name) >> 20";
     connect_admin(node)
         .await?
@@ -390,11 +412,14 @@ mod tests {
             sizes.iter().map(|size| (format!("t{size}"), *size)).collect::<Vec<_>>().into_iter()
         };
         assert_eq!(
-            shares(tables(&[9, 5, 3, 2, 1]), 2)[1],
+            distribute_tables(tables(&[9, 5, 3, 2, 1]), 2)[1],
             ["--table=t5", "--table=t3", "--table=t2"]
         );
-        assert_eq!(shares(tables(&[9, 5]), 4), [["--exclude-table-data=t5"], ["--table=t5"]]);
-        assert_eq!(shares(tables(&[]), 4), [[""; 0]]);
+        assert_eq!(
+            distribute_tables(tables(&[9, 5]), 4),
+            [["--exclude-table-data=t5"], ["--table=t5"]]
+        );
+        assert_eq!(distribute_tables(tables(&[]), 4), [[""; 0]]);
     }
 
     #[test]
@@ -430,10 +455,11 @@ mod tests {
 ";
         let creatable =
             [("pg_trgm".to_string(), true), ("pg_stat_statements".to_string(), false)].into();
-        let (kept, notes) = entries(list, &creatable);
-        let wanted =
-            list.lines().filter(|l| !l.contains("stat_statements") && !l.contains("watch"));
-        assert_eq!(kept.lines().collect::<Vec<_>>(), wanted.collect::<Vec<_>>());
+        let (remaining, notes) = without_superuser_entries(list, &creatable);
+        let wanted = list
+            .lines()
+            .filter(|line| !line.contains("stat_statements") && !line.contains("watch"));
+        assert_eq!(remaining.lines().collect::<Vec<_>>(), wanted.collect::<Vec<_>>());
         assert_eq!(notes.len(), 2);
         assert!(notes[0].contains("extension pg_stat_statements"), "{notes:?}");
         assert!(notes[1].contains("event trigger watch"), "{notes:?}");

@@ -1,18 +1,18 @@
-//! The end of a live migration. First all followed tables are compared, in snapshots that both
-//! sides take at the same position of the source's log. Then writes pause, and only what the log
-//! has not carried since is copied and compared.
+//! Ends a live migration. First all replicated tables are compared, in snapshots that both sides
+//! take at the same position of the source's WAL. Then writes pause, and only what replication has
+//! not carried since is copied and compared.
 
 use super::{
-    OWN, catalogue,
-    check::{self, MAY_END},
-    content::{self, Comparison, Name, among, displayed, quoted},
+    FROM_USER_TABLES, catalogue,
+    check::{self, MAY_TERMINATE},
+    content::{self, Comparison, QualifiedName, displayed, is_among, quoted},
     live,
-    logical_readiness::{LARGE_OBJECT_BYTES, MOST_PAUSED_BYTES},
-    login::{self, Login, block},
+    logical_readiness::{LARGE_OBJECT_BYTES, MAX_PAUSED_BYTES},
+    login::{self, Login, do_block},
     psql_session::{PsqlSession, SessionPair},
     publication::{self, memberships},
     settings,
-    target::target,
+    target::connect_target,
     unreplicated,
 };
 use crate::connect::{Session, ident, literal, sql};
@@ -21,53 +21,58 @@ use mainstay_drivers::{
     engine::Node,
     migration::{LiveVerification, SourceDatabase},
     progress::Progress,
+    wait::Wait,
 };
 use mainstay_engine_support::migrating::SOURCE;
 use mainstay_model::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-/// For changes to arrive while nobody waits for them.
-const CATCH_UP: Duration = Duration::from_secs(10);
-/// The same while writers are held.
-const CATCH_UP_HELD: Duration = Duration::from_millis(700);
-const HOLD_TRIES: u32 = 5;
+/// How long the cluster may take to catch up while writers are not blocked.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it may take while they are blocked.
+const BLOCKED_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(700);
+const MAX_BLOCK_ATTEMPTS: u32 = 5;
 
 /// A table of the source.
 #[derive(Deserialize)]
 struct Table {
-    name: Name,
+    name: QualifiedName,
     is_published: bool,
-    /// Changes with every statement that could change rows without the log, or keep changes out of
-    /// the publication.
+    /// A hash that changes with every statement that could change rows without WAL, or keep changes
+    /// out of the publication.
     stamp: String,
     bytes: u64,
 }
 
-/// The tables, and the size of the large objects.
-async fn tables(session: &mut PsqlSession, name: &str) -> Result<(Vec<Table>, u64)> {
+/// Returns the source's tables, and the size of its large objects.
+async fn read_tables(session: &mut PsqlSession, name: &str) -> Result<(Vec<Table>, u64)> {
     let memberships = memberships(name);
-    let question = format!(
+    let query = format!(
         "SELECT json_build_array(coalesce(json_agg(json_build_object(
     'name', json_build_array(n.nspname, c.relname),
     'is_published', EXISTS (SELECT {memberships}),
     'stamp', left(md5(concat_ws(' ', c.oid, c.xmin, c.relfilenode, (SELECT string_agg(concat(r.xmin, '/', p.xmin), ' ') {memberships}),
                                 (SELECT string_agg(a.xmin::text, ' ' ORDER BY attnum) FROM pg_attribute a WHERE attrelid = c.oid))), 16),
-    'bytes', coalesce(pg_table_size(c.oid), 0))), '[]'), {LARGE_OBJECT_BYTES}) {OWN} AND c.relkind = 'r';"
+    'bytes', coalesce(pg_table_size(c.oid), 0))), '[]'), {LARGE_OBJECT_BYTES}) {FROM_USER_TABLES} AND c.relkind = 'r';"
     );
-    session.read(&question).await
+    session.query_json(&query).await
 }
 
-/// The tables that are copied or compared while writes pause, as they are not published or have
-/// another stamp than was verified. An error if that would take too long.
-async fn unverified(session: &mut PsqlSession, name: &str, verified: &str) -> Result<Vec<Table>> {
+/// Returns the tables that are copied or compared while writes pause: those that are not published,
+/// or whose stamp has changed since the verification. Fails if that would take too long.
+async fn unverified_tables(
+    session: &mut PsqlSession,
+    name: &str,
+    verified: &str,
+) -> Result<Vec<Table>> {
     let verified: BTreeSet<&str> = verified.split(' ').collect();
-    let (mut tables, large_objects) = tables(session, name).await?;
+    let (mut tables, large_objects) = read_tables(session, name).await?;
     tables.retain(|table| !table.is_published || !verified.contains(table.stamp.as_str()));
     tables.sort_by_key(|table| std::cmp::Reverse(table.bytes));
     let bytes = tables.iter().fold(large_objects, |sum, table| sum.saturating_add(table.bytes));
-    if bytes <= MOST_PAUSED_BYTES {
+    if bytes <= MAX_PAUSED_BYTES {
         return Ok(tables);
     }
     let largest = tables
@@ -77,38 +82,42 @@ async fn unverified(session: &mut PsqlSession, name: &str, verified: &str) -> Re
         .map(|table| displayed(&table.name));
     let names: Vec<String> =
         largest.chain((large_objects > 0).then(|| "large objects".into())).collect();
-    let sentence = format!(
+    let message = format!(
         "{} MB are not replicated, or were altered since the comparison, which is too much for a short pause: {}; run the cutover \
          again, and if it fails again, cancel the migration and use --method once",
         bytes >> 20,
         names.join(", ")
     );
-    Err(Error::conflict(ErrorCode::PauseTooLong, sentence))
+    Err(Error::conflict(ErrorCode::PauseTooLong, message))
 }
 
-/// Whether the cluster has applied all that the source has committed until now.
-async fn caught_up(
+/// Waits until the cluster has applied everything that the source has committed so far. Returns
+/// `false` after `timeout`.
+async fn wait_for_catch_up(
     source: &mut PsqlSession,
     cluster: &Session,
     name: &str,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<bool> {
-    // The worker notes a position when it begins with a message, so it is done with all before.
-    const PASSED: &str = "SELECT EXISTS (SELECT FROM pg_stat_subscription
+    // The worker records an LSN when it begins with a message, so it has applied everything before
+    // that LSN.
+    const HAS_PASSED: &str = "SELECT EXISTS (SELECT FROM pg_stat_subscription
         WHERE subname = $1::text AND relid IS NULL AND received_lsn > $2::text::pg_lsn)";
-    let until = Instant::now() + within;
-    let goal = source
-        .ask(&format!("SELECT pg_current_wal_insert_lsn(); {}", publication::touch(name)))
+    let mut wait = Wait::new(timeout, Duration::from_millis(5));
+    let target_lsn = source
+        .query_text(&format!(
+            "SELECT pg_current_wal_insert_lsn(); {}",
+            publication::flush_wal_sql(name)
+        ))
         .await?;
     while !cluster
-        .query_one_scalar::<bool, _>(PASSED, &[&name, &goal])
+        .query_one_scalar::<bool, _>(HAS_PASSED, &[&name, &target_lsn])
         .await
         .map_err(sql("looking at the subscription"))?
     {
-        if Instant::now() > until {
+        if !wait.tick().await {
             return Ok(false);
         }
-        sleep(Duration::from_millis(5)).await;
     }
     Ok(true)
 }
@@ -120,13 +129,16 @@ fn too_slow() -> Error {
     )
 }
 
-/// Begins a transaction in which nobody else writes to a published table. The first locks hold no
-/// writer up, and make autovacuum give way. Writers wait for 300 ms at most for the others, less
-/// than it takes to become the victim of a deadlock. A table that could not be locked comes first
-/// in the next try, which leads to the order in which the applications write.
-fn hold_writers(name: &str) -> String {
+/// Returns the statements that begin a transaction in which no other session writes to a published
+/// table.
+///
+/// The first locks block no writer, and cancel autovacuum. The second locks block writers for at
+/// most 300 ms, which is less than it takes to become the victim of a deadlock. A table that could
+/// not be locked comes first in the next attempt, which converges on the order in which the
+/// applications write.
+fn block_writers_sql(name: &str) -> String {
     let body = format!(
-        "DECLARE t regclass; until timestamptz; tables regclass[] := ARRAY(SELECT c.oid {OWN} AND c.relkind = 'r' AND EXISTS (SELECT {}));
+        "DECLARE t regclass; until timestamptz; tables regclass[] := ARRAY(SELECT c.oid {FROM_USER_TABLES} AND c.relkind = 'r' AND EXISTS (SELECT {}));
 BEGIN
     SET LOCAL lock_timeout = '3s';
     FOREACH t IN ARRAY tables LOOP EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE', t); END LOOP;
@@ -148,43 +160,43 @@ BEGIN
 END",
         memberships(name)
     );
-    format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; {}", block(&body))
+    format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; {}", do_block(&body))
 }
 
-/// Returns a session that holds the writers, when the cluster has all their changes. They go on
-/// when it ends, or is silent for 3 s. `source` is another session.
-async fn hold(
+/// Blocks the writers, and returns the blocking session once the cluster has all their changes.
+/// They continue when that session ends, or is idle for 3 s. `source` is another session.
+async fn block_writers(
     node: &Node,
     from: &Login,
     source: &mut PsqlSession,
     name: &str,
 ) -> Result<PsqlSession> {
-    let mut holder = PsqlSession::open(node, from.clone(), SOURCE).await?;
-    let cluster = target(node).await?;
-    for _ in 0..HOLD_TRIES {
-        if !caught_up(source, &cluster, name, CATCH_UP).await? {
+    let mut blocker = PsqlSession::open(node, from.clone(), SOURCE).await?;
+    let cluster = connect_target(node).await?;
+    for _ in 0..MAX_BLOCK_ATTEMPTS {
+        if !wait_for_catch_up(source, &cluster, name, CATCH_UP_TIMEOUT).await? {
             break;
         }
-        holder.ask(&hold_writers(name)).await?;
-        if caught_up(source, &cluster, name, CATCH_UP_HELD).await? {
-            return Ok(holder);
+        blocker.query_text(&block_writers_sql(name)).await?;
+        if wait_for_catch_up(source, &cluster, name, BLOCKED_CATCH_UP_TIMEOUT).await? {
+            return Ok(blocker);
         }
-        holder.ask("ROLLBACK;").await?;
-        sleep(CATCH_UP_HELD).await;
+        blocker.query_text("ROLLBACK;").await?;
+        sleep(BLOCKED_CATCH_UP_TIMEOUT).await;
     }
     Err(too_slow())
 }
 
-/// Begins a transaction that sees the tables as they are now. `TRUNCATE` would empty them for it
-/// too, so it has to wait.
-fn snapshot() -> String {
+/// Returns the statements that begin a transaction with a snapshot of the tables. It locks them
+/// against `TRUNCATE`, which would empty them in the snapshot too.
+fn begin_snapshot_sql() -> String {
     let lock = "EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', t);";
     let body = format!(
-        "DECLARE t regclass; BEGIN FOR t IN SELECT c.oid {OWN} AND c.relkind = 'r' LOOP {lock} END LOOP; END"
+        "DECLARE t regclass; BEGIN FOR t IN SELECT c.oid {FROM_USER_TABLES} AND c.relkind = 'r' LOOP {lock} END LOOP; END"
     );
     format!(
         "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '300ms'; {} SET LOCAL lock_timeout = '10s';",
-        block(&body)
+        do_block(&body)
     )
 }
 
@@ -197,46 +209,53 @@ pub(super) async fn verify(
     let from = login::source(node, source).await?;
     live::lag(node, source, name).await?;
     live::follow_new_tables(node, source, name, progress).await?;
-    let mut both = Comparison::open(node, &from).await?;
-    settings::copy(node, &mut both.sides.source).await?;
-    let mut holder = hold(node, &from, &mut both.sides.source, name).await?;
-    both.sides.ask(&snapshot()).await?;
-    // Fails if the session has lost its locks meanwhile.
-    holder.ask("COMMIT;").await?;
-    drop(holder);
-    let (published, others): (Vec<_>, Vec<_>) =
-        tables(&mut both.sides.source, name).await?.0.into_iter().partition(|t| t.is_published);
-    let of_catalogue = catalogue::stamp(&mut both.sides.source).await?;
+    let mut comparison = Comparison::open(node, &from).await?;
+    settings::copy(node, &mut comparison.sides.source).await?;
+    let mut blocker = block_writers(node, &from, &mut comparison.sides.source, name).await?;
+    comparison.sides.query_text(&begin_snapshot_sql()).await?;
+    // This fails if the session has lost its locks meanwhile.
+    blocker.query_text("COMMIT;").await?;
+    drop(blocker);
+    let (published, others): (Vec<_>, Vec<_>) = read_tables(&mut comparison.sides.source, name)
+        .await?
+        .0
+        .into_iter()
+        .partition(|t| t.is_published);
+    let catalogue_fingerprint = catalogue::fingerprint(&mut comparison.sides.source).await?;
     let mark = published
         .iter()
         .map(|table| table.stamp.as_str())
-        .chain([of_catalogue.as_str()])
+        .chain([catalogue_fingerprint.as_str()])
         .collect::<Vec<_>>()
         .join(" ");
-    unverified(&mut both.sides.source, name, &mark).await?;
-    both.tables(&among(&published.into_iter().map(|table| table.name).collect::<Vec<_>>())).await?;
+    unverified_tables(&mut comparison.sides.source, name, &mark).await?;
+    comparison
+        .compare_tables(&is_among(
+            &published.into_iter().map(|table| table.name).collect::<Vec<_>>(),
+        ))
+        .await?;
     for table in others {
-        let rows = both
+        let rows = comparison
             .sides
             .source
-            .read(&format!("SELECT count(*) FROM ONLY {};", quoted(&table.name)))
+            .query_json(&format!("SELECT count(*) FROM ONLY {};", quoted(&table.name)))
             .await?;
-        both.count(rows);
+        comparison.add_table(rows);
     }
-    both.sides.ask("COMMIT;").await?;
-    // A definition that has changed meanwhile explains a difference, and can be made up for.
-    live::same_definitions(node, &mut both.sides).await?;
-    let cause =
+    comparison.sides.query_text("COMMIT;").await?;
+    // A changed definition is reported first, as it explains a difference and can be corrected.
+    live::require_same_definitions(node, &mut comparison.sides).await?;
+    let hint =
         "replication does not carry changes such as ALTER TABLE … USING; start the migration again";
-    let mut arrived = both.result().map_err(|e| e.with_hint(cause))?;
-    arrived.notes.extend(catalogue::notes(node, &mut both.sides, true).await?);
-    Ok(LiveVerification { arrived, mark })
+    let mut migrated = comparison.result().map_err(|e| e.with_hint(hint))?;
+    migrated.notes.extend(catalogue::notes(node, &mut comparison.sides, true).await?);
+    Ok(LiveVerification { arrived: migrated, mark })
 }
 
-/// The source becomes read-only in the transaction that holds the writers: where that ends early,
-/// nothing has changed. Sessions that began meanwhile are ended after it, and their changes waited
-/// for.
-pub(super) async fn hand_over(
+/// Stops the writes at the source, and copies what is left. The source becomes read-only in the
+/// transaction that blocks the writers, so nothing has changed if that ends early. Sessions that
+/// began meanwhile are terminated after it, and their changes are waited for.
+pub(super) async fn cut_over(
     node: &Node,
     source: &SourceDatabase,
     name: &str,
@@ -244,33 +263,34 @@ pub(super) async fn hand_over(
 ) -> Result<CutoverMark> {
     let from = login::source(node, source).await?;
     let database = ident(&source.database);
-    let refuse = refuse_strangers();
-    let end = format!("{END_SESSIONS}{MAY_END};");
-    let (mut sides, admin) = tokio::try_join!(SessionPair::open(node, &from), target(node))?;
-    // What is known to fail ends no session.
-    sides.source.ask(&refuse).await?;
-    let mut tables = unverified(&mut sides.source, name, verified).await?;
-    if !verified.ends_with(&catalogue::stamp(&mut sides.source).await?) {
-        live::same_definitions(node, &mut sides).await?;
+    let check_writers = check_writers_sql();
+    let terminate = format!("{TERMINATE_SESSIONS}{MAY_TERMINATE};");
+    let (mut sides, admin) =
+        tokio::try_join!(SessionPair::open(node, &from), connect_target(node))?;
+    // The checks come first, so that a foreseeable failure terminates no session.
+    sides.source.query_text(&check_writers).await?;
+    let mut tables = unverified_tables(&mut sides.source, name, verified).await?;
+    if !verified.ends_with(&catalogue::fingerprint(&mut sides.source).await?) {
+        live::require_same_definitions(node, &mut sides).await?;
     }
-    sides.source = hold(node, &from, &mut sides.source, name).await?;
+    sides.source = block_writers(node, &from, &mut sides.source, name).await?;
     let read_only = format!("ALTER DATABASE {database} SET default_transaction_read_only = on;");
-    sides.source.ask(&format!("{refuse} {read_only} {end} COMMIT; {end} SELECT pg_sleep(0.2); {end} SELECT pg_sleep({ENDED});")).await?;
-    let written = sides.source.ask(WRITTEN).await?;
-    if !caught_up(&mut sides.source, &admin, name, CATCH_UP).await? {
+    sides.source.query_text(&format!("{check_writers} {read_only} {terminate} COMMIT; {terminate} SELECT pg_sleep(0.2); {terminate} SELECT pg_sleep({SETTLE_SECONDS});")).await?;
+    let written = sides.source.query_text(WRITTEN_ROWS).await?;
+    if !wait_for_catch_up(&mut sides.source, &admin, name, CATCH_UP_TIMEOUT).await? {
         return Err(too_slow());
     }
-    publication::watch(&mut sides.source, name).await?;
-    let is_as_verified = verified.ends_with(&catalogue::stamp(&mut sides.source).await?);
+    publication::check_unchanged(&mut sides.source, name).await?;
+    let is_as_verified = verified.ends_with(&catalogue::fingerprint(&mut sides.source).await?);
     if !is_as_verified {
-        live::same_definitions(node, &mut sides).await?;
-        tables = unverified(&mut sides.source, name, verified).await?;
+        live::require_same_definitions(node, &mut sides).await?;
+        tables = unverified_tables(&mut sides.source, name, verified).await?;
     }
     settings::copy(node, &mut sides.source).await?;
-    let unpublished: Vec<Name> =
+    let unpublished: Vec<QualifiedName> =
         tables.iter().filter(|table| !table.is_published).map(|table| table.name.clone()).collect();
     tokio::try_join!(unreplicated::copy(node, &from, &unpublished), copy_sequences(&mut sides))?;
-    // The worker commits without waiting for the disk, and this commit waits for all before it.
+    // The worker commits asynchronously, and this commit flushes all earlier ones.
     live::mark_complete(&admin, name).await?;
     Ok(CutoverMark {
         written,
@@ -279,28 +299,30 @@ pub(super) async fn hand_over(
     })
 }
 
-/// Replication leaves them out, and the next row would get a number that is taken.
+/// Copies the values of the sequences. Replication leaves them out, so the next row would get a
+/// number that is taken.
 async fn copy_sequences(sides: &mut SessionPair) -> Result<()> {
-    let one = |(name, (value, called)): (&Name, &(i64, bool))| {
-        format!("SELECT setval({}, {value}, {called});\n", literal(&quoted(name)))
+    let setval = |(name, (value, is_called)): (&QualifiedName, &(i64, bool))| {
+        format!("SELECT setval({}, {value}, {is_called});\n", literal(&quoted(name)))
     };
-    let set: String = content::sequences(&mut sides.source).await?.iter().map(one).collect();
-    sides.cluster.ask(&format!("BEGIN; {set} COMMIT;")).await.map(drop)
+    let statements: String =
+        content::read_sequences(&mut sides.source).await?.iter().map(setval).collect();
+    sides.cluster.query_text(&format!("BEGIN; {statements} COMMIT;")).await.map(drop)
 }
 
-/// Sessions keep the setting that they began with. The one that sends changes to the cluster goes
-/// on.
-pub(super) const END_SESSIONS: &str = "SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
+/// Terminates the sessions that meet the appended condition, as they keep the setting that they
+/// began with. WAL senders continue, as one sends the changes to the cluster.
+pub(super) const TERMINATE_SESSIONS: &str =
+    "SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
  WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL
    AND a.backend_type IS DISTINCT FROM 'walsender' AND ";
 
-/// How many seconds sessions may take to end, and servers before version 15 to count what those
-/// wrote.
-pub(super) const ENDED: &str =
+/// The seconds that sessions may take to end, and servers before version 15 to count their writes.
+pub(super) const SETTLE_SECONDS: &str =
     "CASE WHEN current_setting('server_version_num')::int < 150000 THEN 1 ELSE 0.2 END";
 
-/// A statement that fails if writes cannot be stopped.
-pub(super) fn refuse_strangers() -> String {
+/// Returns a statement that fails if writes cannot be stopped.
+pub(super) fn check_writers_sql() -> String {
     format!(
         "DO $strangers$ DECLARE names text; BEGIN
     PERFORM pg_stat_clear_snapshot();
@@ -310,28 +332,29 @@ pub(super) fn refuse_strangers() -> String {
                GRANT pg_signal_backend TO %', names, quote_ident(current_user);
     END IF;
 END $strangers$;",
-        check::strangers()
+        check::unstoppable_writers()
     )
 }
 
-/// Grows with every row that is written. TimescaleDB goes on keeping a record of its jobs.
-pub(super) const WRITTEN: &str =
+/// Selects a counter that grows with every written row. TimescaleDB's own tables are left out, as
+/// it keeps recording its jobs.
+pub(super) const WRITTEN_ROWS: &str =
     "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0) FROM pg_stat_user_tables
  WHERE schemaname !~ '^_timescaledb_' OR relname LIKE '%chunk';";
 
-/// The source when its writes stopped.
+/// The state of the source when its writes stopped.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct CutoverMark {
-    /// The answer to [`WRITTEN`].
+    /// The result of [`WRITTEN_ROWS`].
     pub written: String,
-    /// At a cutover, the tables that have not been compared as they are now.
-    pub unverified: Vec<Name>,
-    /// At a cutover, whether all objects are as they were when their differences were listed.
+    /// At a cutover, the tables that have not been compared in their current state.
+    pub unverified: Vec<QualifiedName>,
+    /// At a cutover, whether all objects are unchanged since their differences were listed.
     pub is_as_verified: bool,
 }
 
 impl CutoverMark {
-    /// Without a cutover, a mark is the bare number.
+    /// Parses a mark. Without a cutover, it is only the number of written rows.
     pub(crate) fn read(text: &str) -> CutoverMark {
         serde_json::from_str(text).unwrap_or_else(|_| CutoverMark {
             written: text.into(),

@@ -1,7 +1,11 @@
-//! Replication carries rows, but no changes of definitions. A table, column or constraint that only
-//! the source has would stop it, or be lost at the cutover.
+//! Finds the definitions that the source has changed during a live migration. Replication carries
+//! only rows, so a table, column or constraint that only the source has would stop it, or be lost
+//! at the cutover.
 
-use super::{NOT_OF_EXTENSIONS, OWN, OWN_SCHEMA, checksum::SETTINGS, psql_session::SessionPair};
+use super::{
+    FROM_USER_TABLES, IS_USER_SCHEMA, NOT_IN_EXTENSION, checksum::SETTINGS,
+    psql_session::SessionPair,
+};
 use crate::connect::{ident, literal};
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::sanitize_server_message;
@@ -12,21 +16,21 @@ use std::collections::BTreeMap;
 #[serde(default)]
 struct Definitions {
     tables: BTreeMap<String, Table>,
-    /// The values of each, in their order.
+    /// The values of each enum type, in their order.
     enums: BTreeMap<String, Vec<String>>,
-    /// The options of each, and the table that it belongs to. Those of identity columns come with
-    /// their columns.
+    /// The options of each sequence, and the table that owns it. Those of identity columns come
+    /// with their columns.
     sequences: BTreeMap<String, (String, Option<String>)>,
 }
 
 #[derive(Debug, Deserialize)]
 struct Table {
-    /// The parent of a partition, whose columns it has, and its bounds.
+    /// The parent and the bounds of a partition. A partition has the columns of its parent.
     partition: Option<(String, String)>,
-    /// Name, type, and what follows that in its definition.
+    /// Each column's name, its type, and the rest of its definition.
     columns: Vec<(String, String, String)>,
-    /// Names of constraints, indexes and triggers, with the statement for those that do not come
-    /// with another.
+    /// The names of constraints, indexes and triggers. Each has its statement, unless it is created
+    /// with another object.
     #[serde(default)]
     parts: Vec<(String, Option<String>)>,
     /// Whether row-level security is enabled, and forced.
@@ -45,10 +49,10 @@ SELECT x.relname, CASE WHEN i.indisvalid AND NOT x.relispartition AND NOT EXISTS
 UNION ALL
 SELECT tgname, CASE WHEN tgparentid = 0 THEN pg_get_triggerdef(oid) || ';' END FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal";
 
-/// The statements that give the cluster the tables of the source; `None` if it has them.
-pub(super) async fn missing(sides: &mut SessionPair) -> Result<Option<String>> {
-    let (theirs, ours) = sides.read(&question()).await?;
-    let statements = changes(&theirs, &ours);
+/// Returns the statements that give the cluster the source's definitions, or `None` if it has them.
+pub(super) async fn missing_statements(sides: &mut SessionPair) -> Result<Option<String>> {
+    let (in_source, in_cluster) = sides.query_json(&definitions_query()).await?;
+    let statements = changes(&in_source, &in_cluster);
     Ok((!statements.is_empty()).then(|| {
         statements
             .iter()
@@ -59,7 +63,7 @@ pub(super) async fn missing(sides: &mut SessionPair) -> Result<Option<String>> {
     }))
 }
 
-fn question() -> String {
+fn definitions_query() -> String {
     format!(
         "{SETTINGS} SELECT json_build_object('tables', (SELECT coalesce(json_object_agg(c.oid::regclass, json_build_object(
     'partition', (SELECT json_build_array(inhparent::regclass, pg_get_expr(c.relpartbound, c.oid))
@@ -72,109 +76,114 @@ fn question() -> String {
                   FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
                  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND NOT c.relispartition),
     'security', json_build_array(c.relrowsecurity, c.relforcerowsecurity),
-    'parts', (SELECT coalesce(json_agg(json_build_array(name, statement)), '[]') FROM ({PARTS}) p))), '{{}}') {OWN}),
+    'parts', (SELECT coalesce(json_agg(json_build_array(name, statement)), '[]') FROM ({PARTS}) p))), '{{}}') {FROM_USER_TABLES}),
 'enums', (SELECT coalesce(json_object_agg(t.oid::regtype, ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder)), '{{}}')
-    FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.typtype = 'e' AND {OWN_SCHEMA}
+    FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.typtype = 'e' AND {IS_USER_SCHEMA}
      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_type'::regclass AND objid = t.oid AND deptype = 'e')),
 'sequences', (SELECT coalesce(json_object_agg(c.oid::regclass, json_build_array(
         format('AS %s INCREMENT %s MINVALUE %s MAXVALUE %s START %s CACHE %s%s', seqtypid::regtype, seqincrement, seqmin, seqmax, seqstart,
                seqcache, CASE WHEN seqcycle THEN ' CYCLE' END), o.refobjid::regclass)), '{{}}')
     FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
     LEFT JOIN pg_depend o ON o.classid = 'pg_class'::regclass AND o.objid = c.oid AND o.refclassid = o.classid
-   WHERE o.deptype IS DISTINCT FROM 'i' AND {OWN_SCHEMA} AND {NOT_OF_EXTENSIONS}));"
+   WHERE o.deptype IS DISTINCT FROM 'i' AND {IS_USER_SCHEMA} AND {NOT_IN_EXTENSION}));"
     )
 }
 
-/// Newer versions quote more names, such as `json`.
-fn is_same(one: &str, other: &str) -> bool {
-    one.chars().filter(|c| *c != '"').eq(other.chars().filter(|c| *c != '"'))
+/// Compares two texts without their quotes, as newer versions quote more names, such as `json`.
+fn is_same(text: &str, other: &str) -> bool {
+    text.chars().filter(|c| *c != '"').eq(other.chars().filter(|c| *c != '"'))
 }
 
-fn find<'a, T>(all: &'a BTreeMap<String, T>, name: &str) -> Option<&'a T> {
-    all.get(name)
-        .or_else(|| all.iter().find(|(other, _)| is_same(name, other)).map(|(_, found)| found))
+fn find<'a, T>(by_name: &'a BTreeMap<String, T>, name: &str) -> Option<&'a T> {
+    by_name
+        .get(name)
+        .or_else(|| by_name.iter().find(|(other, _)| is_same(name, other)).map(|(_, found)| found))
 }
 
-fn changes(theirs: &Definitions, ours: &Definitions) -> Vec<String> {
-    let mut all: Vec<String> = theirs
+fn changes(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
+    let mut statements: Vec<String> = in_source
         .enums
         .iter()
-        .flat_map(|(name, values)| enum_changes(name, values, find(&ours.enums, name)))
+        .flat_map(|(name, values)| enum_changes(name, values, find(&in_cluster.enums, name)))
         .collect();
     for (name, (options, table)) in
-        theirs.sequences.iter().filter(|(name, _)| find(&ours.sequences, name).is_none())
+        in_source.sequences.iter().filter(|(name, _)| find(&in_cluster.sequences, name).is_none())
     {
-        all.extend(
+        statements.extend(
             table
                 .as_ref()
-                .is_none_or(|table| find(&ours.tables, table).is_some())
+                .is_none_or(|table| find(&in_cluster.tables, table).is_some())
                 .then(|| format!("CREATE SEQUENCE {name} {options};")),
         );
     }
-    all.extend(
-        ours.tables
+    statements.extend(
+        in_cluster
+            .tables
             .keys()
-            .filter(|name| find(&theirs.tables, name).is_none())
+            .filter(|name| find(&in_source.tables, name).is_none())
             .map(|name| format!("DROP TABLE {name};")),
     );
-    let place = |table: &Table| {
+    let partitioning = |table: &Table| {
         table
             .partition
             .as_ref()
             .map(|(parent, bounds)| format!("{parent} {bounds}"))
             .unwrap_or_default()
     };
-    for (name, table) in &theirs.tables {
-        match (find(&ours.tables, name), &table.partition) {
-            (None, Some((parent, bounds))) => all.push(format!("CREATE TABLE {name} PARTITION OF {parent} {bounds};")),
-            (None, None) => all.push(format!("/* what `pg_dump --schema-only --no-owner --no-privileges --table={name}` prints */")),
-            (Some(here), partition) if !is_same(&place(here), &place(table)) => {
-                all.extend(here.partition.iter().map(|(parent, _)| format!("ALTER TABLE {parent} DETACH PARTITION {name};")));
-                all.extend(partition.iter().map(|(parent, bounds)| format!("ALTER TABLE {parent} ATTACH PARTITION {name} {bounds};")));
+    for (name, table) in &in_source.tables {
+        match (find(&in_cluster.tables, name), &table.partition) {
+            (None, Some((parent, bounds))) => statements.push(format!("CREATE TABLE {name} PARTITION OF {parent} {bounds};")),
+            (None, None) => statements.push(format!("/* what `pg_dump --schema-only --no-owner --no-privileges --table={name}` prints */")),
+            (Some(copy), partition) if !is_same(&partitioning(copy), &partitioning(table)) => {
+                statements.extend(copy.partition.iter().map(|(parent, _)| format!("ALTER TABLE {parent} DETACH PARTITION {name};")));
+                statements.extend(partition.iter().map(|(parent, bounds)| format!("ALTER TABLE {parent} ATTACH PARTITION {name} {bounds};")));
             }
-            (Some(here), _) => all.extend(table_changes(name, table, here)),
+            (Some(copy), _) => statements.extend(table_changes(name, table, copy)),
         }
     }
-    all
+    statements
 }
 
-fn enum_changes(name: &str, theirs: &[String], ours: Option<&Vec<String>>) -> Vec<String> {
-    let list = || theirs.iter().map(|value| literal(value)).collect::<Vec<_>>().join(", ");
-    let Some(ours) = ours else { return vec![format!("CREATE TYPE {name} AS ENUM ({});", list())] };
-    if !theirs.iter().filter(|value| ours.contains(value)).eq(ours) {
+fn enum_changes(name: &str, in_source: &[String], in_cluster: Option<&Vec<String>>) -> Vec<String> {
+    let list = || in_source.iter().map(|value| literal(value)).collect::<Vec<_>>().join(", ");
+    let Some(in_cluster) = in_cluster else {
+        return vec![format!("CREATE TYPE {name} AS ENUM ({});", list())];
+    };
+    if !in_source.iter().filter(|value| in_cluster.contains(value)).eq(in_cluster) {
         return vec![format!(
             "/* ALTER TYPE {name} RENAME VALUE, until it has the values {} */",
             list().replace("*/", "* /")
         )];
     }
-    let add = |(place, value): (usize, &String)| {
-        let next = theirs[place..]
+    let add = |(index, value): (usize, &String)| {
+        let next = in_source[index..]
             .iter()
-            .find(|later| ours.contains(later))
+            .find(|later| in_cluster.contains(later))
             .map(|later| format!(" BEFORE {}", literal(later)));
         format!("ALTER TYPE {name} ADD VALUE {}{};", literal(value), next.unwrap_or_default())
     };
-    theirs.iter().enumerate().filter(|(_, value)| !ours.contains(value)).map(add).collect()
+    in_source.iter().enumerate().filter(|(_, value)| !in_cluster.contains(value)).map(add).collect()
 }
 
-/// A constraint that only the cluster has could refuse the source's rows.
-fn table_changes(name: &str, table: &Table, here: &Table) -> Vec<String> {
+/// Returns the statements that alter one table. A constraint that only the cluster has is dropped,
+/// as it could refuse the source's rows.
+fn table_changes(name: &str, table: &Table, copy: &Table) -> Vec<String> {
     let is_constraint = |statement: &Option<String>| {
         statement.as_ref().is_some_and(|statement| statement.starts_with("ALTER TABLE"))
     };
-    let dropped = here
+    let dropped = copy
         .parts
         .iter()
         .filter(|old| is_constraint(&old.1) && table.parts.iter().all(|new| new.0 != old.0));
-    let mut all: Vec<String> = dropped
+    let mut statements: Vec<String> = dropped
         .map(|old| format!("ALTER TABLE {name} DROP CONSTRAINT {};", ident(&old.0)))
         .collect();
-    let gone =
-        here.columns.iter().filter(|old| table.columns.iter().all(|new| !is_same(&new.0, &old.0)));
-    all.extend(gone.map(|old| format!("ALTER TABLE {name} DROP {};", old.0)));
+    let removed =
+        copy.columns.iter().filter(|old| table.columns.iter().all(|new| !is_same(&new.0, &old.0)));
+    statements.extend(removed.map(|old| format!("ALTER TABLE {name} DROP {};", old.0)));
     let is_required = |rest: &str| rest.ends_with(" NOT NULL");
-    all.extend(table.columns.iter().filter_map(|new| {
-        match here.columns.iter().find(|old| is_same(&old.0, &new.0)) {
+    statements.extend(table.columns.iter().filter_map(|new| {
+        match copy.columns.iter().find(|old| is_same(&old.0, &new.0)) {
             None => Some(format!("ALTER TABLE {name} ADD {} {}{};", new.0, new.1, new.2)),
             Some(old) if !is_same(&old.1, &new.1) => {
                 Some(format!("ALTER TABLE {name} ALTER {} TYPE {};", new.0, new.1))
@@ -188,22 +197,22 @@ fn table_changes(name: &str, table: &Table, here: &Table) -> Vec<String> {
             Some(_) => None,
         }
     }));
-    for (theirs, ours, [off, on]) in [
-        (table.security.0, here.security.0, ["DISABLE", "ENABLE"]),
-        (table.security.1, here.security.1, ["NO FORCE", "FORCE"]),
+    for (in_source, in_cluster, [off, on]) in [
+        (table.security.0, copy.security.0, ["DISABLE", "ENABLE"]),
+        (table.security.1, copy.security.1, ["NO FORCE", "FORCE"]),
     ] {
-        all.extend((theirs != ours).then(|| {
-            format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if theirs { on } else { off })
+        statements.extend((in_source != in_cluster).then(|| {
+            format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if in_source { on } else { off })
         }));
     }
-    all.extend(
+    statements.extend(
         table
             .parts
             .iter()
-            .filter(|new| here.parts.iter().all(|old| old.0 != new.0))
+            .filter(|new| copy.parts.iter().all(|old| old.0 != new.0))
             .filter_map(|new| new.1.clone()),
     );
-    all
+    statements
 }
 
 #[cfg(test)]
@@ -216,15 +225,15 @@ mod tests {
         let tables = |all: serde_json::Value| {
             serde_json::from_value::<Definitions>(json!({ "tables": all })).unwrap()
         };
-        let ours = tables(
+        let in_cluster = tables(
             json!({ "a": { "columns": [["id", "integer", ""], ["old", "text", ""]], "parts": [["k", null]] }, "gone": { "columns": [] } }),
         );
-        let theirs = tables(json!({
+        let in_source = tables(json!({
             "a": { "columns": [["id", "bigint", ""], ["n", "integer", " DEFAULT 7"]], "parts": [["k", "K;"], ["l", "L;"], ["m", null]] },
             "a_1": { "partition": ["a", "DEFAULT"], "columns": [] },
             "b": { "columns": [] },
         }));
-        assert_eq!(changes(&ours, &ours), [""; 0]);
+        assert_eq!(changes(&in_cluster, &in_cluster), [""; 0]);
         let wanted = [
             "DROP TABLE gone;",
             "ALTER TABLE a DROP old;",
@@ -234,13 +243,15 @@ mod tests {
             "CREATE TABLE a_1 PARTITION OF a DEFAULT;",
             "/* what `pg_dump --schema-only --no-owner --no-privileges --table=b` prints */",
         ];
-        assert_eq!(changes(&theirs, &ours), wanted);
+        assert_eq!(changes(&in_source, &in_cluster), wanted);
     }
 
     #[test]
     fn values_of_an_enum_keep_their_order() {
         let values = |letters: &str| letters.chars().map(String::from).collect::<Vec<_>>();
-        let changes = |theirs, ours| enum_changes("e", &values(theirs), Some(&values(ours)));
+        let changes = |in_source, in_cluster| {
+            enum_changes("e", &values(in_source), Some(&values(in_cluster)))
+        };
         assert_eq!(changes("ab", "ab"), [""; 0]);
         assert_eq!(
             changes("abc", "b"),

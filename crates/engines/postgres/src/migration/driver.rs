@@ -2,12 +2,14 @@
 
 use super::{
     OriginalSource, catalogue,
-    check::{self, MAY_END},
+    check::{self, MAY_TERMINATE},
     content::{self, Comparison},
     copy,
-    cutover::{self, CutoverMark, END_SESSIONS, ENDED, WRITTEN, refuse_strangers},
+    cutover::{
+        self, CutoverMark, SETTLE_SECONDS, TERMINATE_SESSIONS, WRITTEN_ROWS, check_writers_sql,
+    },
     dump, live,
-    login::{self, Login, ask},
+    login::{self, Login, query_text},
     policies,
     psql_session::PsqlSession,
     publication, settings,
@@ -40,17 +42,18 @@ impl Migrator for Postgres {
         check::check(node, source).await
     }
 
-    /// Sessions are ended twice: one that was logging in may have read the setting of before.
+    /// Sessions are terminated twice, as one that was logging in may have read the old setting.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         let database = ident(&source.database);
-        let refuse = refuse_strangers();
-        let end = format!("{END_SESSIONS}{MAY_END};");
+        let check_writers = check_writers_sql();
+        let terminate = format!("{TERMINATE_SESSIONS}{MAY_TERMINATE};");
         let statements = format!(
-            "{refuse}\nALTER DATABASE {database} SET default_transaction_read_only = on;\n{end}\nSELECT pg_sleep(0.2);\n{end}\n\
-             SELECT pg_sleep({ENDED});\n{WRITTEN}"
+            "{check_writers}\nALTER DATABASE {database} SET default_transaction_read_only = on;\n{terminate}\nSELECT pg_sleep(0.2);\n{terminate}\n\
+             SELECT pg_sleep({SETTLE_SECONDS});\n{WRITTEN_ROWS}"
         );
-        let answer = ask(node, login::source(node, source).await?, SOURCE, &statements).await?;
-        Ok(answer.lines().last().unwrap_or_default().to_string())
+        let result =
+            query_text(node, login::source(node, source).await?, SOURCE, &statements).await?;
+        Ok(result.lines().last().unwrap_or_default().to_string())
     }
 
     async fn copy(
@@ -72,16 +75,16 @@ impl Migrator for Postgres {
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        let arrived = dump::count(node).await?;
-        settings::keep(node).await?;
-        Ok(arrived)
+        let migrated = dump::count(node).await?;
+        settings::commit(node).await?;
+        Ok(migrated)
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
-        // Of a migration that was given up.
-        copy::SchemaDump::of(node).remove().await?;
-        check::empty(node).await?;
-        settings::keep(node).await
+        // An abandoned migration may have left these files.
+        copy::SchemaDump::for_node(node).remove().await?;
+        check::clear_target(node).await?;
+        settings::commit(node).await
     }
 
     fn live(&self) -> Option<&dyn LiveMigration> {
@@ -97,12 +100,12 @@ impl Migrator for Postgres {
     ) -> Result<MigratedData> {
         let from = login::source(node, source).await?;
         let mark = CutoverMark::read(mark);
-        policies::bypass(node, true).await?;
+        policies::set_bypass_rls(node, true).await?;
         let compared = compare(node, &from, &mark, quickly).await;
-        policies::bypass(node, false).await?;
-        let arrived = compared?;
-        settings::keep(node).await?;
-        Ok(arrived)
+        policies::set_bypass_rls(node, false).await?;
+        let migrated = compared?;
+        settings::commit(node).await?;
+        Ok(migrated)
     }
 }
 
@@ -114,17 +117,17 @@ impl AllowSourceWrites for Postgres {
         source: &SourceDatabase,
         before: Option<&str>,
     ) -> Result<()> {
-        let by_hand = self.allow_writes_command(node, source, before);
+        let command = self.allow_writes_command(node, source, before);
         let before = OriginalSource::read(before);
         let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
         allowed.map_err(|e| {
             e.context(format!(
-                "the source may still be read-only; to allow writes there, run: {by_hand}"
+                "the source may still be read-only; to allow writes there, run: {command}"
             ))
         })
     }
 
-    /// For a session that may itself be read-only.
+    /// The command also works in a session that is itself read-only.
     fn allow_writes_command(
         &self,
         _node: &Node,
@@ -133,7 +136,7 @@ impl AllowSourceWrites for Postgres {
     ) -> String {
         format!(
             "BEGIN READ WRITE; {}; COMMIT;",
-            writable(source, OriginalSource::read(before).read_only.as_deref())
+            restore_setting_sql(source, OriginalSource::read(before).read_only.as_deref())
         )
     }
 }
@@ -144,32 +147,38 @@ async fn compare(
     mark: &CutoverMark,
     quickly: bool,
 ) -> Result<MigratedData> {
-    let mut both = Comparison::open(node, from).await?;
-    both.tables(&if quickly { content::among(&mark.unverified) } else { "true".into() }).await?;
-    both.large_objects_and_sequences().await?;
-    if both.sides.source.ask(WRITTEN).await? != mark.written {
+    let mut comparison = Comparison::open(node, from).await?;
+    comparison
+        .compare_tables(&if quickly { content::is_among(&mark.unverified) } else { "true".into() })
+        .await?;
+    comparison.compare_large_objects_and_sequences().await?;
+    if comparison.sides.source.query_text(WRITTEN_ROWS).await? != mark.written {
         return Err(source_changed());
     }
-    let mut arrived = both.result()?;
-    arrived
-        .notes
-        .extend(catalogue::notes(node, &mut both.sides, !(quickly && mark.is_as_verified)).await?);
-    Ok(arrived)
+    let mut migrated = comparison.result()?;
+    migrated.notes.extend(
+        catalogue::notes(node, &mut comparison.sides, !(quickly && mark.is_as_verified)).await?,
+    );
+    Ok(migrated)
 }
 
-/// Sessions are ended only where they may be read-only: a cutover can fail before it has changed
-/// anything. They are ended before the commit too, as a repeated call finds nothing to do.
+/// Restores the source's setting, and terminates the sessions that may be read-only. That is
+/// skipped if the setting is unchanged, as a cutover can fail before it has changed anything.
+/// Sessions are also terminated before the commit, because a repeated call finds nothing to do.
 async fn allow_writes(node: &Node, source: &SourceDatabase, before: Option<&str>) -> Result<()> {
     const SETTING: &str =
         "SELECT substr(s, 31) FROM pg_db_role_setting k JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s
  WHERE d.datname = current_database() AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%';";
     let mut session = PsqlSession::open(node, login::source(node, source).await?, SOURCE).await?;
-    if session.ask(SETTING).await? == before.unwrap_or_default() {
+    if session.query_text(SETTING).await? == before.unwrap_or_default() {
         return Ok(());
     }
-    let end = format!("{END_SESSIONS}{MAY_END};");
+    let terminate = format!("{TERMINATE_SESSIONS}{MAY_TERMINATE};");
     session
-        .ask(&format!("BEGIN; {}; {end} COMMIT; {end}", writable(source, before)))
+        .query_text(&format!(
+            "BEGIN; {}; {terminate} COMMIT; {terminate}",
+            restore_setting_sql(source, before)
+        ))
         .await
         .map(drop)
 }
@@ -208,7 +217,7 @@ impl LiveMigration for Postgres {
         name: &str,
         verified: &str,
     ) -> Result<String> {
-        serde_json::to_string(&cutover::hand_over(node, source, name, verified).await?)
+        serde_json::to_string(&cutover::cut_over(node, source, name, verified).await?)
             .map_err(Error::internal)
     }
 
@@ -233,7 +242,7 @@ impl LiveMigration for Postgres {
     }
 }
 
-fn writable(source: &SourceDatabase, before: Option<&str>) -> String {
+fn restore_setting_sql(source: &SourceDatabase, before: Option<&str>) -> String {
     let database = ident(&source.database);
     match before {
         Some(value) => format!(

@@ -1,7 +1,7 @@
-//! Loading a dump: a script, or an archive of `pg_dump`, of which `pg_restore` makes a script
-//! without connecting to anything.
+//! Loads a dump: an SQL script, or an archive of `pg_dump`, which `pg_restore` converts to a script
+//! without connecting to any server.
 
-use super::{OWN, check, copy, login, pipe::ended, policies, script};
+use super::{FROM_USER_TABLES, check, copy, login, pipe::check_exit, policies, script};
 use crate::{
     cells::Cells,
     connect::sql,
@@ -25,27 +25,27 @@ use std::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
-    /// Of `pg_dump -Fc` or `-Ft`.
+    /// The output of `pg_dump -Fc` or `-Ft`.
     Archive,
     Script,
 }
 
-fn format(dump: &DumpFile) -> Result<Format> {
+fn detect_format(dump: &DumpFile) -> Result<Format> {
     let head = &dump.head[..];
     let is_archive = head.starts_with(b"PGDMP") || head.get(257..262) == Some(b"ustar".as_slice());
-    let is_of_mysql = ["-- MySQL dump", "-- MariaDB dump", "/*M!", "-- phpMyAdmin"]
+    let is_mysql = ["-- MySQL dump", "-- MariaDB dump", "/*M!", "-- phpMyAdmin"]
         .iter()
         .any(|start| head.starts_with(start.as_bytes()));
-    let why = match is_archive {
+    let reason = match is_archive {
         true if dump.encoding != Encoding::Unmarked => {
             "the archive was saved as text, as PowerShell does, which destroys it; create it again with pg_dump --file"
         }
-        // The tool that reads it needs it unpacked.
+        // `pg_restore` cannot read a compressed file.
         true if dump.is_packed => {
             "the file is a compressed archive of pg_dump; unpack it with gunzip first"
         }
         true => return Ok(Format::Archive),
-        false if is_of_mysql => {
+        false if is_mysql => {
             "the dump is of MySQL or MariaDB; load it into a cluster of that engine"
         }
         false if head.contains(&0) => {
@@ -56,7 +56,7 @@ fn format(dump: &DumpFile) -> Result<Format> {
         }
         false => return Ok(Format::Script),
     };
-    Err(Error::invalid("file", why))
+    Err(Error::invalid("file", reason))
 }
 
 pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Result<Vec<String>> {
@@ -64,30 +64,30 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
     let dump = tokio::task::spawn_blocking(move || DumpFile::open(&owned, "pg_dump --file"))
         .await
         .map_err(Error::internal)??;
-    let format = format(&dump)?;
+    let format = detect_format(&dump)?;
     let loading = async {
-        check::empty(node).await?;
-        // Dumps are written for a user who may turn triggers off and from whom no policy hides
-        // rows. After a load that is cancelled, `check::empty` takes the latter back.
+        check::clear_target(node).await?;
+        // Dumps are written for a user who may disable triggers and from whom no policy hides rows.
+        // After a cancelled load, `check::clear_target` revokes the latter right.
         monitoring::repair(node).await?;
-        policies::bypass(node, true).await?;
+        policies::set_bypass_rls(node, true).await?;
         let loaded = match format {
             Format::Archive => load_archive(node, path, dump).await,
             Format::Script => script::load(node, dump, false).await,
         };
-        let returned = policies::bypass(node, false).await;
+        let revoked = policies::set_bypass_rls(node, false).await;
         let notes = loaded?;
-        returned?;
+        revoked?;
         copy::analyze(node).await?;
         Ok(notes)
     };
-    copy::told(node, progress, "loading the dump", loading).await
+    copy::with_progress(node, progress, "loading the dump", loading).await
 }
 
-/// The tool gets the open file, as its user may not read where the dump lies. With `--create` it
-/// prints the settings of the database.
+/// Loads an archive. `pg_restore` gets the open file, as its user may not be allowed to read the
+/// dump's directory. With `--create`, it also prints the settings of the database.
 async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<String>> {
-    const WAY_OUT: &str = "the archive is not complete, or a newer pg_dump wrote it: create it again with pg_dump --format=custom --file, \
+    const HINT: &str = "the archive is not complete, or a newer pg_dump wrote it: create it again with pg_dump --format=custom --file, \
         and load it into a cluster of at least that version, or create a plain dump";
     let (printed, output) = io::pipe()?;
     let streams = ToolStreams {
@@ -102,33 +102,36 @@ async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<St
         script::load(node, DumpFile { content: Box::new(BufReader::new(printed)), ..dump }, true);
     let (printed, loaded) = tokio::join!(printing, loading);
     let printed = printed?;
-    // Where a statement fails, the tool fails at its next write and has nothing more to say.
+    // If a statement fails, `pg_restore` fails at its next write, and its error adds nothing.
     if loaded.is_ok() || printed.status > 0 && !printed.stderr.contains("Broken pipe") {
-        ended("pg_restore", &printed).map_err(|e| e.with_hint(WAY_OUT))?;
+        check_exit("pg_restore", &printed).map_err(|e| e.with_hint(HINT))?;
     }
     loaded
 }
 
-/// As the cluster's user: planning a query can run functions of the dump.
+/// Counts the tables and rows as the cluster's user, because planning a query can run functions of
+/// the dump.
 pub(super) async fn count(node: &Node) -> Result<MigratedData> {
-    const DOING: &str = "counting the rows";
-    let tables = format!("SELECT format('%I.%I', n.nspname, c.relname) {OWN} AND c.relkind = 'r'");
+    const ACTION: &str = "counting the rows";
+    let tables = format!(
+        "SELECT format('%I.%I', n.nspname, c.relname) {FROM_USER_TABLES} AND c.relkind = 'r'"
+    );
     let counting = async {
         let client = login::target_client(node).await?;
         let mut rows = 0;
-        let tables = client.query(&tables, &[]).await.map_err(sql(DOING))?;
+        let tables = client.query(&tables, &[]).await.map_err(sql(ACTION))?;
         for table in &tables {
             let count = format!("SELECT pg_catalog.count(*) FROM ONLY {}", table.cell::<&str>(0)?);
             rows += client
                 .query_one_scalar::<i64, _>(&count, &[])
                 .await
-                .map_err(sql(DOING))?
+                .map_err(sql(ACTION))?
                 .unsigned_abs();
         }
         Ok(MigratedData { tables: tables.len() as u64, rows: Some(rows), notes: vec![] })
     };
-    policies::bypass(node, true).await?;
+    policies::set_bypass_rls(node, true).await?;
     let counted = counting.await;
-    policies::bypass(node, false).await?;
+    policies::set_bypass_rls(node, false).await?;
     counted
 }

@@ -1,11 +1,11 @@
-//! TimescaleDB's hypertables. Their chunks and the extension's catalogue are not copied, which
-//! would need a superuser and the same version on both sides. Each arrives as an empty table,
-//! becomes a hypertable, and takes its rows like new ones.
+//! Migrates TimescaleDB's hypertables. Their chunks and the extension's catalogue are not copied,
+//! which would need a superuser and the same version on both sides. Each arrives as an empty table,
+//! is converted to a hypertable, and then gets its rows.
 
 use super::{
     checksum::{COLUMNS, Columns, SETTINGS},
-    content::{Name, displayed, quoted},
-    login::{self, CLUSTER, FIRST, Login, ask, psql, read},
+    content::{QualifiedName, displayed, quoted},
+    login::{self, CLUSTER, Login, SESSION_SETUP, psql, query_json, query_text},
     pipe::pipe,
     unreplicated,
 };
@@ -21,47 +21,48 @@ use serde::Deserialize;
 const EXTENSION: &str = "timescaledb";
 pub(super) const CHUNK_SCHEMA: &str = "_timescaledb_internal";
 
-/// What the source has made with the extension.
+/// The objects that the source has created with TimescaleDB.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Hypertables {
     tables: Vec<Hypertable>,
-    aggregates: Vec<Name>,
-    /// Such as retention policies.
+    aggregates: Vec<QualifiedName>,
+    /// The scheduled jobs, such as retention policies.
     jobs: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
 struct Hypertable {
-    name: Name,
+    name: QualifiedName,
     columns: Columns,
     chunk_schema: String,
     is_compressed: bool,
-    /// By a foreign key.
+    /// Whether a foreign key refers to the table.
     is_referenced: bool,
-    /// The first is that of time.
+    /// The dimensions, of which the first is time.
     dimensions: Vec<Dimension>,
 }
 
 #[derive(Debug, Deserialize)]
 struct Dimension {
     column: String,
-    /// In microseconds, unless the column is an integer.
+    /// The chunk interval, in microseconds unless the column is an integer.
     interval: Option<i64>,
     slices: Option<i32>,
-    /// Unless it is the extension's own.
-    function: Option<Name>,
-    now: Option<Name>,
+    /// The partitioning function, unless it is the extension's own.
+    function: Option<QualifiedName>,
+    /// The function that returns the current time for an integer column.
+    now: Option<QualifiedName>,
 }
 
 impl Hypertables {
-    pub async fn of(node: &Node, from: &Login) -> Result<Hypertables> {
+    pub async fn from_source(node: &Node, from: &Login) -> Result<Hypertables> {
         let has_extension = format!(
             "SELECT to_json(EXISTS (SELECT FROM pg_extension WHERE extname = '{EXTENSION}'));"
         );
-        if !read::<bool>(node, from.clone(), SOURCE, &has_extension).await? {
+        if !query_json::<bool>(node, from.clone(), SOURCE, &has_extension).await? {
             return Ok(Hypertables::default());
         }
-        let question = format!(
+        let query = format!(
             "SELECT json_build_object(
     'tables', (SELECT coalesce(json_agg(json_build_object(
         'name', json_build_array(h.schema_name, h.table_name), 'columns', {COLUMNS},
@@ -77,18 +78,18 @@ impl Hypertables {
     'aggregates', (SELECT coalesce(json_agg(json_build_array(view_schema, view_name)), '[]') FROM timescaledb_information.continuous_aggregates),
     'jobs', (SELECT coalesce(json_agg(concat_ws(' on ', proc_name, hypertable_name)), '[]') FROM timescaledb_information.jobs WHERE job_id >= 1000));"
         );
-        read(node, from.clone(), SOURCE, &question).await
+        query_json(node, from.clone(), SOURCE, &query).await
     }
 
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty()
     }
 
-    fn names(&self, which: impl Fn(&Hypertable) -> bool) -> Option<String> {
+    fn names_where(&self, is_selected: impl Fn(&Hypertable) -> bool) -> Option<String> {
         let names: Vec<String> = self
             .tables
             .iter()
-            .filter(|table| which(table))
+            .filter(|table| is_selected(table))
             .take(10)
             .map(|table| displayed(&table.name))
             .collect();
@@ -97,11 +98,14 @@ impl Hypertables {
 
     pub fn checks(&self, node: &Node) -> Vec<MigrationCheck> {
         const NAME: &str = "hypertables";
-        let Some(all) = self.names(|_| true) else { return vec![] };
+        let Some(all_names) = self.names_where(|_| true) else { return vec![] };
         let stop = |found: String, fix: &str| vec![MigrationCheck::stop(NAME, found, fix)];
         if edition::for_node(node).is_none_or(|edition| edition.extension != EXTENSION) {
             let fix = "migrate into a TimescaleDB cluster: mainstay cluster create NAME --engine timescaledb";
-            return stop(format!("the source has hypertables, which need TimescaleDB: {all}"), fix);
+            return stop(
+                format!("the source has hypertables, which need TimescaleDB: {all_names}"),
+                fix,
+            );
         }
         if !self.aggregates.is_empty() {
             let names: Vec<String> = self.aggregates.iter().take(10).map(displayed).collect();
@@ -111,7 +115,7 @@ impl Hypertables {
                 fix,
             );
         }
-        if let Some(names) = self.names(|table| table.chunk_schema != CHUNK_SCHEMA) {
+        if let Some(names) = self.names_where(|table| table.chunk_schema != CHUNK_SCHEMA) {
             let fix = "at the source, move their rows to hypertables that are created without associated_schema_name";
             return stop(
                 format!(
@@ -120,7 +124,7 @@ impl Hypertables {
                 fix,
             );
         }
-        if let Some(names) = self.names(|table| table.is_referenced) {
+        if let Some(names) = self.names_where(|table| table.is_referenced) {
             let fix = "drop these foreign keys at the source, and add them in the cluster after the migration";
             return stop(
                 format!("foreign keys that refer to hypertables cannot be copied: {names}"),
@@ -130,7 +134,7 @@ impl Hypertables {
         let fix = "leave disk space for all rows without compression, and schedule the work of jobs elsewhere";
         let copied = MigrationCheck::ok(
             NAME,
-            format!("created in the cluster with the same dimensions: {all}"),
+            format!("created in the cluster with the same dimensions: {all_names}"),
         );
         std::iter::once(copied)
             .chain(
@@ -139,10 +143,10 @@ impl Hypertables {
             .collect()
     }
 
-    /// One sentence each.
+    /// Returns a note for each feature that is not copied.
     pub fn left_out(&self) -> Vec<String> {
         let compressed = self
-            .names(|table| table.is_compressed)
+            .names_where(|table| table.is_compressed)
             .map(|names| format!("not copied: compression of hypertables ({names})"));
         compressed
             .into_iter()
@@ -154,21 +158,21 @@ impl Hypertables {
             .collect()
     }
 
-    /// After indexes and constraints: `pg_dump` adds those with `ALTER TABLE ONLY`, which a
-    /// hypertable refuses.
+    /// Converts the tables and copies their rows. This runs after indexes and constraints were
+    /// restored: `pg_dump` adds those with `ALTER TABLE ONLY`, which a hypertable refuses.
     pub async fn copy(&self, node: &Node, from: &Login) -> Result<()> {
         for table in &self.tables {
-            ask(node, login::target(node), CLUSTER, &table.statements()).await?;
+            query_text(node, login::target(node), CLUSTER, &table.statements()).await?;
             let name = quoted(&table.name);
             let columns =
                 table.columns.written.iter().map(|c| ident(c)).collect::<Vec<_>>().join(", ");
             let copy = |login, statement: String| {
-                psql(login, &["-c", FIRST, "-c", SETTINGS, "-c", &statement])
+                psql(login, &["-c", SESSION_SETUP, "-c", SETTINGS, "-c", &statement])
             };
             let reading =
                 copy(from.clone(), format!("COPY (SELECT {columns} FROM {name}) TO STDOUT"));
             let writing = copy(
-                unreplicated::as_replica(node).await?,
+                unreplicated::replica_login(node).await?,
                 format!("COPY {name} ({columns}) FROM STDIN"),
             );
             pipe(node, reading, writing).await.map_err(|e| {
@@ -180,10 +184,11 @@ impl Hypertables {
 }
 
 impl Hypertable {
-    /// A new cluster has the extension in the schema `public`.
+    /// Returns the statements that make the table a hypertable. A new cluster has the extension in
+    /// the schema `public`.
     fn statements(&self) -> String {
         let table = literal(&quoted(&self.name));
-        let one = |(number, dimension): (usize, &Dimension)| {
+        let add_dimension = |(number, dimension): (usize, &Dimension)| {
             let (call, function) = match number {
                 0 => {
                     ("create_hypertable", "create_default_indexes => false, time_partitioning_func")
@@ -194,7 +199,7 @@ impl Hypertable {
                 Some(interval) => format!("chunk_time_interval => {interval}::bigint"),
                 None => format!("number_partitions => {}", dimension.slices.unwrap_or(1)),
             };
-            let by =
+            let function_name =
                 dimension.function.as_ref().map_or("NULL".into(), |name| literal(&quoted(name)));
             let now = dimension.now.iter().map(|name| {
                 format!(
@@ -203,10 +208,10 @@ impl Hypertable {
                 )
             });
             format!(
-                "SELECT public.{call}({table}, {}::name, {size}, {function} => {by});\n",
+                "SELECT public.{call}({table}, {}::name, {size}, {function} => {function_name});\n",
                 literal(&dimension.column)
             ) + &now.collect::<String>()
         };
-        self.dimensions.iter().enumerate().map(one).collect()
+        self.dimensions.iter().enumerate().map(add_dimension).collect()
     }
 }

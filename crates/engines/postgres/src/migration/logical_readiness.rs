@@ -2,25 +2,26 @@
 //! changed there first.
 
 use super::{
-    Keyless, OWN,
-    login::{Login, read},
+    FROM_USER_TABLES, KeylessTable,
+    login::{Login, query_json},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::migrating::SOURCE;
 use mainstay_model::migration::MigrationCheck;
 use serde::Deserialize;
 
-/// The oldest version whose changes are followed.
+/// The oldest major version from which changes can be replicated.
 const OLDEST_SOURCE: u32 = 13;
 /// More than this cannot be copied and compared within a pause of 2 s.
-pub(super) const MOST_PAUSED_BYTES: u64 = 16 << 20;
+pub(super) const MAX_PAUSED_BYTES: u64 = 16 << 20;
 
-/// Each costs some questions to the source, as much as two pages of rows.
+/// An expression for the weight of the large objects in bytes. Each costs some queries at the
+/// source, about as much as two pages of rows.
 pub(super) const LARGE_OBJECT_BYTES: &str = "(SELECT CASE count(*) WHEN 0 THEN 0 ELSE pg_table_size('pg_largeobject') + 16384 * count(*) END FROM pg_largeobject_metadata)";
 
-/// Whether the table `c` can be published as it is, and still take `UPDATE` and `DELETE`. A
-/// deferrable key is no replica identity, and from version 18 on an identity may have no generated
-/// column.
+/// A condition: whether the table `c` can be published as it is, and still accept `UPDATE` and
+/// `DELETE`. A deferrable key is no replica identity, and from version 18 on an identity may have
+/// no generated column.
 pub(super) const HAS_IDENTITY: &str = "(
     CASE c.relreplident WHEN 'f' THEN current_setting('server_version_num')::int < 180000
         OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped)
@@ -28,10 +29,10 @@ pub(super) const HAS_IDENTITY: &str = "(
         AND CASE c.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
         AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (indkey) AND attgenerated <> '')) END)";
 
-/// Whether a changed row can be found in the cluster with the identity `FULL`: by a key, or by
-/// comparing all of its values, which `json` and other types do not allow. Generated columns are
-/// not sent.
-const FOUND: &str = "
+/// A condition: whether a changed row can be found in the cluster with the identity `FULL`. That
+/// needs a key, or a comparison of all values, which `json` and other types do not allow. Generated
+/// columns are not sent.
+const CAN_FIND_ROWS: &str = "
     NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped
         AND (current_setting('server_version_num')::int >= 180000
              OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indisprimary OR indisreplident) AND attnum = ANY (indkey))))
@@ -43,23 +44,24 @@ const FOUND: &str = "
               AND (o.opcintype = t.oid OR o.opcintype IN (
                    SELECT casttarget FROM pg_cast WHERE castsource = t.oid AND castmethod = 'b' AND castcontext = 'i')))))";
 
-/// Whether the changes of the table `c` are in the log, and can be applied in the cluster.
-pub(super) fn followable() -> String {
+/// Returns a condition: whether the changes of the table `c` are in the WAL, and can be applied in
+/// the cluster.
+pub(super) fn is_replicable() -> String {
     format!(
-        "(c.relpersistence = 'p' AND c.relam = 2 AND pg_has_role(c.relowner, 'USAGE') AND (c.relreplident <> 'f' AND {HAS_IDENTITY} OR {FOUND}))"
+        "(c.relpersistence = 'p' AND c.relam = 2 AND pg_has_role(c.relowner, 'USAGE') AND (c.relreplident <> 'f' AND {HAS_IDENTITY} OR {CAN_FIND_ROWS}))"
     )
 }
 
-/// Defines `tables`, each with whether it is `followed`.
+/// Returns a `WITH` clause that defines `tables`, each with whether it is `followed`.
 fn with_tables() -> String {
     format!(
         "WITH tables AS (SELECT c.oid, n.nspname, c.relname, c.relreplident, c.relam, {} AS followed, {HAS_IDENTITY} AS has_identity
-    {OWN} AND c.relkind = 'r'), large_objects AS (SELECT {LARGE_OBJECT_BYTES} AS bytes)",
-        followable()
+    {FROM_USER_TABLES} AND c.relkind = 'r'), large_objects AS (SELECT {LARGE_OBJECT_BYTES} AS bytes)",
+        is_replicable()
     )
 }
 
-const QUESTION: &str = "
+const READINESS: &str = "
 SELECT json_build_object(
     'wal_level', current_setting('wal_level'),
     'replicates', EXISTS (SELECT FROM pg_roles r WHERE r.rolname = current_user AND (r.rolreplication OR r.rolsuper)
@@ -86,83 +88,87 @@ struct LogicalReadiness {
     replicates: bool,
     slots: i64,
     senders: i64,
-    /// What replication leaves out, and its size.
+    /// The objects that replication leaves out, which are copied while writes pause.
     paused: Vec<String>,
     paused_bytes: u64,
-    /// Those of them that followed tables have foreign keys to.
+    /// The tables in `paused` to which replicated tables have foreign keys.
     referenced: Vec<String>,
-    /// Tables that an extension stores in its own way, such as columnar ones: their changes are not
-    /// in the log as rows.
+    /// The tables with another access method, such as columnar ones, whose changes are not in the
+    /// WAL as rows.
     not_heap: Vec<String>,
     long_transactions: u64,
-    keyless: Vec<Keyless>,
+    keyless: Vec<KeylessTable>,
     #[serde(skip)]
     has_hypertables: bool,
 }
 
-/// The checks, whether it can be followed, and the tables whose replica identity has to change for
-/// that.
+/// Returns the checks, whether a live migration is possible, and the tables whose replica identity
+/// must change for it.
 pub(super) async fn check(
     node: &Node,
     from: Login,
     major: u32,
     has_hypertables: bool,
-) -> Result<(Vec<MigrationCheck>, bool, Vec<Keyless>)> {
-    let able: LogicalReadiness = match major < OLDEST_SOURCE {
+) -> Result<(Vec<MigrationCheck>, bool, Vec<KeylessTable>)> {
+    let readiness: LogicalReadiness = match major < OLDEST_SOURCE {
         true => LogicalReadiness::default(),
         false => LogicalReadiness {
             has_hypertables,
-            ..read(node, from, SOURCE, &(with_tables() + QUESTION)).await?
+            ..query_json(node, from, SOURCE, &(with_tables() + READINESS)).await?
         },
     };
-    let check = judge(&able, major);
+    let check = check_availability(&readiness, major);
     let is_live = check.fix.is_none();
-    let checks =
-        std::iter::once(check).chain(if is_live { delays(&able) } else { vec![] }).collect();
-    Ok((checks, is_live, able.keyless))
+    let checks = std::iter::once(check)
+        .chain(if is_live { delay_warnings(&readiness) } else { vec![] })
+        .collect();
+    Ok((checks, is_live, readiness.keyless))
 }
 
-fn judge(able: &LogicalReadiness, major: u32) -> MigrationCheck {
-    let (why, fix) = if major < OLDEST_SOURCE {
+/// Returns the check that says whether a live migration is possible, and if not, why.
+fn check_availability(readiness: &LogicalReadiness, major: u32) -> MigrationCheck {
+    let (reason, fix) = if major < OLDEST_SOURCE {
         (format!("PostgreSQL {major} is too old"), "upgrade the source to PostgreSQL 13 or later")
-    } else if able.has_hypertables {
+    } else if readiness.has_hypertables {
         ("it leaves out hypertables".into(), "accept the pause")
-    } else if able.wal_level != "logical" {
+    } else if readiness.wal_level != "logical" {
         let fix = "set wal_level = logical and restart the source; managed services have a setting for logical replication";
-        (format!("wal_level is {}", able.wal_level), fix)
-    } else if !able.replicates {
+        (format!("wal_level is {}", readiness.wal_level), fix)
+    } else if !readiness.replicates {
         (
             "the user may not replicate".into(),
             "run ALTER ROLE … REPLICATION, or GRANT rds_replication TO … on Amazon RDS",
         )
-    } else if able.slots < 4 || able.senders < 4 {
-        let free =
-            format!("{} replication slots and {} WAL senders are free", able.slots, able.senders);
+    } else if readiness.slots < 4 || readiness.senders < 4 {
+        let free = format!(
+            "{} replication slots and {} WAL senders are free",
+            readiness.slots, readiness.senders
+        );
         (free, "increase max_replication_slots and max_wal_senders, so that 4 of each are free")
-    } else if !able.referenced.is_empty() {
+    } else if !readiness.referenced.is_empty() {
         (
             format!(
                 "foreign keys refer to tables that it leaves out: {}",
-                able.referenced.join(", ")
+                readiness.referenced.join(", ")
             ),
-            REPLICATED,
+            REPLICATION_HINT,
         )
-    } else if !able.not_heap.is_empty() {
+    } else if !readiness.not_heap.is_empty() {
         (
             format!(
                 "it leaves out tables of another access method, such as columnar: {}",
-                able.not_heap.join(", ")
+                readiness.not_heap.join(", ")
             ),
             "accept the pause",
         )
-    } else if able.paused_bytes > MOST_PAUSED_BYTES {
+    } else if readiness.paused_bytes > MAX_PAUSED_BYTES {
         (
             format!(
                 "it leaves out more than {} MB: {}",
-                MOST_PAUSED_BYTES >> 20,
-                able.paused.join(", ")
+                MAX_PAUSED_BYTES >> 20,
+                readiness.paused.join(", ")
             ),
-            REPLICATED,
+            REPLICATION_HINT,
         )
     } else {
         let found = "available: applications can keep writing during the copy, and pause for about a second at the end";
@@ -170,27 +176,27 @@ fn judge(able: &LogicalReadiness, major: u32) -> MigrationCheck {
     };
     MigrationCheck::warning(
         "live replication",
-        format!("not available: {why}; writes have to stop during the copy"),
+        format!("not available: {reason}; writes have to stop during the copy"),
         fix,
     )
 }
 
-const REPLICATED: &str = "accept the longer pause; a logged table is replicated if the user owns it and it has a primary key";
+const REPLICATION_HINT: &str = "accept the longer pause; a logged table is replicated if the user owns it and it has a primary key";
 
-/// What makes a live migration take longer.
-fn delays(able: &LogicalReadiness) -> Vec<MigrationCheck> {
+/// Returns a warning for each thing that makes a live migration take longer.
+fn delay_warnings(readiness: &LogicalReadiness) -> Vec<MigrationCheck> {
     let mut checks = vec![];
-    if !able.paused.is_empty() {
+    if !readiness.paused.is_empty() {
         let found = format!(
             "{} MB are copied while writes pause: {}",
-            able.paused_bytes.div_ceil(1 << 20),
-            able.paused.join(", ")
+            readiness.paused_bytes.div_ceil(1 << 20),
+            readiness.paused.join(", ")
         );
-        checks.push(MigrationCheck::warning("not replicated", found, REPLICATED));
+        checks.push(MigrationCheck::warning("not replicated", found, REPLICATION_HINT));
     }
-    if !able.keyless.is_empty() {
+    if !readiness.keyless.is_empty() {
         let names: Vec<&str> =
-            able.keyless.iter().take(10).map(|table| table.name.as_str()).collect();
+            readiness.keyless.iter().take(10).map(|table| table.name.as_str()).collect();
         let found = format!(
             "updates and deletes are replicated slowly in tables without a primary key: {}",
             names.join(", ")
@@ -201,7 +207,7 @@ fn delays(able: &LogicalReadiness) -> Vec<MigrationCheck> {
             "add a primary key if such a table is large and its rows change",
         ));
     }
-    if able.long_transactions > 0 {
+    if readiness.long_transactions > 0 {
         let found = "the copy cannot begin until transactions end that have been open for more than a minute";
         checks.push(MigrationCheck::warning(
             "long transactions",
@@ -217,7 +223,7 @@ mod tests {
     use super::*;
     use mainstay_model::migration::MigrationCheckResult;
 
-    fn able() -> LogicalReadiness {
+    fn readiness() -> LogicalReadiness {
         LogicalReadiness {
             wal_level: "logical".into(),
             replicates: true,
@@ -232,40 +238,43 @@ mod tests {
         let paused = |paused_bytes| LogicalReadiness {
             paused: vec!["large objects".into()],
             paused_bytes,
-            ..able()
+            ..readiness()
         };
-        assert_eq!(judge(&paused(MOST_PAUSED_BYTES), 13).result, MigrationCheckResult::Ok);
-        assert!(delays(&able()).is_empty());
+        assert_eq!(
+            check_availability(&paused(MAX_PAUSED_BYTES), 13).result,
+            MigrationCheckResult::Ok
+        );
+        assert!(delay_warnings(&readiness()).is_empty());
         assert!(
-            delays(&paused(1))[0]
+            delay_warnings(&paused(1))[0]
                 .detail
                 .contains("1 MB are copied while writes pause: large objects")
         );
-        for (able, major, why) in [
-            (able(), 12, "too old"),
+        for (readiness, major, reason) in [
+            (readiness(), 12, "too old"),
             (
-                LogicalReadiness { wal_level: "replica".into(), ..able() },
+                LogicalReadiness { wal_level: "replica".into(), ..readiness() },
                 17,
                 "wal_level is replica",
             ),
-            (LogicalReadiness { replicates: false, ..able() }, 17, "may not replicate"),
-            (LogicalReadiness { slots: 3, ..able() }, 17, "3 replication slots"),
+            (LogicalReadiness { replicates: false, ..readiness() }, 17, "may not replicate"),
+            (LogicalReadiness { slots: 3, ..readiness() }, 17, "3 replication slots"),
             (
-                LogicalReadiness { referenced: vec!["public.countries".into()], ..able() },
+                LogicalReadiness { referenced: vec!["public.countries".into()], ..readiness() },
                 17,
                 "public.countries",
             ),
             (
-                LogicalReadiness { not_heap: vec!["public.visits".into()], ..able() },
+                LogicalReadiness { not_heap: vec!["public.visits".into()], ..readiness() },
                 17,
                 "columnar: public.visits",
             ),
-            (LogicalReadiness { has_hypertables: true, ..able() }, 17, "hypertables"),
-            (paused(MOST_PAUSED_BYTES + 1), 17, "large objects"),
+            (LogicalReadiness { has_hypertables: true, ..readiness() }, 17, "hypertables"),
+            (paused(MAX_PAUSED_BYTES + 1), 17, "large objects"),
         ] {
-            let check = judge(&able, major);
+            let check = check_availability(&readiness, major);
             assert!(check.result == MigrationCheckResult::Warning, "{check:?}");
-            assert!(check.detail.contains(why), "{check:?}");
+            assert!(check.detail.contains(reason), "{check:?}");
         }
     }
 }

@@ -9,19 +9,19 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, runtime::ToolOutput};
 use mainstay_engine_support::{
-    arg,
-    migrating::{PREFLIGHT_TIMEOUT, SOURCE, sanitize_server_message, trusted_certificates},
-    private_file, stderr_summary,
+    arg, last_words,
+    migrating::{SOURCE, WITHIN, said, trusted_certificates},
+    private_file,
 };
 use mainstay_model::{Error, ErrorCode, migration::SourceTls};
 use serde::de::DeserializeOwned;
 use std::{fmt::Display, time::Duration};
 use tokio_postgres::{Client, Config, NoTls};
 
-/// Variables of a tool's environment.
+/// The environment variables with which a tool connects.
 pub(super) type Login = Vec<(&'static str, String)>;
 
-/// What the target is called in errors.
+/// The name of the target in error messages.
 pub(super) const CLUSTER: &str = "the cluster";
 
 pub(super) async fn source(node: &Node, source: &SourceDatabase) -> Result<Login> {
@@ -42,16 +42,17 @@ pub(super) async fn source(node: &Node, source: &SourceDatabase) -> Result<Login
         ("PGCLIENTENCODING", "UTF8".into()),
         ("PGCONNECT_TIMEOUT", "5".into()),
         ("PGAPPNAME", "mainstay migration".into()),
-        // Those of the node are for its own version, and connection poolers refuse any.
+        // The node's default options are for its own version, and connection poolers refuse any.
         ("PGOPTIONS", String::new()),
     ];
     if source.tls == SourceTls::Verify {
-        login.push(("PGSSLROOTCERT", trusted(node, source.ca.as_deref()).await?));
+        login.push(("PGSSLROOTCERT", root_certificate_path(node, source.ca.as_deref()).await?));
     }
     Ok(login)
 }
 
-async fn trusted(node: &Node, ca: Option<&str>) -> Result<String> {
+/// Returns the path of the certificates with which the source is verified.
+async fn root_certificate_path(node: &Node, ca: Option<&str>) -> Result<String> {
     let Some(ca) = ca else {
         return Ok(trusted_certificates().into());
     };
@@ -60,7 +61,7 @@ async fn trusted(node: &Node, ca: Option<&str>) -> Result<String> {
     Ok(arg(&file))
 }
 
-/// The cluster's user in the cluster's database.
+/// Returns the login of the cluster's user to the cluster's database.
 pub(super) fn target(node: &Node) -> Login {
     let user = &node.plan.accounts.user;
     vec![
@@ -80,7 +81,7 @@ pub(super) fn database(node: &Node) -> &str {
     user.database.as_deref().unwrap_or(&user.user)
 }
 
-/// The same as [`target`] for statements that are sent from here.
+/// Connects with the same login as [`target`], for statements that Mainstay sends itself.
 pub(super) async fn target_client(node: &Node) -> Result<Client> {
     let user = &node.plan.accounts.user;
     let mut config = Config::new();
@@ -96,14 +97,15 @@ pub(super) async fn target_client(node: &Node) -> Result<Client> {
     config.options(session_options::for_tools(&node.installed.version));
     let (client, connection) =
         config.connect(NoTls).await.map_err(sql("logging in to the cluster"))?;
-    // How the connection ended is told to whoever waits for an answer on it.
+    // The connection's result is dropped, as each pending query reports the error itself.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
 
-/// A role may be read-only or limited in time by its own settings. Compiling a query of the
-/// catalogue takes longer than running it.
-pub(super) const FIRST: &str = "SET default_transaction_read_only = off;
+/// The first statements of each session. They override a role's own settings, which may make it
+/// read-only or limit its time. JIT is off, as compiling a catalogue query takes longer than
+/// running it.
+pub(super) const SESSION_SETUP: &str = "SET default_transaction_read_only = off;
 SET default_transaction_isolation = 'read committed';
 SET search_path = pg_catalog;
 SET statement_timeout = 0;
@@ -113,25 +115,26 @@ DO $$ BEGIN PERFORM set_config(name, '0', false) FROM unnest('{lock_timeout, idl
     transaction_timeout, jit, quote_all_identifiers}'::text[]) name WHERE current_setting(name, true) IS NOT NULL; END $$;
 ";
 
-/// Codes of errors are the same in every language.
-pub(super) fn psql(login: Login, more: &[&str]) -> Tool<'static> {
+/// Builds a `psql` call. Its errors are verbose, so that they have the SQLSTATE, which is the same
+/// in every language.
+pub(super) fn psql(login: Login, extra_args: &[&str]) -> Tool<'static> {
     let args = ["-X", "-w", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose"];
     Tool {
         name: "psql",
-        args: args.iter().chain(more).map(|arg| arg.to_string()).collect(),
+        args: args.iter().chain(extra_args).map(|arg| arg.to_string()).collect(),
         env: login,
         stdin: vec![],
         timeout: LONG_TIMEOUT,
     }
 }
 
-/// A statement that runs PL/pgSQL, whatever names it has in it.
-pub(super) fn block(body: &str) -> String {
+/// Returns a `DO` statement with this PL/pgSQL body, which may contain any names.
+pub(super) fn do_block(body: &str) -> String {
     format!("DO {};", literal(body))
 }
 
-/// Names are the source's own words. `psql` drops the rest of a line at a NUL, with the quote that
-/// keeps it from obeying them.
+/// Refuses statements with a NUL, which may come from a name at the source. `psql` drops the rest
+/// of such a line, including the closing quote, and could then run a name as a command.
 pub(super) fn without_nul(statements: &str) -> Result<&str> {
     if statements.contains('\0') {
         Err(not_understood(SOURCE, "a name has a NUL"))
@@ -140,14 +143,19 @@ pub(super) fn without_nul(statements: &str) -> Result<&str> {
     }
 }
 
-/// What the statements return: one line a row.
-pub(super) async fn ask(node: &Node, login: Login, whom: &str, statements: &str) -> Result<String> {
-    let stdin = format!("{FIRST}{}\n", without_nul(statements)?).into_bytes();
+/// Runs the statements with `psql`, and returns one line for each row.
+pub(super) async fn query_text(
+    node: &Node,
+    login: Login,
+    server_name: &str,
+    statements: &str,
+) -> Result<String> {
+    let stdin = format!("{SESSION_SETUP}{}\n", without_nul(statements)?).into_bytes();
     let out = Tool { stdin, ..psql(login, &["-f", "-"]) }.run(node).await?;
     if out.status == 0 {
         Ok(String::from_utf8_lossy(&out.stdout).trim().to_string())
     } else {
-        Err(failure(out, whom))
+        Err(psql_error(out, server_name))
     }
 }
 
@@ -155,50 +163,56 @@ pub(super) async fn ask(node: &Node, login: Login, whom: &str, statements: &str)
 /// Returns one line for each row.
 pub async fn ask_source(node: &Node, from: &SourceDatabase, query: &str) -> Result<String> {
     let login = source(node, from).await?;
-    tokio::time::timeout(PREFLIGHT_TIMEOUT, ask(node, login, SOURCE, query)).await.unwrap_or_else(
+    tokio::time::timeout(WITHIN, query_text(node, login, SOURCE, query)).await.unwrap_or_else(
         |_| {
-            let late = format!("{SOURCE} did not answer within {} s", PREFLIGHT_TIMEOUT.as_secs());
-            Err(Error::unavailable(ErrorCode::SourceUnreachable, late))
+            let message = format!("{SOURCE} did not answer within {} s", WITHIN.as_secs());
+            Err(Error::unavailable(ErrorCode::SourceUnreachable, message))
         },
     )
 }
 
-/// The answer is JSON.
-pub(super) async fn read<T: DeserializeOwned>(
+/// Runs a query, and parses its result as JSON.
+pub(super) async fn query_json<T: DeserializeOwned>(
     node: &Node,
     login: Login,
-    whom: &str,
-    question: &str,
+    server_name: &str,
+    query: &str,
 ) -> Result<T> {
-    serde_json::from_str(&ask(node, login, whom, question).await?)
-        .map_err(|e| not_understood(whom, e))
+    serde_json::from_str(&query_text(node, login, server_name, query).await?)
+        .map_err(|e| not_understood(server_name, e))
 }
 
-pub(super) fn not_understood(whom: &str, why: impl Display) -> Error {
-    Error::failed(ErrorCode::SourceUnreadable, format!("the answer of {whom} is not understood"))
-        .with_internal_detail(why)
+pub(super) fn not_understood(server_name: &str, reason: impl Display) -> Error {
+    Error::failed(
+        ErrorCode::SourceUnreadable,
+        format!("the answer of {server_name} is not understood"),
+    )
+    .with_internal_detail(reason)
 }
 
-/// Why `psql` has ended.
-pub(super) fn failure(mut out: ToolOutput, whom: &str) -> Error {
-    let is_told = |line: &&str| {
+/// Converts the output of a failed `psql` into an error.
+pub(super) fn psql_error(mut out: ToolOutput, server_name: &str) -> Error {
+    let is_relevant = |line: &&str| {
         !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block")
     };
-    out.stderr = out.stderr.lines().filter(is_told).collect::<Vec<_>>().join("\n");
-    let said = sanitize_server_message(&stderr_summary(&out));
-    // What our own statements raise.
-    if let Some((_, sentence)) = said.split_once("P0001: ") {
-        return Error::failed(ErrorCode::SourceRefused, sentence);
+    out.stderr = out.stderr.lines().filter(is_relevant).collect::<Vec<_>>().join("\n");
+    let detail = said(&last_words(&out));
+    // Mainstay's own statements raise their errors with this SQLSTATE.
+    if let Some((_, message)) = detail.split_once("P0001: ") {
+        return Error::failed(ErrorCode::SourceRefused, message);
     }
     match out.status {
-        // No connection, or no longer.
+        // This status means that the connection failed or was lost.
         2 => Error::unavailable(
             ErrorCode::SourceUnreachable,
-            format!("{whom} cannot be reached: {said}"),
+            format!("{server_name} cannot be reached: {detail}"),
         ),
         _ if out.stderr.contains("55P03") => {
-            Error::unavailable(ErrorCode::SourceLocked, format!("{whom} is busy: {said}"))
+            Error::unavailable(ErrorCode::SourceLocked, format!("{server_name} is busy: {detail}"))
         }
-        _ => Error::failed(ErrorCode::SourceRefused, format!("{whom} refused a statement: {said}")),
+        _ => Error::failed(
+            ErrorCode::SourceRefused,
+            format!("{server_name} refused a statement: {detail}"),
+        ),
     }
 }

@@ -34,31 +34,31 @@ pub(crate) fn profile() -> MigrationProfile {
     MigrationProfile { dump_formats: Some(formats.into()), ..MigrationProfile::default() }
 }
 
-/// Whether the schema `n` is neither the server's nor that of TimescaleDB's chunks.
-const OWN_SCHEMA: &str =
+/// A condition: whether the schema `n` is neither a system schema nor that of TimescaleDB's chunks.
+const IS_USER_SCHEMA: &str =
     "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', '_timescaledb_internal')";
 
-/// Whether the relation `c` is no part of an extension.
-const NOT_OF_EXTENSIONS: &str = "NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
+/// A condition: whether the relation `c` is not a member of an extension.
+const NOT_IN_EXTENSION: &str = "NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
 
-/// The tables that meet both.
-const OWN: &str = "
+/// A `FROM` clause for the tables `c` in the schemas `n` that meet both conditions.
+const FROM_USER_TABLES: &str = "
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', '_timescaledb_internal')
    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
    AND c.relkind IN ('r', 'p')";
 
-/// The source as it was before, from the survey until the end.
+/// The state of the source before the migration, which is stored from the preflight until the end.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct OriginalSource {
-    /// The database's own setting for sessions that only read.
+    /// The database's own setting of `default_transaction_read_only`.
     read_only: Option<String>,
-    keyless: Vec<Keyless>,
+    keyless: Vec<KeylessTable>,
 }
 
-/// A table without a key, with its own replica identity.
+/// A table without a key, and its original replica identity.
 #[derive(Debug, Serialize, Deserialize)]
-struct Keyless {
+struct KeylessTable {
     schema: String,
     name: String,
     identity: String,

@@ -1,4 +1,4 @@
-//! Passes what a tool reads from the source to one that writes to the cluster.
+//! Pipes the output of a tool that reads the source into one that writes to the cluster.
 
 use super::login::{self, Login};
 use crate::tools::{LONG_TIMEOUT, Tool};
@@ -7,12 +7,13 @@ use mainstay_drivers::{
     engine::Node,
     runtime::{ToolOutput, ToolStreams},
 };
-use mainstay_engine_support::stderr_summary;
+use mainstay_engine_support::last_words;
 use mainstay_model::{Error, ErrorCode};
 use std::{fs::File, io, os::fd::OwnedFd};
 
-/// What belongs to the source's server and not to the database. Columnar tables become plain ones.
-pub(super) const LEFT_OUT: [&str; 7] = [
+/// The options that leave out what belongs to the source's server and not to the database. Columnar
+/// tables become plain ones.
+pub(super) const EXCLUDE_OPTIONS: [&str; 7] = [
     "--no-owner",
     "--no-privileges",
     "--no-publications",
@@ -22,9 +23,9 @@ pub(super) const LEFT_OUT: [&str; 7] = [
     "--no-table-access-method",
 ];
 
-pub(crate) fn restore(node: &Node, more: &[&str]) -> Tool<'static> {
+pub(crate) fn restore_tool(node: &Node, extra_args: &[&str]) -> Tool<'static> {
     let database = login::database(node);
-    let args = [&["-w", "--exit-on-error", "-d", database][..], &LEFT_OUT, more]
+    let args = [&["-w", "--exit-on-error", "-d", database][..], &EXCLUDE_OPTIONS, extra_args]
         .concat()
         .into_iter()
         .map(String::from)
@@ -38,23 +39,26 @@ pub(crate) fn restore(node: &Node, more: &[&str]) -> Tool<'static> {
     }
 }
 
-/// `which` are arguments of `pg_dump`.
+/// Copies the rows that the arguments of `pg_dump` in `selection` select.
 pub(super) async fn copy_rows(
     node: &Node,
     from: Login,
-    which: Vec<String>,
+    selection: Vec<String>,
     into: Login,
 ) -> Result<()> {
-    let args =
-        ["-w", "-Fc", "-Z0", "--data-only"].map(String::from).into_iter().chain(which).collect();
+    let args = ["-w", "-Fc", "-Z0", "--data-only"]
+        .map(String::from)
+        .into_iter()
+        .chain(selection)
+        .collect();
     let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG_TIMEOUT };
-    pipe(node, dump, Tool { env: into, ..restore(node, &["--data-only"]) }).await
+    pipe(node, dump, Tool { env: into, ..restore_tool(node, &["--data-only"]) }).await
 }
 
-/// The rows pass from one tool to the other and never lie on the disk in between.
+/// Runs both tools, so that the rows pass between them without being written to the disk.
 pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Result<()> {
-    let first = reader.name;
-    let second = writer.name;
+    let reader_name = reader.name;
+    let writer_name = writer.name;
     let (input, output) = io::pipe()?;
     let input = File::from(OwnedFd::from(input));
     let output = File::from(OwnedFd::from(output));
@@ -63,21 +67,21 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
     let (read, written) = tokio::join!(reading, writing);
     let read = read?;
     let written = written?;
-    // Where the second gives up, the first fails at its next write and has nothing more to say.
-    let has_no_reader = read.status < 0 || stderr_summary(&read).contains("Broken pipe");
+    // If the writer fails, the reader fails at its next write, and its error adds nothing.
+    let has_no_reader = read.status < 0 || last_words(&read).contains("Broken pipe");
     if has_no_reader && written.status != 0 {
-        return ended(second, &written);
+        return check_exit(writer_name, &written);
     }
-    ended(first, &read)?;
-    ended(second, &written)
+    check_exit(reader_name, &read)?;
+    check_exit(writer_name, &written)
 }
 
-pub(super) fn ended(name: &str, out: &ToolOutput) -> Result<()> {
+pub(super) fn check_exit(name: &str, out: &ToolOutput) -> Result<()> {
     match out.status {
         0 => Ok(()),
         status => Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("{name} failed (exit status {status}): {}", stderr_summary(out)),
+            format!("{name} failed (exit status {status}): {}", last_words(out)),
         )),
     }
 }

@@ -17,20 +17,21 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// The line that follows each answer.
-const END: &str = "end-of-answer\n";
-const MOST_BYTES: u64 = 64 << 20;
+/// The line that `psql` echoes after each result.
+const END_MARKER: &str = "end-of-answer\n";
+const MAX_RESULT_BYTES: u64 = 64 << 20;
 
-/// The first error ends the session, and so does dropping it. The server then rolls back.
+/// A running `psql`. The first error ends the session, and so does dropping it. The server then
+/// rolls back.
 pub(super) struct PsqlSession {
     psql: JoinHandle<Result<ToolOutput>>,
     input: Sender,
     output: BufReader<Receiver>,
-    whom: &'static str,
+    server_name: &'static str,
 }
 
 impl PsqlSession {
-    pub async fn open(node: &Node, login: Login, whom: &'static str) -> Result<PsqlSession> {
+    pub async fn open(node: &Node, login: Login, server_name: &'static str) -> Result<PsqlSession> {
         let (stdin, input) = io::pipe()?;
         let (output, stdout) = io::pipe()?;
         let streams = ToolStreams {
@@ -42,49 +43,51 @@ impl PsqlSession {
         let runtime = node.runtime.clone();
         let exec = login::psql(login, &["-f", "-"]).command(node)?;
         let psql = tokio::spawn(async move { runtime.exec_with_streams(exec, streams).await });
-        let mut dialogue = PsqlSession { psql, input, output, whom };
-        dialogue.ask(login::FIRST).await?;
-        Ok(dialogue)
+        let mut session = PsqlSession { psql, input, output, server_name };
+        session.query_text(login::SESSION_SETUP).await?;
+        Ok(session)
     }
 
-    /// What the statements return: one line a row. The last one ends with a semicolon too.
-    pub async fn ask(&mut self, statements: &str) -> Result<String> {
-        let sent = format!("{}\n\\echo {END}", login::without_nul(statements)?);
-        let mut output = (&mut self.output).take(MOST_BYTES);
-        let mut answer = vec![];
+    /// Runs the statements, and returns one line for each row. The last statement must end with a
+    /// semicolon too.
+    pub async fn query_text(&mut self, statements: &str) -> Result<String> {
+        let sent = format!("{}\n\\echo {END_MARKER}", login::without_nul(statements)?);
+        let mut output = (&mut self.output).take(MAX_RESULT_BYTES);
+        let mut result = vec![];
         let reading = async {
             loop {
-                let start = answer.len();
-                if output.read_until(b'\n', &mut answer).await? == 0 {
+                let start = result.len();
+                if output.read_until(b'\n', &mut result).await? == 0 {
                     return Ok::<_, io::Error>(None);
                 }
-                if answer[start..] == *END.as_bytes() {
+                if result[start..] == *END_MARKER.as_bytes() {
                     return Ok(Some(start));
                 }
             }
         };
-        // A write fails only if the tool has ended, which says why.
+        // A write fails only if `psql` has ended, and its output then says why.
         let (_, length) = tokio::join!(self.input.write_all(sent.as_bytes()), reading);
         match length? {
-            Some(length) => Ok(String::from_utf8_lossy(&answer[..length]).trim().to_string()),
+            Some(length) => Ok(String::from_utf8_lossy(&result[..length]).trim().to_string()),
             None if output.limit() == 0 => {
-                Err(login::not_understood(self.whom, "the answer is too long"))
+                Err(login::not_understood(self.server_name, "the answer is too long"))
             }
-            None => {
-                Err(login::failure((&mut self.psql).await.map_err(Error::internal)??, self.whom))
-            }
+            None => Err(login::psql_error(
+                (&mut self.psql).await.map_err(Error::internal)??,
+                self.server_name,
+            )),
         }
     }
 
-    /// The answer is JSON.
-    pub async fn read<T: DeserializeOwned>(&mut self, question: &str) -> Result<T> {
-        serde_json::from_str(&self.ask(question).await?)
-            .map_err(|e| login::not_understood(self.whom, e))
+    /// Runs a query, and parses its result as JSON.
+    pub async fn query_json<T: DeserializeOwned>(&mut self, query: &str) -> Result<T> {
+        serde_json::from_str(&self.query_text(query).await?)
+            .map_err(|e| login::not_understood(self.server_name, e))
     }
 }
 
-/// A session on each side. A login takes longer than most questions, which counts while writes
-/// pause.
+/// A session on each side. They are reused because a login takes longer than most queries, which
+/// matters while writes pause.
 pub(super) struct SessionPair {
     pub source: PsqlSession,
     pub cluster: PsqlSession,
@@ -99,13 +102,14 @@ impl SessionPair {
         Ok(SessionPair { source, cluster })
     }
 
-    pub async fn ask(&mut self, statements: &str) -> Result<()> {
-        tokio::try_join!(self.source.ask(statements), self.cluster.ask(statements)).map(drop)
+    pub async fn query_text(&mut self, statements: &str) -> Result<()> {
+        tokio::try_join!(self.source.query_text(statements), self.cluster.query_text(statements))
+            .map(drop)
     }
 
-    /// The answers of the source and of the cluster.
-    pub async fn read<T: DeserializeOwned>(&mut self, question: &str) -> Result<(T, T)> {
-        tokio::try_join!(self.source.read(question), self.cluster.read(question))
+    /// Runs a query on both sides, and returns the results of the source and of the cluster.
+    pub async fn query_json<T: DeserializeOwned>(&mut self, query: &str) -> Result<(T, T)> {
+        tokio::try_join!(self.source.query_json(query), self.cluster.query_json(query))
     }
 }
 

@@ -1,17 +1,18 @@
-//! What a live migration sets up at the source: a publication, and replica identities for tables
-//! without a key.
+//! Manages what a live migration sets up at the source: a publication, and replica identities for
+//! tables without a key.
 //!
 //! PostgreSQL refuses `UPDATE` and `DELETE` in a published table without a replica identity. So
-//! each table and partition is published by itself, after it has one, and leaves the publication
-//! when it loses it. The comment of the publication has the identities that were changed.
+//! each table and partition is published separately, after it has one, and is removed from the
+//! publication when it loses it. The comment of the publication stores the identities that were
+//! changed.
 
 use super::{
-    OWN, OriginalSource,
-    content::{Name, among, quoted},
-    logical_readiness::{HAS_IDENTITY, followable},
-    login::{self, CLUSTER, Login, ask, block, read},
+    FROM_USER_TABLES, OriginalSource,
+    content::{QualifiedName, is_among, quoted},
+    logical_readiness::{HAS_IDENTITY, is_replicable},
+    login::{self, CLUSTER, Login, do_block, query_json, query_text},
     psql_session::PsqlSession,
-    target::target,
+    target::connect_target,
 };
 use crate::connect::{literal, sql};
 use mainstay_drivers::{Result, engine::Node};
@@ -19,13 +20,13 @@ use mainstay_engine_support::migrating::SOURCE;
 use mainstay_model::{Error, ErrorCode};
 use std::{collections::BTreeSet, time::Duration};
 
-/// How often a table is locked anew where somebody else uses it.
-const LOCK_TRIES: u32 = 60;
-const TRY_EVERY: Duration = Duration::from_millis(500);
+/// How often a statement is tried while another session locks its table.
+const MAX_LOCK_ATTEMPTS: u32 = 60;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The rows `r` of `pg_publication_rel` that publish the table `c`: its own, or that of its
-/// partitioned table. `OFFSET` makes the server look each up by its index: its statistics know
-/// nothing of the new rows, and it would read all of them for each table.
+/// Returns a `FROM` clause for the rows `r` of `pg_publication_rel` that publish the table `c`: its
+/// own, or that of its partitioned table. `OFFSET` forces an index lookup: the server's statistics
+/// do not know the new rows, so it would read all of them for each table.
 pub(super) fn memberships(name: &str) -> String {
     format!(
         "FROM (SELECT xmin, prpubid FROM pg_publication_rel WHERE prrelid = c.oid
@@ -34,9 +35,9 @@ pub(super) fn memberships(name: &str) -> String {
     )
 }
 
-/// A statement of PL/pgSQL that takes tables without a replica identity out of the publication. It
-/// needs a variable `lost`.
-fn release(name: &str) -> String {
+/// Returns a PL/pgSQL statement that removes the tables without a replica identity from the
+/// publication. It needs a variable `lost`.
+fn unpublish_keyless_sql(name: &str) -> String {
     format!(
         "FOR lost IN SELECT c.oid FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid JOIN pg_class c ON c.oid = r.prrelid
              WHERE p.pubname = '{name}' AND c.relkind = 'r' AND NOT {HAS_IDENTITY}
@@ -44,12 +45,12 @@ LOOP EXECUTE format('ALTER PUBLICATION {name} DROP TABLE ONLY %s', lost); END LO
     )
 }
 
-/// Without tables. Where the user may create an event trigger, a table leaves it in the transaction
-/// that takes its key away.
+/// Creates an empty publication. If the user may create an event trigger, that removes a table from
+/// it in the transaction that drops the table's key.
 pub(super) async fn create(node: &Node, from: &Login, name: &str) -> Result<()> {
     let body = format!(
         "DECLARE lost regclass; BEGIN {} EXCEPTION WHEN OTHERS THEN NULL; END",
-        release(name)
+        unpublish_keyless_sql(name)
     );
     let guard = format!(
         "BEGIN
@@ -59,61 +60,75 @@ pub(super) async fn create(node: &Node, from: &Login, name: &str) -> Result<()> 
 EXCEPTION WHEN insufficient_privilege THEN NULL; END",
         literal(&body)
     );
-    ask(node, from.clone(), SOURCE, &format!("CREATE PUBLICATION {name};\n{}", block(&guard)))
-        .await
-        .map(drop)
+    query_text(
+        node,
+        from.clone(),
+        SOURCE,
+        &format!("CREATE PUBLICATION {name};\n{}", do_block(&guard)),
+    )
+    .await
+    .map(drop)
 }
 
-/// An error if somebody has changed what is published. Does the work of the event trigger, where
-/// there is none.
-pub(super) async fn watch(source: &mut PsqlSession, name: &str) -> Result<()> {
+/// Fails if the publication was changed or dropped. It also does the work of the event trigger, in
+/// case there is none.
+pub(super) async fn check_unchanged(source: &mut PsqlSession, name: &str) -> Result<()> {
     let statements = format!(
         "SET lock_timeout = '2s'; {}
 SELECT to_json(EXISTS (SELECT FROM pg_publication p WHERE pubname = '{name}' AND pubinsert AND pubupdate AND pubdelete AND pubtruncate
     AND NOT EXISTS (SELECT FROM pg_publication_rel r WHERE prpubid = p.oid AND jsonb_strip_nulls(to_jsonb(r)) ?| '{{prqual,prattrs}}')));",
-        block(&format!("DECLARE lost regclass; BEGIN {} END", release(name)))
+        do_block(&format!("DECLARE lost regclass; BEGIN {} END", unpublish_keyless_sql(name)))
     );
-    if source.read(&statements).await? {
+    if source.query_json(&statements).await? {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "the publication {name} was changed or dropped at the source, so changes may be missing; start the migration again"
     );
-    Err(Error::integrity(sentence).with_code(ErrorCode::PublicationChanged))
+    Err(Error::integrity(message).with_code(ErrorCode::PublicationChanged))
 }
 
-/// Tables that could be followed and are not.
-pub(super) async fn unpublished(node: &Node, from: &Login, name: &str) -> Result<Vec<Name>> {
+/// Lists the tables that could be replicated, but are not published.
+pub(super) async fn unpublished_tables(
+    node: &Node,
+    from: &Login,
+    name: &str,
+) -> Result<Vec<QualifiedName>> {
     on_both_sides(
         node,
         from,
-        &format!("NOT EXISTS (SELECT {}) AND {}", memberships(name), followable()),
+        &format!("NOT EXISTS (SELECT {}) AND {}", memberships(name), is_replicable()),
     )
     .await
 }
 
-pub(super) async fn unfollowable(node: &Node, from: &Login) -> Result<Vec<Name>> {
-    on_both_sides(node, from, &format!("NOT {}", followable())).await
+pub(super) async fn unreplicable_tables(node: &Node, from: &Login) -> Result<Vec<QualifiedName>> {
+    on_both_sides(node, from, &format!("NOT {}", is_replicable())).await
 }
 
-/// The source's tables `c` that meet the condition, as far as the cluster has them.
-async fn on_both_sides(node: &Node, from: &Login, condition: &str) -> Result<Vec<Name>> {
+/// Lists the source's tables `c` that meet the condition and also exist in the cluster.
+async fn on_both_sides(node: &Node, from: &Login, condition: &str) -> Result<Vec<QualifiedName>> {
     let tables = format!(
-        "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]') {OWN} AND c.relkind = 'r'"
+        "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]') {FROM_USER_TABLES} AND c.relkind = 'r'"
     );
-    let theirs: Vec<Name> =
-        read(node, from.clone(), SOURCE, &format!("{tables} AND {condition};")).await?;
-    let ours: BTreeSet<Name> =
-        read(node, login::target(node), CLUSTER, &format!("{tables};")).await?;
-    Ok(theirs.into_iter().filter(|table| ours.contains(table)).collect())
+    let in_source: Vec<QualifiedName> =
+        query_json(node, from.clone(), SOURCE, &format!("{tables} AND {condition};")).await?;
+    let in_cluster: BTreeSet<QualifiedName> =
+        query_json(node, login::target(node), CLUSTER, &format!("{tables};")).await?;
+    Ok(in_source.into_iter().filter(|table| in_cluster.contains(table)).collect())
 }
 
-/// One transaction for each table. The first lock waits long enough for autovacuum to give way, and
-/// holds no writer up.
-pub(super) async fn add(node: &Node, from: &Login, name: &str, tables: &[Name]) -> Result<()> {
+/// Publishes the tables, each in its own transaction. The first lock blocks no writer, and waits
+/// long enough for autovacuum to be cancelled.
+pub(super) async fn add(
+    node: &Node,
+    from: &Login,
+    name: &str,
+    tables: &[QualifiedName],
+) -> Result<()> {
     let body = format!(
         "DECLARE t regclass; old text; BEGIN
-FOR t IN SELECT c.oid {OWN} AND {} AND NOT EXISTS (SELECT {}) LOOP
+FOR t IN SELECT c.oid {FROM_USER_TABLES} AND {} AND NOT EXISTS (SELECT {}) LOOP
     SET LOCAL lock_timeout = '3s';
     EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE', t);
     SET LOCAL lock_timeout = '300ms';
@@ -125,46 +140,48 @@ FOR t IN SELECT c.oid {OWN} AND {} AND NOT EXISTS (SELECT {}) LOOP
     EXECUTE format('ALTER PUBLICATION {name} ADD TABLE ONLY %s', t);
     COMMIT;
 END LOOP; END",
-        among(tables),
+        is_among(tables),
         memberships(name),
         changed_identities(name)
     );
-    retry(node, from, &block(&body)).await
+    run_with_retries(node, from, &do_block(&body)).await
 }
 
-/// As JSON: the earlier identity by the OID of its table.
+/// Returns an expression for the original replica identities, as JSON with the OID of each table as
+/// the key.
 fn changed_identities(name: &str) -> String {
     format!(
         "coalesce((SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = '{name}'), '{{}}')::jsonb"
     )
 }
 
-/// A write that changes nothing. Its commit puts all earlier WAL on disk, and only that is sent.
-pub(super) fn touch(name: &str) -> String {
+/// Returns a write that changes nothing. Its commit flushes all earlier WAL, and the server sends
+/// only flushed WAL.
+pub(super) fn flush_wal_sql(name: &str) -> String {
     let comment = format!(
         "EXECUTE format('COMMENT ON PUBLICATION {name} IS %L', {});",
         changed_identities(name)
     );
-    block(&format!(
+    do_block(&format!(
         "BEGIN SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '2s'; {comment} END"
     ))
 }
 
-/// Leaves the source as it was.
+/// Drops the slots and the publication, and restores the replica identities.
 pub(super) async fn remove(
     node: &Node,
     from: &Login,
     name: &str,
-    before: &OriginalSource,
+    original: &OriginalSource,
 ) -> Result<()> {
     const SYSTEM: &str = "SELECT system_identifier::text FROM pg_control_system()";
-    let system: String = target(node)
+    let system: String = connect_target(node)
         .await?
         .query_one_scalar(SYSTEM, &[])
         .await
         .map_err(sql("reading the identity of the cluster"))?;
-    // Each table has a slot of its own while it is copied. Those stay if the source was away when
-    // the cluster let go of it.
+    // Each table has a slot of its own while it is copied. Those slots remain if the source was
+    // unreachable when the subscription was dropped.
     let slot = format!(
         "FROM pg_replication_slots WHERE (slot_name = '{name}' OR slot_name::text ~ '^pg_[0-9]+_sync_[0-9]+_{system}$')"
     );
@@ -175,19 +192,19 @@ SELECT pg_drop_replication_slot(slot_name) {slot};
 DROP SCHEMA IF EXISTS {name} CASCADE;
 {}
 DROP PUBLICATION IF EXISTS {name};",
-        block(&restore_identities(name, before))
+        do_block(&restore_identities(name, original))
     );
-    let by_hand = format!(
+    let hint = format!(
         "to remove what is left there, run: SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION {name}; \
          DROP SCHEMA IF EXISTS {name} CASCADE"
     );
-    retry(node, from, &statements).await.map_err(|e| e.with_hint(by_hand))
+    run_with_retries(node, from, &statements).await.map_err(|e| e.with_hint(hint))
 }
 
-/// The publication first stops to publish, or updates would fail. The survey knows the identities
-/// if it is gone.
-fn restore_identities(name: &str, before: &OriginalSource) -> String {
-    let surveyed = before.keyless.iter().map(|table| {
+/// Returns a PL/pgSQL block that restores the replica identities. The publication first stops
+/// publishing, or updates would fail. If it no longer exists, `original` has the identities.
+fn restore_identities(name: &str, original: &OriginalSource) -> String {
+    let surveyed = original.keyless.iter().map(|table| {
         (quoted(&(table.schema.clone(), table.name.clone())), table.identity.clone().into())
     });
     format!(
@@ -207,16 +224,16 @@ END LOOP; END",
     )
 }
 
-/// Tables that somebody uses at that moment are locked a moment later.
-async fn retry(node: &Node, from: &Login, statements: &str) -> Result<()> {
-    let mut tries = 1;
+/// Runs the statements, and retries while another session locks one of their tables.
+async fn run_with_retries(node: &Node, from: &Login, statements: &str) -> Result<()> {
+    let mut attempts = 1;
     loop {
-        match ask(node, from.clone(), SOURCE, statements).await {
-            Err(e) if e.code == ErrorCode::SourceLocked && tries < LOCK_TRIES => {
-                tokio::time::sleep(TRY_EVERY).await
+        match query_text(node, from.clone(), SOURCE, statements).await {
+            Err(e) if e.code == ErrorCode::SourceLocked && attempts < MAX_LOCK_ATTEMPTS => {
+                tokio::time::sleep(RETRY_INTERVAL).await
             }
-            done => return done.map(drop),
+            result => return result.map(drop),
         }
-        tries += 1;
+        attempts += 1;
     }
 }

@@ -1,6 +1,6 @@
-//! A dump in plain SQL. It is read here and sent statement by statement as the cluster's user:
-//! `psql` would obey commands in it that start programs. Each statement runs, is named in a note,
-//! or ends the load.
+//! Loads a dump in plain SQL. It is parsed here and sent statement by statement as the cluster's
+//! user, because `psql` would obey commands in it that start programs. Each statement runs, is
+//! named in a note, or fails the load.
 
 mod commands;
 mod lines;
@@ -17,181 +17,188 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use commands::Command;
 use futures::SinkExt;
-use lines::{BLOCK, Decoder, Lines};
+use lines::{BLOCK_BYTES, Decoder, Lines};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
-    migrating::sanitize_server_message,
+    migrating::said,
 };
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use notes::Notes;
-use statement::{DATABASE, DumpAction, Statement, ToleratedError};
+use statement::{DATABASE_REASON, DumpAction, Statement, ToleratedError};
 use std::pin::pin;
 use tokio_postgres::{Client, SimpleQueryMessage, error::SqlState};
 use triggers::Triggers;
 
-/// Comments of `pg_dump`. Without the second, a pipe may have ended early, between two statements.
-const BEGIN: &str = "-- PostgreSQL database dump";
-const END: &str = "-- PostgreSQL database dump complete";
-const ONE_DATABASE: &str = "a cluster takes one database, so create a dump of each with pg_dump";
-const HYPERTABLES: &str = "the dump has hypertables of TimescaleDB, which only a superuser can load; migrate from the running server into a \
+/// The first and the last comment of `pg_dump`. Without the last, a pipe may have ended early,
+/// between two statements.
+const FIRST_COMMENT: &str = "-- PostgreSQL database dump";
+const LAST_COMMENT: &str = "-- PostgreSQL database dump complete";
+const ONE_DATABASE_HINT: &str =
+    "a cluster takes one database, so create a dump of each with pg_dump";
+const HYPERTABLES_MESSAGE: &str = "the dump has hypertables of TimescaleDB, which only a superuser can load; migrate from the running server into a \
     TimescaleDB cluster instead (--from), or create the hypertables there and copy their rows with \\copy";
 
-/// `is_archive`: the script is what `pg_restore` made of an archive, so nobody knows its lines.
+/// Loads the script, and returns the notes. If `is_archive`, `pg_restore` has generated it, so
+/// errors name no line.
 pub(super) async fn load(node: &Node, dump: DumpFile, is_archive: bool) -> Result<Vec<String>> {
     let mut loader = Loader {
         node,
-        client: session(node).await?,
+        client: open_session(node).await?,
         lines: Lines::read(dump.content),
-        is_marked: dump.encoding != Encoding::Unmarked,
+        has_bom: dump.encoding != Encoding::Unmarked,
         has_new_line_ends: dump.has_new_line_ends,
         splitter: Splitter::default(),
         decoder: Decoder::default(),
         triggers: Triggers::default(),
         notes: Notes::default(),
         database: None,
-        is_first: true,
-        missing: vec![],
-        begun: None,
+        is_before_first_create: true,
+        missing_extensions: vec![],
+        open_dump_line: None,
         is_restricted: false,
     };
     while let Some(line) = loader.lines.next().await? {
-        let place = loader.lines.number;
-        loader.push_line(line).await.map_err(|e| {
-            if is_archive { e } else { e.context(format!("line {place} of the dump")) }
+        let line_number = loader.lines.number;
+        loader.handle_line(line).await.map_err(|e| {
+            if is_archive { e } else { e.context(format!("line {line_number} of the dump")) }
         })?;
     }
     loader.refuse_unfinished().await?;
     Ok(loader.notes.sentences())
 }
 
-async fn session(node: &Node) -> Result<Client> {
-    // Hundreds of thousands of single rows need not wait for the disk each. The statistics that
-    // follow do.
+async fn open_session(node: &Node) -> Result<Client> {
+    // Hundreds of thousands of single-row inserts need not each wait for the disk. The `ANALYZE`
+    // that follows commits synchronously.
     const PREPARE: &str = "SET synchronous_commit = off";
     let client = login::target_client(node).await?;
     client.batch_execute(PREPARE).await.map_err(sql("preparing the session"))?;
     Ok(client)
 }
 
-fn refused(why: impl Into<String>) -> Error {
-    Error::invalid("file", why)
+fn invalid_dump(reason: impl Into<String>) -> Error {
+    Error::invalid("file", reason)
 }
 
-fn incomplete(why: &str) -> Error {
-    refused(format!("the dump is not complete: {why}; create or copy it again"))
+fn incomplete(reason: &str) -> Error {
+    invalid_dump(format!("the dump is not complete: {reason}; create or copy it again"))
 }
 
+/// The state of one load.
 struct Loader<'a> {
     node: &'a Node,
     client: Client,
     lines: Lines,
-    /// The file says itself that it is Unicode. An editor that saved it so has left the encoding
-    /// that it names.
-    is_marked: bool,
+    /// Whether the file has a byte order mark. An editor that saved it as Unicode has not updated
+    /// the encoding that the dump names.
+    has_bom: bool,
     has_new_line_ends: bool,
     splitter: Splitter,
     decoder: Decoder,
     triggers: Triggers,
     notes: Notes,
-    /// The one that the dump has connected to.
+    /// The database that the dump has connected to.
     database: Option<String>,
-    /// Nothing was created yet.
-    is_first: bool,
-    /// Extensions that were left out.
-    missing: Vec<String>,
-    /// The line of a first comment of `pg_dump` whose last comment has not come yet.
-    begun: Option<u64>,
+    /// Whether the dump has created nothing yet.
+    is_before_first_create: bool,
+    /// The extensions that were left out.
+    missing_extensions: Vec<String>,
+    /// The line of a first comment of `pg_dump` whose last comment is still missing.
+    open_dump_line: Option<u64>,
     is_restricted: bool,
 }
 
 impl Loader<'_> {
-    async fn push_line(&mut self, line: Bytes) -> Result<()> {
+    async fn handle_line(&mut self, line: Bytes) -> Result<()> {
         const NOT_UTF8: &str = "the text is not UTF-8; create the dump with pg_dump --encoding=UTF8 --file, or name its encoding in a \
             first line such as SET client_encoding = 'LATIN1';";
         let line = self.decoder.decode(line).await?;
-        let text = std::str::from_utf8(&line).map_err(|_| refused(NOT_UTF8))?;
+        let text = std::str::from_utf8(&line).map_err(|_| invalid_dump(NOT_UTF8))?;
         // A CR before the LF may be a part of a text.
         let mut text = text.strip_suffix('\n').unwrap_or(text);
         if self.has_new_line_ends {
             text = text.strip_suffix('\r').unwrap_or(text);
         }
         if !self.splitter.is_unfinished() {
-            // Files that were joined have a mark each.
+            // In concatenated files, each has a byte order mark.
             text = text.trim_start_matches('\u{feff}');
             match text.trim() {
-                // People paste dumps into others, as in the Sakila sample.
-                BEGIN => self.notes.others.extend(self.begun.replace(self.lines.number).map(|line| {
+                // Users paste dumps into others, as in the Sakila sample.
+                FIRST_COMMENT => self.notes.others.extend(self.open_dump_line.replace(self.lines.number).map(|line| {
                     format!("another dump begins inside the one at line {line}; if that one was cut off, its remaining rows are missing")
                 })),
-                END => (self.begun, self.is_restricted) = (None, false),
-                "-- PostgreSQL database cluster dump" => return Err(refused(format!("the dump is of pg_dumpall; {ONE_DATABASE}"))),
-                command if command.starts_with('\\') => return self.obey(commands::parse(command)?).await,
+                LAST_COMMENT => {
+                    self.open_dump_line = None;
+                    self.is_restricted = false;
+                }
+                "-- PostgreSQL database cluster dump" => return Err(invalid_dump(format!("the dump is of pg_dumpall; {ONE_DATABASE_HINT}"))),
+                command if command.starts_with('\\') => return self.run_command(commands::parse(command)?).await,
                 _ => {}
             }
         }
         for text in self.splitter.push_line(text) {
-            self.perform(Statement::new(text, &self.splitter)).await?;
+            self.run_statement(Statement::new(text, &self.splitter)).await?;
         }
         Ok(())
     }
 
-    async fn obey(&mut self, command: Command<'_>) -> Result<()> {
+    async fn run_command(&mut self, command: Command<'_>) -> Result<()> {
         match command {
-            Command::Nothing => {}
+            Command::Ignored => {}
             Command::Restrict(true) if self.is_restricted => {
                 return Err(incomplete("one dump in it ends early, and another follows"));
             }
             Command::Restrict(is_on) => self.is_restricted = is_on,
             Command::Encoding(encoding) => self.decode_from(encoding).await?,
-            Command::Copy(text) => self.perform(Statement::new(text, &self.splitter)).await?,
+            Command::Copy(text) => self.run_statement(Statement::new(text, &self.splitter)).await?,
             Command::Connect(database) => {
                 self.refuse_open_transaction().await?;
                 if let Some(name) = database.filter(|name| self.database.as_deref() != Some(name)) {
                     if self.has_objects().await? {
-                        return Err(refused(format!(
-                            "the dump goes on in another database, {}; {ONE_DATABASE}",
+                        return Err(invalid_dump(format!(
+                            "the dump goes on in another database, {}; {ONE_DATABASE_HINT}",
                             sanitize(name)
                         )));
                     }
                     self.database = Some(name.into());
-                    self.notes.leave_out(format!("\\connect {}", sanitize(name)), DATABASE);
+                    self.notes.leave_out(format!("\\connect {}", sanitize(name)), DATABASE_REASON);
                 }
-                self.client = session(self.node).await?;
+                self.client = open_session(self.node).await?;
                 self.splitter.has_escapes = false;
-                self.triggers.reconnected();
+                self.triggers.reset_session();
             }
         }
         Ok(())
     }
 
     async fn decode_from(&mut self, encoding: &str) -> Result<()> {
-        if !self.is_marked {
+        if !self.has_bom {
             self.decoder = Decoder::new(self.node, encoding).await?;
         }
         Ok(())
     }
 
-    async fn perform(&mut self, statement: Statement) -> Result<()> {
-        if statement.shows_hypertable() {
-            return Err(refused(HYPERTABLES));
+    async fn run_statement(&mut self, statement: Statement) -> Result<()> {
+        if statement.involves_hypertable() {
+            return Err(invalid_dump(HYPERTABLES_MESSAGE));
         }
-        if self.has_new_line_ends && statement.writes_lines() {
-            let why = "a text has a line end, and the dump is in UTF-16, as PowerShell's `>` writes it, which changes line ends";
-            return Err(refused(format!(
-                "{why}; create it again with pg_dump --file in place of `>`"
+        if self.has_new_line_ends && statement.writes_line_end() {
+            let reason = "a text has a line end, and the dump is in UTF-16, as PowerShell's `>` writes it, which changes line ends";
+            return Err(invalid_dump(format!(
+                "{reason}; create it again with pg_dump --file in place of `>`"
             )));
         }
-        let how = statement.treat(self.is_first);
+        let action = statement.action(self.is_before_first_create);
         self.triggers
             .prepare(&self.client, &statement)
             .await
             .map_err(sql("disabling the checks of foreign keys"))?;
-        if statement.takes_rows() {
-            return self.copy(&statement, how).await;
+        if statement.is_copy_from_stdin() {
+            return self.copy_rows(&statement, action).await;
         }
-        if let DumpAction::Skip(why) = how {
-            self.notes.leave_out(statement.heading(), why);
+        if let DumpAction::Skip(reason) = action {
+            self.notes.leave_out(statement.heading(), reason);
             return Ok(());
         }
         match statement.setting() {
@@ -203,41 +210,45 @@ impl Loader<'_> {
             }
             _ => {}
         }
-        self.is_first &= !statement.starts("CREATE");
+        self.is_before_first_create &= !statement.starts("CREATE");
         if let Some((name, schema)) = statement.extension()
-            && self.provide(&statement, &name, schema).await?
+            && self.create_extension(&statement, &name, schema).await?
         {
             return Ok(());
         }
         if let Some(policy) = statement.policy() {
-            self.notes.others.extend(policies::create_roles_of(&self.client, &policy).await?);
+            self.notes
+                .others
+                .extend(policies::create_roles_for_statement(&self.client, &policy).await?);
         }
-        let adapted = self.adapt(&statement).await.map_err(|e| self.explain(&statement, e))?;
+        let adapted =
+            self.rewrite(&statement).await.map_err(|e| self.statement_error(&statement, e))?;
         let text = adapted.as_deref().unwrap_or(&statement.text);
-        match how {
-            DumpAction::Try(excuse) => self.attempt(&statement, text, excuse).await,
+        match action {
+            DumpAction::Try(tolerated) => self.try_statement(&statement, text, tolerated).await,
             _ => self.client.batch_execute(text).await,
         }
-        .map_err(|e| self.explain(&statement, e))
+        .map_err(|e| self.statement_error(&statement, e))
     }
 
-    /// Mainstay creates the extensions that it offers. `false` if that is left to the statement.
-    async fn provide(
+    /// Creates an extension that Mainstay offers, or notes why it is left out. Returns `false` if
+    /// the dump's own statement must create it.
+    async fn create_extension(
         &mut self,
         statement: &Statement,
         name: &str,
         schema: Option<String>,
     ) -> Result<bool> {
         const DOING: &str = "preparing for an extension";
-        let of_other = edition::ALL
+        let other_edition = edition::ALL
             .iter()
             .find(|edition| edition.extension == name && edition.name != self.node.plan.engine);
-        let why = match of_other {
+        let reason = match other_edition {
             Some(edition) => format!("it needs a cluster with --engine {}", edition.name),
             None if !extensions::is_offered(name) => return Ok(false),
             None => {
-                // Another session does it, which would wait for this one. A load that fails is
-                // undone as a whole anyway.
+                // Another session creates it, and would wait for this one's transaction. A failed
+                // load is undone as a whole anyway.
                 if self.is_in_transaction().await.map_err(sql(DOING))? {
                     self.client.batch_execute("COMMIT AND CHAIN").await.map_err(sql(DOING))?;
                 }
@@ -262,118 +273,121 @@ impl Loader<'_> {
                 }
             }
         };
-        self.missing.push(sanitize(name));
-        self.notes.leave_out(statement.heading(), &why);
+        self.missing_extensions.push(sanitize(name));
+        self.notes.leave_out(statement.heading(), &reason);
         Ok(true)
     }
 
-    /// Another text, where that of the dump is for a superuser or names what is not here.
-    async fn adapt(
+    /// Returns another text for a statement that needs a superuser, or names something that the
+    /// cluster lacks.
+    async fn rewrite(
         &mut self,
         statement: &Statement,
     ) -> Result<Option<String>, tokio_postgres::Error> {
         const KIND: &str = "SELECT category ~ '^(Reporting and Logging|Statistics)' FROM pg_settings WHERE name = $1 AND context = 'superuser'";
-        if let Some((table, is_off, own)) = statement.all_triggers() {
-            self.triggers.switch(&self.client, table, is_off).await?;
-            return Ok(Some(own));
+        if let Some((table, is_off, user_triggers)) = statement.all_triggers() {
+            self.triggers.set_disabled(&self.client, table, is_off).await?;
+            return Ok(Some(user_triggers));
         }
         let mut dropped = vec![];
         for (name, clause) in statement.routine_settings() {
-            let what = format!("SET {} in {}", sanitize(&name), statement.heading());
+            let description = format!("SET {} in {}", sanitize(&name), statement.heading());
             match self.client.query_opt_scalar::<bool, _>(KIND, &[&name]).await? {
                 Some(true) => {
                     self.notes.others.push(format!(
-                        "left out: {what} (only a superuser may change what is logged)"
+                        "left out: {description} (only a superuser may change what is logged)"
                     ));
                     dropped.push(clause);
                 }
-                Some(false) => self
-                    .notes
-                    .others
-                    .push(format!("{what} needs a superuser, so calls of that routine will fail")),
+                Some(false) => self.notes.others.push(format!(
+                    "{description} needs a superuser, so calls of that routine will fail"
+                )),
                 None => {}
             }
         }
         Ok(if dropped.is_empty() {
-            statement.localized(&ident(login::database(self.node)))
+            statement.for_cluster(&ident(login::database(self.node)))
         } else {
-            Some(statement.with(&dropped, ""))
+            Some(statement.replace_tokens(&dropped, ""))
         })
     }
 
-    /// A refusal that the excuse covers becomes a note, and does not end the dump's transaction.
-    async fn attempt(
+    /// Runs a statement that may fail. A `tolerated` error becomes a note, and does not abort the
+    /// dump's transaction.
+    async fn try_statement(
         &mut self,
         statement: &Statement,
         text: &str,
-        excuse: ToleratedError,
+        tolerated: ToleratedError,
     ) -> Result<(), tokio_postgres::Error> {
-        // These are not allowed after a query or a savepoint.
-        let is_guarded = !statement.starts("SET TRANSACTION") && self.is_in_transaction().await?;
-        if is_guarded {
+        // `SET TRANSACTION` is not allowed after a query or a savepoint.
+        let has_savepoint =
+            !statement.starts("SET TRANSACTION") && self.is_in_transaction().await?;
+        if has_savepoint {
             self.client.batch_execute("SAVEPOINT mainstay").await?;
         }
         let Err(e) = self.client.batch_execute(text).await else {
-            return if is_guarded {
+            return if has_savepoint {
                 self.client.batch_execute("RELEASE mainstay").await
             } else {
                 Ok(())
             };
         };
         let Some(db) = e.as_db_error() else { return Err(e) };
-        let is = |code: SqlState| *db.code() == code;
+        let has_code = |code: SqlState| *db.code() == code;
         let is_storage =
             statement.setting().is_some_and(|(name, _)| name == "default_table_access_method");
-        let why = match excuse {
-            ToleratedError::Missing if excuse.covers(db.code()) => {
+        let reason = match tolerated {
+            ToleratedError::Missing if tolerated.covers(db.code()) => {
                 "there is nothing to drop".into()
             }
-            // What the cluster has before the dump, such as the schema of an extension, stays.
+            // Objects that the cluster had before the load, such as the schema of an extension,
+            // stay.
             ToleratedError::Missing
-                if self.is_first
-                    && (is(SqlState::INSUFFICIENT_PRIVILEGE)
-                        || is(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) =>
+                if self.is_before_first_create
+                    && (has_code(SqlState::INSUFFICIENT_PRIVILEGE)
+                        || has_code(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) =>
             {
-                sanitize_server_message(db.message())
+                said(db.message())
             }
-            _ if excuse.covers(db.code()) || is_storage => sanitize_server_message(db.message()),
-            _ if statement.extension().is_some() && is(SqlState::DUPLICATE_OBJECT) => {
-                sanitize_server_message(db.message())
+            _ if tolerated.covers(db.code()) || is_storage => said(db.message()),
+            _ if statement.extension().is_some() && has_code(SqlState::DUPLICATE_OBJECT) => {
+                said(db.message())
             }
             _ => return Err(e),
         };
-        self.missing.extend(
+        self.missing_extensions.extend(
             statement
                 .extension()
-                .filter(|_| !is(SqlState::DUPLICATE_OBJECT))
+                .filter(|_| !has_code(SqlState::DUPLICATE_OBJECT))
                 .map(|(name, _)| sanitize(&name)),
         );
-        self.notes.leave_out(statement.heading(), &why);
-        if is_guarded {
+        self.notes.leave_out(statement.heading(), &reason);
+        if has_savepoint {
             self.client.batch_execute("ROLLBACK TO mainstay; RELEASE mainstay").await
         } else {
             Ok(())
         }
     }
 
-    /// The server's refusal with a way out.
-    fn explain(&self, statement: &Statement, e: tokio_postgres::Error) -> Error {
+    /// Converts the server's error, and adds a hint.
+    fn statement_error(&self, statement: &Statement, e: tokio_postgres::Error) -> Error {
         let hint = match e.code() {
             None => return sql(&statement.heading())(e),
             Some(&SqlState::INSUFFICIENT_PRIVILEGE) => "a dump is loaded without superuser rights, so remove this from it".into(),
             Some(&SqlState::CHARACTER_NOT_IN_REPERTOIRE) => "create the dump with pg_dump --encoding=UTF8 --file".into(),
             Some(&SqlState::DISK_FULL) => "free disk space".into(),
             Some(code) if code.code().starts_with("23") => "correct the rows at the source or in the dump".into(),
-            _ if !self.missing.is_empty() => format!(
+            _ if !self.missing_extensions.is_empty() => format!(
                 "it may need an extension that was left out ({}): see `mainstay cluster extensions`, or exclude the object from the dump",
-                self.missing.join(", ")
+                self.missing_extensions.join(", ")
             ),
             Some(code) if ToleratedError::Missing.covers(code) && e.as_db_error().is_some_and(|db| db.where_().is_some()) => {
                 "a function may name it without its schema, which a dump's empty search_path does not find: add the schema in that \
                  function, or remove this statement and run it after the load"
                     .into()
             }
-            Some(&SqlState::UNDEFINED_TABLE) if self.is_first => "the dump has rows but no tables; create it without --data-only".into(),
+            Some(&SqlState::UNDEFINED_TABLE) if self.is_before_first_create => "the dump has rows but no tables; create it without --data-only".into(),
             Some(&SqlState::UNDEFINED_OBJECT | &SqlState::UNDEFINED_FUNCTION) => {
                 "a dump of single schemas or tables lacks the extensions and types that they use: dump the whole database, or add \
                  --extension to pg_dump. If a newer PostgreSQL wrote it, load it into a cluster of that version"
@@ -384,24 +398,24 @@ impl Loader<'_> {
         sql(&statement.heading())(e).with_hint(hint)
     }
 
-    /// The lines up to `\.` are rows.
-    async fn copy(&mut self, statement: &Statement, how: DumpAction) -> Result<()> {
-        let (mut rows, mut is_over) = self.next_rows().await?;
-        if statement.lists_hypertables() && !rows.is_empty() {
-            return Err(refused(HYPERTABLES));
+    /// Runs a `COPY … FROM STDIN`, whose rows are the lines up to `\.`.
+    async fn copy_rows(&mut self, statement: &Statement, action: DumpAction) -> Result<()> {
+        let (mut rows, mut is_last) = self.next_rows().await?;
+        if statement.writes_hypertable_catalogue() && !rows.is_empty() {
+            return Err(invalid_dump(HYPERTABLES_MESSAGE));
         }
-        // Dumps name the tables in which an extension keeps its settings, even without rows, and
-        // those are not the user's.
-        let is_idle = is_over
+        // Dumps have a `COPY` for each configuration table of an extension, even without rows, and
+        // the user may not write to those.
+        let is_skippable = is_last
             && rows.is_empty()
-            && !self.may_write(statement).await.map_err(|e| self.explain(statement, e))?;
-        if is_idle || how != DumpAction::Run {
-            while !is_over {
-                is_over = self.next_rows().await?.1;
+            && !self.may_write(statement).await.map_err(|e| self.statement_error(statement, e))?;
+        if is_skippable || action != DumpAction::Run {
+            while !is_last {
+                is_last = self.next_rows().await?.1;
             }
             self.notes.leave_out(
                 statement.heading(),
-                if let DumpAction::Skip(why) = how { why } else { "it has no rows" },
+                if let DumpAction::Skip(reason) = action { reason } else { "it has no rows" },
             );
             return Ok(());
         }
@@ -409,48 +423,58 @@ impl Loader<'_> {
             self.client
                 .copy_in::<str, Bytes>(&statement.text)
                 .await
-                .map_err(|e| self.explain(statement, e))?
+                .map_err(|e| self.statement_error(statement, e))?
         );
         loop {
-            sink.send(rows).await.map_err(|e| self.explain(statement, e))?;
-            if is_over {
-                return sink.finish().await.map(drop).map_err(|e| self.explain(statement, e));
+            sink.send(rows).await.map_err(|e| self.statement_error(statement, e))?;
+            if is_last {
+                return sink
+                    .finish()
+                    .await
+                    .map(drop)
+                    .map_err(|e| self.statement_error(statement, e));
             }
-            (rows, is_over) = self.next_rows().await?;
+            (rows, is_last) = self.next_rows().await?;
         }
     }
 
     async fn may_write(&self, statement: &Statement) -> Result<bool, tokio_postgres::Error> {
-        const MAY: &str =
+        const MAY_INSERT: &str =
             "SELECT coalesce(has_table_privilege(to_regclass($1::text), 'INSERT'), $2)";
-        self.client.query_one_scalar(MAY, &[&statement.target(), &self.missing.is_empty()]).await
+        self.client
+            .query_one_scalar(
+                MAY_INSERT,
+                &[&statement.target(), &self.missing_extensions.is_empty()],
+            )
+            .await
     }
 
-    /// Some rows, and whether they are the last.
+    /// Returns the next block of rows, and whether it is the last.
     async fn next_rows(&mut self) -> Result<(Bytes, bool)> {
         let mut rows = BytesMut::new();
-        let mut is_over = false;
-        while !is_over && rows.len() < BLOCK {
+        let mut is_last = false;
+        while !is_last && rows.len() < BLOCK_BYTES {
             let line = self
                 .lines
                 .next()
                 .await?
                 .ok_or_else(|| incomplete("it ends in the middle of a table"))?;
-            is_over = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");
-            if !is_over {
+            is_last = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");
+            if !is_last {
                 rows.extend_from_slice(&line);
             }
         }
-        Ok((self.decoder.decode(rows.freeze()).await?, is_over))
+        Ok((self.decoder.decode(rows.freeze()).await?, is_last))
     }
 
-    /// The two times are the same only in the first statement of a transaction.
+    /// Whether a transaction is open. The two times are equal only in the first statement of a
+    /// transaction.
     async fn is_in_transaction(&self) -> Result<bool, tokio_postgres::Error> {
-        let answer = self
+        let result = self
             .client
             .simple_query("SELECT WHERE pg_catalog.now() <> pg_catalog.statement_timestamp()")
             .await?;
-        Ok(answer.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
+        Ok(result.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
     }
 
     async fn refuse_open_transaction(&self) -> Result<()> {
@@ -470,14 +494,14 @@ impl Loader<'_> {
         if self.splitter.is_unfinished() {
             return Err(incomplete("it ends in the middle of a statement, or without a semicolon"));
         }
-        if self.begun.is_some() || self.is_restricted {
-            let why = format!("it lacks the line with which pg_dump ends, `{END}`");
+        if self.open_dump_line.is_some() || self.is_restricted {
+            let reason = format!("it lacks the line with which pg_dump ends, `{LAST_COMMENT}`");
             return Err(
-                incomplete(&why).with_hint("if the file was edited and is whole, add that line")
+                incomplete(&reason).with_hint("if the file was edited and is whole, add that line")
             );
         }
         self.refuse_open_transaction().await?;
-        if let Some(table) = self.triggers.left_off() {
+        if let Some(table) = self.triggers.still_disabled() {
             return Err(incomplete(&format!(
                 "it disables the triggers of {} and has no ENABLE TRIGGER ALL for them",
                 sanitize(table)
@@ -485,7 +509,7 @@ impl Loader<'_> {
         }
         match self.has_objects().await? {
             true => Ok(()),
-            false => Err(refused(
+            false => Err(invalid_dump(
                 "the dump is empty: it creates no table or other object; check that it is of the right database",
             )),
         }

@@ -3,9 +3,9 @@
 //! Only settings that a database owner is allowed to make are copied.
 
 use super::{
-    login::{self, CLUSTER, block, read},
+    login::{self, CLUSTER, do_block, query_json},
     psql_session::PsqlSession,
-    target::{creatable, target},
+    target::{connect_target, installed_extensions},
 };
 use crate::{
     connect::{ident, literal, sql},
@@ -26,12 +26,12 @@ enum SettingScope {
 type Key = (SettingScope, String);
 type Settings = BTreeMap<Key, String>;
 
-/// The migration itself sets it at the source.
+/// This setting is not copied, as the migration itself sets it at the source.
 const READ_ONLY: &str = "default_transaction_read_only";
 
-/// They name what only the source's server has, or need a right that the user has only during the
-/// copy.
-const OF_THE_SERVER: [&str; 7] = [
+/// These settings name something that only the source's server has, or need a right that the user
+/// has only during the copy.
+const SERVER_SPECIFIC: [&str; 7] = [
     "role",
     "session_authorization",
     "session_replication_role",
@@ -41,15 +41,16 @@ const OF_THE_SERVER: [&str; 7] = [
     "local_preload_libraries",
 ];
 
-/// A list of the settings in the databases `{databases}`, where later ones override earlier ones.
+/// Selects the settings stored for the databases `{databases}`. Later ones override earlier ones.
 const STORED: &str = "
 SELECT coalesce(json_agg(json_build_array(json_build_array(CASE setrole WHEN 0 THEN 'Database' ELSE 'User' END, split_part(s, '=', 1)),
                                           substr(s, strpos(s, '=') + 1)) ORDER BY setdatabase), '[]')
   FROM pg_db_role_setting, unnest(setconfig) s, pg_database d
  WHERE d.datname = current_database() AND setdatabase IN ({databases}) AND (setrole = 0 OR pg_get_userbyid(setrole) = {user})";
 
-/// What a new session has of the settings that change the meaning of statements, also from the
-/// server's configuration. `$user` in a path is the schema of that name, if there is one.
+/// Selects a new session's values of the settings that change the meaning of statements, including
+/// those from the server's configuration. `$user` in the search path becomes the schema of that
+/// name, if there is one.
 const EFFECTIVE: &str = "
 SELECT json_object_agg(name, CASE WHEN name = 'search_path' AND EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user)
                                   THEN replace(reset_val, '\"$user\"', quote_ident(session_user))
@@ -57,14 +58,14 @@ SELECT json_object_agg(name, CASE WHEN name = 'search_path' AND EXISTS (SELECT F
   FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle', 'IntervalStyle', 'search_path', 'standard_conforming_strings',
                                   'default_transaction_isolation', 'bytea_output')";
 
-/// The settings that the cluster is to have, and the effective ones.
-async fn at_the_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<String, String>)> {
+/// Returns the settings that the cluster should get, and the source's effective ones.
+async fn read_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<String, String>)> {
     let stored = STORED.replace("{databases}", "0, d.oid").replace("{user}", "session_user");
-    let question = format!(
+    let query = format!(
         "SELECT json_build_array(({stored}), ({EFFECTIVE}), EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user));"
     );
     let (stored, effective, has_schema): (Vec<(Key, String)>, BTreeMap<String, String>, bool) =
-        source.read(&question).await?;
+        source.query_json(&query).await?;
     let mut settings: Settings =
         stored.into_iter().filter(|((_, name), _)| name != READ_ONLY).collect();
     // The cluster's user has another name, and would not find the tables in that schema.
@@ -74,18 +75,18 @@ async fn at_the_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<S
     Ok((settings, effective))
 }
 
-async fn in_the_cluster(node: &Node) -> Result<Settings> {
-    let question = format!(
+async fn read_cluster(node: &Node) -> Result<Settings> {
+    let query = format!(
         "SELECT ({})::text",
         STORED.replace("{databases}", "d.oid").replace("{user}", "$1::text")
     );
-    let admin = target(node).await?;
+    let admin = connect_target(node).await?;
     let user = &node.plan.accounts.user.user;
-    let answer: String = admin
-        .query_one_scalar(&question, &[user])
+    let result: String = admin
+        .query_one_scalar(&query, &[user])
         .await
         .map_err(sql("reading the settings of the database"))?;
-    parse(answer.as_bytes())
+    parse(result.as_bytes())
 }
 
 fn parse(list: &[u8]) -> Result<Settings> {
@@ -95,44 +96,46 @@ fn parse(list: &[u8]) -> Result<Settings> {
         .collect())
 }
 
-/// Has the settings of the cluster before the migration, until that has ended.
-fn record(node: &Node) -> PathBuf {
+/// The file that has the cluster's original settings until the migration ends.
+fn record_path(node: &Node) -> PathBuf {
     node.paths.run.join("migration.settings")
 }
 
-async fn original(node: &Node) -> Result<Settings> {
-    match unblocked::read(record(node)).await {
+/// Returns the cluster's settings from before the migration, and records them at the first call.
+async fn original_settings(node: &Node) -> Result<Settings> {
+    match unblocked::read(record_path(node)).await {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
         list => return parse(&list?),
     }
-    let settings = in_the_cluster(node).await?;
+    let settings = read_cluster(node).await?;
     let list =
         serde_json::to_string(&settings.iter().collect::<Vec<_>>()).map_err(Error::internal)?;
-    node.put_files(vec![private_file(record(node), list)]).await?;
+    node.put_files(vec![private_file(record_path(node), list)]).await?;
     Ok(settings)
 }
 
-/// The cluster has the settings that it had at the first call since [`keep`].
+/// Restores the settings that the cluster had at the first call since [`commit`].
 pub(super) async fn restore(node: &Node) -> Result<()> {
-    make(node, original(node).await?).await
+    apply(node, original_settings(node).await?).await
 }
 
-/// The settings are the cluster's own from now on.
-pub(super) async fn keep(node: &Node) -> Result<()> {
-    remove_file(&record(node)).await
+/// Makes the current settings permanent, by deleting the record of the original ones.
+pub(super) async fn commit(node: &Node) -> Result<()> {
+    remove_file(&record_path(node)).await
 }
 
 pub(super) async fn copy(node: &Node, source: &mut PsqlSession) -> Result<()> {
-    let (mut wanted, (theirs, _)) = tokio::try_join!(original(node), at_the_source(source))?;
+    let (mut wanted, (in_source, _)) =
+        tokio::try_join!(original_settings(node), read_source(source))?;
     wanted.extend(
-        theirs.into_iter().filter(|((_, name), _)| !OF_THE_SERVER.contains(&name.as_str())),
+        in_source.into_iter().filter(|((_, name), _)| !SERVER_SPECIFIC.contains(&name.as_str())),
     );
-    make(node, wanted).await
+    apply(node, wanted).await
 }
 
-fn alter(node: &Node, of: SettingScope) -> String {
+fn alter_prefix(node: &Node, scope: SettingScope) -> String {
     let database = ident(login::database(node));
-    match of {
+    match scope {
         SettingScope::Database => format!("ALTER DATABASE {database}"),
         SettingScope::User => {
             format!("ALTER ROLE {} IN DATABASE {database}", ident(&node.plan.accounts.user.user))
@@ -140,17 +143,18 @@ fn alter(node: &Node, of: SettingScope) -> String {
     }
 }
 
-/// What the server refuses is left out, and [`notes`] finds it.
-async fn make(node: &Node, wanted: Settings) -> Result<()> {
-    const DOING: &str = "changing the settings of the database";
-    let admin = target(node).await?;
-    let present = in_the_cluster(node).await?;
+/// Gives the cluster exactly these settings. One that the server refuses is left out, and [`notes`]
+/// reports it.
+async fn apply(node: &Node, wanted: Settings) -> Result<()> {
+    const ACTION: &str = "changing the settings of the database";
+    let admin = connect_target(node).await?;
+    let present = read_cluster(node).await?;
     let unwanted: Vec<_> = present.keys().filter(|key| !wanted.contains_key(*key)).collect();
-    for (of, name) in unwanted {
+    for (scope, name) in unwanted {
         admin
-            .batch_execute(&format!("{} RESET {}", alter(node, *of), ident(name)))
+            .batch_execute(&format!("{} RESET {}", alter_prefix(node, *scope), ident(name)))
             .await
-            .map_err(sql(DOING))?;
+            .map_err(sql(ACTION))?;
     }
     let changed: Vec<_> =
         wanted.iter().filter(|(key, value)| present.get(*key) != Some(*value)).collect();
@@ -158,57 +162,60 @@ async fn make(node: &Node, wanted: Settings) -> Result<()> {
         return Ok(());
     }
     let user = ident(&node.plan.accounts.user.user);
-    let extensions = creatable(node).await?;
-    // Only a superuser may store a parameter of an application, such as `app.tenant`. It must not
-    // be one of a library.
-    let is_of_application = |name: &str| {
+    let extensions = installed_extensions(node).await?;
+    // Only a superuser may store an application's parameter, such as `app.tenant`. A library's
+    // parameter must not be stored with those rights.
+    let is_application_parameter = |name: &str| {
         let prefix = name.split_once('.').map(|(prefix, _)| prefix.to_lowercase());
         prefix.is_some_and(|prefix| {
             !extensions.contains_key(&prefix)
                 && !host_files::exists(library_path(&node.installed.bin_dir, &prefix))
         })
     };
-    for ((of, name), value) in changed {
-        let role =
-            if is_of_application(name) { String::new() } else { format!("SET LOCAL ROLE {user};") };
-        let set = format!("{} SET {}", alter(node, *of), ident(name));
+    for ((scope, name), value) in changed {
+        let role = if is_application_parameter(name) {
+            String::new()
+        } else {
+            format!("SET LOCAL ROLE {user};")
+        };
+        let set = format!("{} SET {}", alter_prefix(node, *scope), ident(name));
         let value = literal(value);
         let set = match name.as_str() {
-            // A text would become one name in the list.
-            "search_path" => block(&format!(
+            // A string would become a single name in the list.
+            "search_path" => do_block(&format!(
                 "BEGIN PERFORM pg_catalog.set_config('search_path', {value}, true); {set} FROM CURRENT; END"
             )),
             _ => format!("{set} = {value}"),
         };
         match admin.batch_execute(&format!("{role} {set}")).await {
-            Err(e) if e.as_db_error().is_none() => return Err(sql(DOING)(e)),
+            Err(e) if e.as_db_error().is_none() => return Err(sql(ACTION)(e)),
             _ => {}
         }
     }
     Ok(())
 }
 
-/// One sentence for each setting that the cluster lacks. Those of applications and extensions may
-/// hold secrets.
+/// Returns a note for each setting that the cluster lacks. The values of custom parameters are
+/// hidden, as they may be secrets.
 pub(super) async fn notes(node: &Node, source: &mut PsqlSession) -> Result<Vec<String>> {
     let as_any_client =
         login::target(node).into_iter().chain([("PGOPTIONS", String::new())]).collect();
-    let question = format!("{EFFECTIVE};");
-    let ((theirs, their_effective), ours, our_effective) = tokio::try_join!(
-        at_the_source(source),
-        in_the_cluster(node),
-        read::<BTreeMap<String, String>>(node, as_any_client, CLUSTER, &question)
+    let query = format!("{EFFECTIVE};");
+    let ((in_source, source_effective), in_cluster, cluster_effective) = tokio::try_join!(
+        read_source(source),
+        read_cluster(node),
+        query_json::<BTreeMap<String, String>>(node, as_any_client, CLUSTER, &query)
     )?;
-    let missing = theirs.iter().filter(|(key, value)| ours.get(*key) != Some(*value)).map(|((of, name), value)| {
+    let missing = in_source.iter().filter(|(key, value)| in_cluster.get(*key) != Some(*value)).map(|((scope, name), value)| {
         let value = if name.contains('.') { "…".into() } else { sanitize(value) };
-        let of = if *of == SettingScope::Database { "database" } else { "user" };
-        format!("not copied: the setting {} = {value} of the {of}, which the cluster does not allow", sanitize(name))
+        let scope = if *scope == SettingScope::Database { "database" } else { "user" };
+        format!("not copied: the setting {} = {value} of the {scope}, which the cluster does not allow", sanitize(name))
     });
-    let other = their_effective.iter().filter_map(|(name, value)| {
-        let here = our_effective.get(name).filter(|here| *here != value && !here.starts_with(&format!("{value}, ")))?;
+    let differing = source_effective.iter().filter_map(|(name, value)| {
+        let cluster_value = cluster_effective.get(name).filter(|cluster_value| *cluster_value != value && !cluster_value.starts_with(&format!("{value}, ")))?;
         let value = if name == "search_path" { sanitize(value) } else { literal(&sanitize(value)) };
-        let statement = format!("{} SET {name} = {value}", alter(node, SettingScope::Database));
-        Some(format!("{name} is {} in the cluster, but {value} on the source's server; to change it, run: {statement}", sanitize(here)))
+        let statement = format!("{} SET {name} = {value}", alter_prefix(node, SettingScope::Database));
+        Some(format!("{name} is {} in the cluster, but {value} on the source's server; to change it, run: {statement}", sanitize(cluster_value)))
     });
-    Ok(missing.chain(other).collect())
+    Ok(missing.chain(differing).collect())
 }

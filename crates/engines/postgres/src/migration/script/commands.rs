@@ -1,15 +1,15 @@
-//! The commands of `psql` in a script. None is passed to `psql`, and none reads a file or starts a
-//! program.
+//! Parses the `psql` commands in a script. None is passed to `psql`, and none reads a file or
+//! starts a program.
 
 use mainstay_drivers::Result;
 use mainstay_model::{Error, error::sanitize};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Command<'a> {
-    /// It changes only what `psql` prints, or which commands it obeys.
-    Nothing,
+    /// A command that changes only what `psql` prints.
+    Ignored,
     Restrict(bool),
-    /// With the database as it is written; `None` stays in the same.
+    /// `\connect`, with the database as it is written. `None` stays in the same database.
     Connect(Option<&'a str>),
     Encoding(&'a str),
     /// `\copy`, as the statement that it stands for.
@@ -25,8 +25,8 @@ pub(super) fn parse(line: &str) -> Result<Command<'_>> {
         "\\restrict" | "\\unrestrict" => return Ok(Command::Restrict(word == "\\restrict")),
         // Another backslash begins another command.
         _ if rest.contains('\\') && word != "\\copy" => "remove it",
-        "\\echo" | "\\qecho" | "\\warn" | "\\timing" | "\\pset" => return Ok(Command::Nothing),
-        "\\set" | "\\unset" if SILENT.contains(&first) => return Ok(Command::Nothing),
+        "\\echo" | "\\qecho" | "\\warn" | "\\timing" | "\\pset" => return Ok(Command::Ignored),
+        "\\set" | "\\unset" if SILENT.contains(&first) => return Ok(Command::Ignored),
         "\\c" | "\\connect" => {
             let name = rest.strip_prefix("-reuse-previous=on ").unwrap_or(first);
             return Ok(Command::Connect(Some(name).filter(|name| !["", "-"].contains(name))));
@@ -58,7 +58,7 @@ mod tests {
     fn commands_that_could_do_anything_are_refused() {
         assert_eq!(parse("\\c chinook;"), Ok(Command::Connect(Some("chinook"))));
         assert_eq!(parse("\\connect - admin"), Ok(Command::Connect(None)));
-        assert_eq!(parse("\\set ON_ERROR_STOP on"), Ok(Command::Nothing));
+        assert_eq!(parse("\\set ON_ERROR_STOP on"), Ok(Command::Ignored));
         for bad in [
             "\\! id",
             "\\copy a from program 'id'",

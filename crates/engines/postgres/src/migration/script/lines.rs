@@ -1,4 +1,4 @@
-//! The lines of a script, read ahead by a thread, and their text.
+//! Reads the lines of a script ahead in a thread, and converts them to UTF-8.
 
 use super::super::login;
 use crate::connect::sql;
@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 use tokio_postgres::Client;
 
 /// Lines are handed over in blocks of about this size.
-pub(super) const BLOCK: usize = 256 << 10;
-/// No row of PostgreSQL is longer.
-const LONGEST: u64 = 1 << 30;
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
+/// No row of PostgreSQL is longer than this.
+const MAX_LINE_BYTES: u64 = 1 << 30;
 
 pub(super) struct Lines {
     blocks: mpsc::Receiver<Result<Vec<u8>>>,
@@ -22,14 +22,14 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// The thread ends where nobody takes its lines.
-    pub fn read(mut from: impl BufRead + Send + 'static) -> Lines {
-        let (to, blocks) = mpsc::channel(4);
+    /// Starts the reading thread, which ends when this value is dropped.
+    pub fn read(mut reader: impl BufRead + Send + 'static) -> Lines {
+        let (sender, blocks) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
             loop {
-                let block = next_block(&mut from);
+                let block = next_block(&mut reader);
                 let is_last = block.as_ref().map_or(true, Vec::is_empty);
-                if to.blocking_send(block).is_err() || is_last {
+                if sender.blocking_send(block).is_err() || is_last {
                     break;
                 }
             }
@@ -37,7 +37,8 @@ impl Lines {
         Lines { blocks, block: Bytes::new(), number: 0 }
     }
 
-    /// With its end, where it has one. Not to be called after the last.
+    /// Returns the next line with its line end, if it has one. It must not be called again after
+    /// `None`.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         if self.block.is_empty() {
             self.block = self
@@ -47,20 +48,25 @@ impl Lines {
                 .ok_or_else(|| Error::internal("the reader of the dump has ended"))??
                 .into();
         }
-        let end = self.block.iter().position(|b| *b == b'\n').map_or(self.block.len(), |at| at + 1);
+        let end =
+            self.block.iter().position(|b| *b == b'\n').map_or(self.block.len(), |index| index + 1);
         self.number += u64::from(end > 0);
         Ok((end > 0).then(|| self.block.split_to(end)))
     }
 }
 
-/// Empty at the end.
-fn next_block(from: &mut impl BufRead) -> Result<Vec<u8>> {
+/// Reads a block of whole lines. The block is empty at the end of the input.
+fn next_block(reader: &mut impl BufRead) -> Result<Vec<u8>> {
     let mut block = vec![];
-    while block.len() < BLOCK {
-        match from.by_ref().take(LONGEST).read_until(b'\n', &mut block).map_err(unreadable)? as u64
+    while block.len() < BLOCK_BYTES {
+        match reader
+            .by_ref()
+            .take(MAX_LINE_BYTES)
+            .read_until(b'\n', &mut block)
+            .map_err(unreadable)? as u64
         {
             0 => break,
-            LONGEST if !block.ends_with(b"\n") => {
+            MAX_LINE_BYTES if !block.ends_with(b"\n") => {
                 return Err(Error::invalid("file", "the dump has a line of more than 1 GB"));
             }
             _ => {}
@@ -69,8 +75,8 @@ fn next_block(from: &mut impl BufRead) -> Result<Vec<u8>> {
     Ok(block)
 }
 
-/// Turns the encoding that a dump declares into UTF-8, which the loading session speaks. The server
-/// converts, in a second session.
+/// Converts from the encoding that a dump declares to UTF-8, which the loading session uses. The
+/// server does the conversion, in a second session.
 #[derive(Default)]
 pub(super) struct Decoder(Option<(String, Client)>);
 

@@ -3,32 +3,32 @@
 
 use mainstay_model::text::pluralize;
 
-/// Reasons beyond these share one sentence.
-const MOST: usize = 100;
+/// The most reasons that get their own note. Further ones share one.
+const MAX_REASONS: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Notes {
-    /// The reason, the first statement, and how many more there were.
+    /// Each reason, with its first statement and the number of further ones.
     left_out: Vec<(String, String, u64)>,
     pub others: Vec<String>,
 }
 
 impl Notes {
-    pub fn leave_out(&mut self, what: String, why: &str) {
-        let is_full =
-            self.left_out.len() >= MOST && self.left_out.iter().all(|(reason, ..)| reason != why);
-        let why = if is_full { "the server refused them" } else { why };
-        match self.left_out.iter_mut().find(|(reason, ..)| reason == why) {
+    pub fn leave_out(&mut self, statement: String, reason: &str) {
+        let is_full = self.left_out.len() >= MAX_REASONS
+            && self.left_out.iter().all(|(known, ..)| known != reason);
+        let reason = if is_full { "the server refused them" } else { reason };
+        match self.left_out.iter_mut().find(|(known, ..)| known == reason) {
             Some((.., more)) => *more += 1,
-            None => self.left_out.push((why.into(), what, 0)),
+            None => self.left_out.push((reason.into(), statement, 0)),
         }
     }
 
     pub fn sentences(self) -> Vec<String> {
-        let sentence = |(why, first, more): (String, String, u64)| match more {
-            0 => format!("left out: {first} ({why})"),
-            _ => format!("left out: {first}, and {} ({why})", pluralize(more, "more statement")),
+        let format_note = |(reason, first, more): (String, String, u64)| match more {
+            0 => format!("left out: {first} ({reason})"),
+            _ => format!("left out: {first}, and {} ({reason})", pluralize(more, "more statement")),
         };
-        self.others.into_iter().chain(self.left_out.into_iter().map(sentence)).collect()
+        self.others.into_iter().chain(self.left_out.into_iter().map(format_note)).collect()
     }
 }

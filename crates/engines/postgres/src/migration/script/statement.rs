@@ -5,19 +5,22 @@ use mainstay_model::error::sanitize;
 use std::ops::Range;
 use tokio_postgres::error::SqlState;
 
-const ACCOUNTS: &str =
+const ACCOUNTS_REASON: &str =
     "roles, owners and privileges are not copied; everything belongs to the cluster's user";
-const REPLICATION: &str = "publications and subscriptions are not copied";
-const SERVER: &str = "it is about the old server";
-pub(super) const DATABASE: &str = "the dump goes into the cluster's database";
-const STATISTICS: &str = "the statistics are computed again";
-const TIMESCALE: &str = "TimescaleDB keeps its own catalogue";
+const REPLICATION_REASON: &str = "publications and subscriptions are not copied";
+const SERVER_REASON: &str = "it is about the old server";
+pub(super) const DATABASE_REASON: &str = "the dump goes into the cluster's database";
+const STATISTICS_REASON: &str = "the statistics are computed again";
+const TIMESCALE_REASON: &str = "TimescaleDB keeps its own catalogue";
 
-/// How statements begin that are never sent, and why.
+/// The beginnings of the statements that are never sent, grouped by the reason.
 const SKIPPED: [(&str, &[&str]); 4] = [
-    (ACCOUNTS, &["GRANT", "REVOKE", "ALTER DEFAULT PRIVILEGES", "REASSIGN OWNED", "DROP OWNED"]),
     (
-        ACCOUNTS,
+        ACCOUNTS_REASON,
+        &["GRANT", "REVOKE", "ALTER DEFAULT PRIVILEGES", "REASSIGN OWNED", "DROP OWNED"],
+    ),
+    (
+        ACCOUNTS_REASON,
         &[
             "SET ROLE",
             "SET LOCAL ROLE",
@@ -26,34 +29,34 @@ const SKIPPED: [(&str, &[&str]); 4] = [
             "SET LOCAL SESSION AUTHORIZATION",
         ],
     ),
-    (SERVER, &["SECURITY LABEL", "ALTER SYSTEM"]),
-    (DATABASE, &["CREATE DATABASE", "DROP DATABASE"]),
+    (SERVER_REASON, &["SECURITY LABEL", "ALTER SYSTEM"]),
+    (DATABASE_REASON, &["CREATE DATABASE", "DROP DATABASE"]),
 ];
-/// The same for all statements about a kind of object.
+/// The kinds of objects about which no statement is sent, grouped by the reason.
 const SKIPPED_KINDS: [(&str, &[&str]); 3] = [
-    (ACCOUNTS, &["ROLE", "USER", "GROUP"]),
-    (REPLICATION, &["PUBLICATION", "SUBSCRIPTION"]),
-    (SERVER, &["TABLESPACE"]),
+    (ACCOUNTS_REASON, &["ROLE", "USER", "GROUP"]),
+    (REPLICATION_REASON, &["PUBLICATION", "SUBSCRIPTION"]),
+    (SERVER_REASON, &["TABLESPACE"]),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DumpAction {
     Run,
-    /// With the reason.
+    /// The statement is left out for this reason.
     Skip(&'static str),
-    /// The load goes on, with a note, if the server refuses it for this reason.
+    /// The statement runs, and this error only leads to a note.
     Try(ToleratedError),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ToleratedError {
-    /// Only a superuser may do it, or this server lacks it.
+    /// The statement needs a superuser, or a feature that this server lacks.
     Unavailable,
-    /// The object is an extension's, and only a superuser may change it.
+    /// The object belongs to an extension, and only a superuser may change it.
     Foreign,
-    /// What is to be dropped is not there, as with `pg_dump --clean`.
+    /// The object to drop does not exist, as with `pg_dump --clean`.
     Missing,
-    /// Every database has it.
+    /// The object exists already, as every database has it.
     Exists,
 }
 
@@ -91,42 +94,42 @@ impl Statement {
         Statement { tokens: splitter.tokens(&text).collect(), text }
     }
 
-    /// Empty beyond the end.
-    fn token(&self, at: usize) -> &str {
-        self.tokens.get(at).map_or("", |range| &self.text[range.clone()])
+    /// Returns the token at this index, or an empty text beyond the end.
+    fn token(&self, index: usize) -> &str {
+        self.tokens.get(index).map_or("", |range| &self.text[range.clone()])
     }
 
-    /// The token as the server reads a name or a plain string.
-    pub fn value(&self, at: usize) -> String {
-        let token = self.token(at);
+    /// Returns the token as the server reads a name or a plain string.
+    pub fn value(&self, index: usize) -> String {
+        let token = self.token(index);
         let inner = |quote: &str| {
             Some(token.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote))
         };
         inner("\"").or_else(|| inner("'")).unwrap_or_else(|| token.to_ascii_lowercase())
     }
 
-    /// Where it goes on after these words, if they are at `at`.
-    fn after(&self, at: usize, words: &str) -> Option<usize> {
-        words
-            .split(' ')
-            .try_fold(at, |at, word| self.token(at).eq_ignore_ascii_case(word).then_some(at + 1))
+    /// Returns the index after `words`, if the tokens at `index` are those words.
+    fn after(&self, index: usize, words: &str) -> Option<usize> {
+        words.split(' ').try_fold(index, |index, word| {
+            self.token(index).eq_ignore_ascii_case(word).then_some(index + 1)
+        })
     }
 
-    fn skip(&self, at: usize, words: &str) -> usize {
-        self.after(at, words).unwrap_or(at)
+    fn skip(&self, index: usize, words: &str) -> usize {
+        self.after(index, words).unwrap_or(index)
     }
 
     pub fn starts(&self, words: &str) -> bool {
         self.after(0, words).is_some()
     }
 
-    fn starts_any(&self, all: &[&str]) -> bool {
-        all.iter().any(|words| self.starts(words))
+    fn starts_any(&self, alternatives: &[&str]) -> bool {
+        alternatives.iter().any(|words| self.starts(words))
     }
 
-    /// Where the name is in a statement that creates, changes, describes or drops an object of this
-    /// kind.
-    fn about(&self, kind: &str) -> Option<usize> {
+    /// Returns the index of the name, if the statement creates, alters, comments on or drops an
+    /// object of this kind.
+    fn name_index(&self, kind: &str) -> Option<usize> {
         self.after(
             ["CREATE", "ALTER", "DROP", "COMMENT ON"]
                 .iter()
@@ -135,41 +138,44 @@ impl Statement {
         )
     }
 
-    /// Each place outside of parentheses where these words are.
-    fn places(&self, words: &'static str) -> impl Iterator<Item = usize> {
+    /// Returns each index outside of parentheses at which these words begin.
+    fn indexes_of(&self, words: &'static str) -> impl Iterator<Item = usize> {
         let mut depth = 0i64;
-        (0..self.tokens.len()).filter(move |&at| {
-            depth += i64::from(self.token(at) == "(") - i64::from(self.token(at) == ")");
-            depth == 0 && self.after(at, words).is_some() && (at == 0 || self.token(at - 1) != ".")
+        (0..self.tokens.len()).filter(move |&index| {
+            depth += i64::from(self.token(index) == "(") - i64::from(self.token(index) == ")");
+            depth == 0
+                && self.after(index, words).is_some()
+                && (index == 0 || self.token(index - 1) != ".")
         })
     }
 
     fn has(&self, words: &'static str) -> bool {
-        self.places(words).next().is_some()
+        self.indexes_of(words).next().is_some()
     }
 
-    /// A name with its schema, as it is written.
-    fn name(&self, at: usize) -> Option<&str> {
-        let last = (at..).step_by(2).find(|at| self.token(at + 1) != ".")?;
-        Some(&self.text[self.tokens.get(at)?.start..self.tokens.get(last)?.end])
+    /// Returns the name at this index with its schema, as it is written.
+    fn name(&self, index: usize) -> Option<&str> {
+        let last = (index..).step_by(2).find(|index| self.token(index + 1) != ".")?;
+        Some(&self.text[self.tokens.get(index)?.start..self.tokens.get(last)?.end])
     }
 
-    /// The text with other words in place of some tokens, which are in order.
-    pub fn with(&self, places: &[Range<usize>], words: &str) -> String {
+    /// Returns the text with `words` in place of each range of tokens. The ranges must be in order.
+    pub fn replace_tokens(&self, ranges: &[Range<usize>], words: &str) -> String {
         let mut text = self.text.clone();
-        for place in places.iter().rev() {
+        for range in ranges.iter().rev() {
             text.replace_range(
-                self.tokens[place.start].start..self.tokens[place.end - 1].end,
+                self.tokens[range.start].start..self.tokens[range.end - 1].end,
                 words,
             );
         }
         text
     }
 
-    /// For messages: up to the first string, which may be a password.
+    /// Returns the start of the statement for messages, up to the first string, which may be a
+    /// password.
     pub fn heading(&self) -> String {
         let end = (1..self.tokens.len())
-            .find(|&at| self.token(at).ends_with(['\'', '$']))
+            .find(|&index| self.token(index).ends_with(['\'', '$']))
             .unwrap_or(self.tokens.len());
         let Some(last) = end.checked_sub(1) else { return String::new() };
         let words: Vec<&str> = self.text[self.tokens[0].start..self.tokens[last].end]
@@ -179,15 +185,15 @@ impl Statement {
         sanitize(&(words.join(" ") + if end < self.tokens.len() { " …" } else { "" }))
     }
 
-    /// `is_first`: the dump has created nothing yet.
-    pub fn treat(&self, is_first: bool) -> DumpAction {
-        let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.about(kind).is_some());
+    /// Decides what to do with the statement.
+    pub fn action(&self, is_before_first_create: bool) -> DumpAction {
+        let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.name_index(kind).is_some());
         let only_drops = self.starts("ALTER") && self.has("DROP") && !self.has(",")
-            || is_first && self.calls("lo_unlink");
+            || is_before_first_create && self.calls("lo_unlink");
         let languages =
             ["CREATE LANGUAGE", "CREATE PROCEDURAL LANGUAGE", "CREATE TRUSTED PROCEDURAL LANGUAGE"];
         match self.reason_to_skip() {
-            Some(why) => DumpAction::Skip(why),
+            Some(reason) => DumpAction::Skip(reason),
             None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"]) || self.starts("SET") => {
                 DumpAction::Try(ToleratedError::Unavailable)
             }
@@ -206,10 +212,10 @@ impl Statement {
 
     fn reason_to_skip(&self) -> Option<&'static str> {
         let listed = SKIPPED.iter().find(|(_, starts)| self.starts_any(starts));
-        let of_kind = || {
+        let by_kind = || {
             SKIPPED_KINDS
                 .iter()
-                .find(|(_, kinds)| kinds.iter().any(|kind| self.about(kind).is_some()))
+                .find(|(_, kinds)| kinds.iter().any(|kind| self.name_index(kind).is_some()))
         };
         let setting = self.setting();
         let is_set = |name: &str, usual: &str| {
@@ -220,160 +226,179 @@ impl Statement {
             "pg_restore_attribute_stats",
             "pg_restore_extended_stats",
         ];
-        match listed.or_else(of_kind) {
-            Some((why, _)) => Some(why),
-            None if self.gives_away() => Some(ACCOUNTS),
-            None if is_set("default_tablespace", "") => Some(SERVER),
-            None if self.starts("ALTER DATABASE") && !self.sets_database() => Some(DATABASE),
-            None if statistics.iter().any(|function| self.calls(function)) => Some(STATISTICS),
-            None if self.is_of_timescale() => Some(TIMESCALE),
+        match listed.or_else(by_kind) {
+            Some((reason, _)) => Some(reason),
+            None if self.only_changes_owner() => Some(ACCOUNTS_REASON),
+            None if is_set("default_tablespace", "") => Some(SERVER_REASON),
+            None if self.starts("ALTER DATABASE") && !self.sets_copied_setting() => {
+                Some(DATABASE_REASON)
+            }
+            None if statistics.iter().any(|function| self.calls(function)) => {
+                Some(STATISTICS_REASON)
+            }
+            None if self.touches_timescale_catalogue() => Some(TIMESCALE_REASON),
             None => None,
         }
     }
 
-    /// Ends with `OWNER TO` and a name, and does nothing else.
-    fn gives_away(&self) -> bool {
+    /// Whether the statement ends with `OWNER TO` and a name, and does nothing else.
+    fn only_changes_owner(&self) -> bool {
         self.starts("ALTER")
-            && self.places("OWNER TO").any(|at| at + 3 == self.tokens.len())
+            && self.indexes_of("OWNER TO").any(|index| index + 3 == self.tokens.len())
             && !self.has(",")
             && !self.has("RENAME")
     }
 
-    /// A source is read-only while it is moved; its copy must not be. Nor may the right to act as a
-    /// replica outlast the load.
-    fn sets_database(&self) -> bool {
+    /// Whether an `ALTER DATABASE` stores a setting that is copied. A source is read-only during
+    /// its migration, but its copy must not be. Nor may the right to act as a replica outlast the
+    /// load.
+    fn sets_copied_setting(&self) -> bool {
         const NOT_KEPT: [&str; 5] = [
             "tablespace",
             "default_tablespace",
             "role",
             "default_transaction_read_only",
-            AS_REPLICA,
+            REPLICATION_ROLE,
         ];
-        self.after(3, "SET")
-            .is_some_and(|at| !NOT_KEPT.contains(&self.value(at).to_ascii_lowercase().as_str()))
-    }
-
-    /// Where the arguments begin in `SELECT function(…)`.
-    fn arguments(&self, function: &str) -> Option<usize> {
-        let at = self.skip(self.after(0, "SELECT")?, "* FROM");
-        self.after(self.after(self.skip(at, "pg_catalog ."), function)?, "(")
-    }
-
-    fn calls(&self, function: &str) -> bool {
-        self.arguments(function).is_some()
-    }
-
-    fn is_of_timescale(&self) -> bool {
-        let name = self.target_at().or_else(|| self.arguments("setval")).map(|at| self.value(at));
-        let is_own =
-            name.is_some_and(|name| name.trim_start_matches('"').starts_with("_timescaledb_"));
-        is_own || self.calls("timescaledb_pre_restore") || self.calls("timescaledb_post_restore")
-    }
-
-    /// It creates a chunk, or guards or registers a hypertable.
-    pub fn shows_hypertable(&self) -> bool {
-        self.starts("CREATE TABLE") && self.value(2) == "_timescaledb_internal"
-            || self.starts("CREATE TRIGGER") && self.value(2) == "ts_insert_blocker"
-            || self.starts("INSERT") && self.lists_hypertables()
-    }
-
-    pub fn lists_hypertables(&self) -> bool {
-        self.target_at().is_some_and(|at| {
-            self.value(at) == "_timescaledb_catalog" && self.value(at + 2) == "hypertable"
+        self.after(3, "SET").is_some_and(|index| {
+            !NOT_KEPT.contains(&self.value(index).to_ascii_lowercase().as_str())
         })
     }
 
-    /// The name and the first value of a `SET`.
-    pub fn setting(&self) -> Option<(String, String)> {
-        let at = self.skip(self.skip(self.after(0, "SET")?, "SESSION"), "LOCAL");
-        if let Some(value) = self.after(at, "NAMES") {
-            return Some(("client_encoding".into(), self.value(value)));
-        }
-        let value = self.after(at + 1, "=").or_else(|| self.after(at + 1, "TO"))?;
-        Some((self.value(at), self.value(value)))
+    /// Returns the index of the first argument in `SELECT function(…)`.
+    fn arguments_index(&self, function: &str) -> Option<usize> {
+        let index = self.skip(self.after(0, "SELECT")?, "* FROM");
+        self.after(self.after(self.skip(index, "pg_catalog ."), function)?, "(")
     }
 
-    pub fn takes_rows(&self) -> bool {
+    fn calls(&self, function: &str) -> bool {
+        self.arguments_index(function).is_some()
+    }
+
+    fn touches_timescale_catalogue(&self) -> bool {
+        let name = self
+            .target_index()
+            .or_else(|| self.arguments_index("setval"))
+            .map(|index| self.value(index));
+        let is_internal =
+            name.is_some_and(|name| name.trim_start_matches('"').starts_with("_timescaledb_"));
+        is_internal
+            || self.calls("timescaledb_pre_restore")
+            || self.calls("timescaledb_post_restore")
+    }
+
+    /// Whether the statement creates a chunk, or guards or registers a hypertable.
+    pub fn involves_hypertable(&self) -> bool {
+        self.starts("CREATE TABLE") && self.value(2) == "_timescaledb_internal"
+            || self.starts("CREATE TRIGGER") && self.value(2) == "ts_insert_blocker"
+            || self.starts("INSERT") && self.writes_hypertable_catalogue()
+    }
+
+    pub fn writes_hypertable_catalogue(&self) -> bool {
+        self.target_index().is_some_and(|index| {
+            self.value(index) == "_timescaledb_catalog" && self.value(index + 2) == "hypertable"
+        })
+    }
+
+    /// Returns the name and the first value of a `SET`.
+    pub fn setting(&self) -> Option<(String, String)> {
+        let index = self.skip(self.skip(self.after(0, "SET")?, "SESSION"), "LOCAL");
+        if let Some(value) = self.after(index, "NAMES") {
+            return Some(("client_encoding".into(), self.value(value)));
+        }
+        let value = self.after(index + 1, "=").or_else(|| self.after(index + 1, "TO"))?;
+        Some((self.value(index), self.value(value)))
+    }
+
+    pub fn is_copy_from_stdin(&self) -> bool {
         self.starts("COPY") && self.has("FROM STDIN")
     }
 
-    fn target_at(&self) -> Option<usize> {
-        let at = ["INSERT INTO", "COPY", "UPDATE", "DELETE FROM"]
+    fn target_index(&self) -> Option<usize> {
+        let index = ["INSERT INTO", "COPY", "UPDATE", "DELETE FROM"]
             .iter()
             .find_map(|verb| self.after(0, verb))?;
-        Some(self.skip(at, "ONLY"))
+        Some(self.skip(index, "ONLY"))
     }
 
-    /// The table whose rows it writes.
+    /// Returns the table whose rows the statement writes.
     pub fn target(&self) -> Option<&str> {
-        self.name(self.target_at()?)
+        self.name(self.target_index()?)
     }
 
-    /// It writes a text that has a line end.
-    pub fn writes_lines(&self) -> bool {
-        self.target_at().is_some() && (0..self.tokens.len()).any(|at| self.token(at).contains('\n'))
+    /// Whether the statement writes a text that has a line end.
+    pub fn writes_line_end(&self) -> bool {
+        self.target_index().is_some()
+            && (0..self.tokens.len()).any(|index| self.token(index).contains('\n'))
     }
 
-    /// For `DISABLE TRIGGER ALL` or `ENABLE TRIGGER ALL`: the table, whether they are disabled, and
-    /// the same for its own triggers.
+    /// Parses `DISABLE TRIGGER ALL` or `ENABLE TRIGGER ALL`. Returns the table, whether the
+    /// triggers are disabled, and the same statement with `TRIGGER USER`.
     pub fn all_triggers(&self) -> Option<(&str, bool, String)> {
         let table =
             self.name(self.skip(self.skip(self.after(0, "ALTER TABLE")?, "IF EXISTS"), "ONLY"))?;
-        let verb = self.places("TRIGGER ALL").last()?;
+        let verb = self.indexes_of("TRIGGER ALL").last()?;
         let all = verb + 1..verb + 2;
-        Some((table, self.value(verb - 1) == "disable", self.with(&[all], "USER")))
+        Some((table, self.value(verb - 1) == "disable", self.replace_tokens(&[all], "USER")))
     }
 
-    /// The name and the schema of an extension that it creates.
+    /// Returns the name and the schema of the extension that the statement creates.
     pub fn extension(&self) -> Option<(String, Option<String>)> {
-        let at = self.skip(self.after(0, "CREATE EXTENSION")?, "IF NOT EXISTS");
-        Some((self.value(at), self.places("SCHEMA").last().map(|at| self.value(at + 1))))
+        let index = self.skip(self.after(0, "CREATE EXTENSION")?, "IF NOT EXISTS");
+        Some((
+            self.value(index),
+            self.indexes_of("SCHEMA").last().map(|index| self.value(index + 1)),
+        ))
     }
 
-    /// A `CREATE POLICY`, with the spaces and capitals of `pg_dump`.
+    /// Returns a `CREATE POLICY` with the spaces and capitals of `pg_dump`.
     pub fn policy(&self) -> Option<String> {
         let spelled = |token: &str| {
             if token.starts_with('"') { token.into() } else { token.to_ascii_uppercase() }
         };
         self.starts("CREATE POLICY").then(|| {
-            (0..self.tokens.len()).map(|at| spelled(self.token(at))).collect::<Vec<_>>().join(" ")
+            (0..self.tokens.len())
+                .map(|index| spelled(self.token(index)))
+                .collect::<Vec<_>>()
+                .join(" ")
         })
     }
 
-    /// The text for the cluster, where it names the old database or the owner of a schema.
-    pub fn localized(&self, database: &str) -> Option<String> {
+    /// Returns the text for the cluster, if the statement names the old database or the owner of a
+    /// schema.
+    pub fn for_cluster(&self, database: &str) -> Option<String> {
         let owner = self
             .starts("CREATE SCHEMA")
-            .then(|| self.places("AUTHORIZATION").find(|at| *at > 2))
+            .then(|| self.indexes_of("AUTHORIZATION").find(|index| *index > 2))
             .flatten();
-        let (at, name) = self
-            .about("DATABASE")
-            .map(|at| (at, database))
-            .or(owner.map(|at| (at + 1, "CURRENT_USER")))?;
-        let place = at..at + 1;
-        (at < self.tokens.len()).then(|| self.with(&[place], name))
+        let (index, name) = self
+            .name_index("DATABASE")
+            .map(|index| (index, database))
+            .or(owner.map(|index| (index + 1, "CURRENT_USER")))?;
+        let range = index..index + 1;
+        (index < self.tokens.len()).then(|| self.replace_tokens(&[range], name))
     }
 
-    /// The `SET` clauses of a routine that it creates: the name of the setting, and the tokens of
-    /// the clause.
+    /// Returns the `SET` clauses of the routine that the statement creates, each with the setting's
+    /// name and its range of tokens.
     pub fn routine_settings(&self) -> Vec<(String, Range<usize>)> {
-        let kind = self.after(0, "CREATE").map(|at| self.value(self.skip(at, "OR REPLACE")));
+        let kind = self.after(0, "CREATE").map(|index| self.value(self.skip(index, "OR REPLACE")));
         if !matches!(kind.as_deref(), Some("function" | "procedure")) {
             return vec![];
         }
-        let body = self.places("BEGIN ATOMIC").next().unwrap_or(self.tokens.len());
-        let clause = |at: usize| {
-            let last = (at + 3..).step_by(2).find(|at| self.token(at + 1) != ",")?;
+        let body = self.indexes_of("BEGIN ATOMIC").next().unwrap_or(self.tokens.len());
+        let clause = |index: usize| {
+            let last = (index + 3..).step_by(2).find(|index| self.token(index + 1) != ",")?;
             let last = if self.token(last) == "-" { last + 1 } else { last };
-            (last < body).then(|| (self.value(at + 1), at..last + 1))
+            (last < body).then(|| (self.value(index + 1), index..last + 1))
         };
-        let mut clauses: Vec<_> = self.places("SET").filter_map(clause).collect();
+        let mut clauses: Vec<_> = self.indexes_of("SET").filter_map(clause).collect();
         clauses.dedup_by(|next, before| next.1.start < before.1.end);
         clauses
     }
 }
 
-pub(crate) const AS_REPLICA: &str = "session_replication_role";
+pub(crate) const REPLICATION_ROLE: &str = "session_replication_role";
 
 #[cfg(test)]
 mod tests {
@@ -394,7 +419,7 @@ mod tests {
             "ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT SELECT ON TABLES TO reader;",
             "ALTER USER shop PASSWORD 'other';",
         ] {
-            assert_eq!(read(skipped).treat(false), DumpAction::Skip(ACCOUNTS), "{skipped}");
+            assert_eq!(read(skipped).action(false), DumpAction::Skip(ACCOUNTS_REASON), "{skipped}");
         }
         for run in [
             "ALTER TABLE public.a ADD CONSTRAINT c CHECK (t <> ' OWNER TO app');",
@@ -404,16 +429,16 @@ mod tests {
             "CREATE TABLE public.grant_log (id int);",
             "SELECT pg_catalog.set_config('search_path', '', false);",
         ] {
-            assert_eq!(read(run).treat(false), DumpAction::Run, "{run}");
+            assert_eq!(read(run).action(false), DumpAction::Run, "{run}");
         }
     }
 
     #[test]
     fn rows_follow_a_copy_from_the_input_only() {
-        assert!(read("COPY public.a (id, \"from\") FROM stdin;").takes_rows());
-        assert!(read("copy a from STDIN (FORMAT csv);").takes_rows());
-        assert!(!read("COPY public.a TO stdout;").takes_rows());
-        assert!(!read("COPY (SELECT * FROM stdin) TO 'a';").takes_rows());
+        assert!(read("COPY public.a (id, \"from\") FROM stdin;").is_copy_from_stdin());
+        assert!(read("copy a from STDIN (FORMAT csv);").is_copy_from_stdin());
+        assert!(!read("COPY public.a TO stdout;").is_copy_from_stdin());
+        assert!(!read("COPY (SELECT * FROM stdin) TO 'a';").is_copy_from_stdin());
     }
 
     #[test]
@@ -440,13 +465,13 @@ mod tests {
             let statement = read(&format!("{start} {}", rest.join(" ")));
             let clauses: Vec<_> =
                 statement.routine_settings().into_iter().map(|(_, clause)| clause).collect();
-            assert!(statement.with(&clauses, "").len() <= statement.text.len());
+            assert!(statement.replace_tokens(&clauses, "").len() <= statement.text.len());
             drop((
-                statement.treat(true),
+                statement.action(true),
                 statement.heading(),
                 statement.target(),
                 statement.all_triggers(),
-                statement.localized("d"),
+                statement.for_cluster("d"),
             ));
         }
     }

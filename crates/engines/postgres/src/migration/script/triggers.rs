@@ -3,22 +3,24 @@
 //! `session_replication_role = replica`, which is set only for statements that write to such a
 //! table.
 
-use super::statement::{AS_REPLICA, Statement};
+use super::statement::{REPLICATION_ROLE, Statement};
 use std::collections::BTreeMap;
 use tokio_postgres::{Client, Error};
 
 #[derive(Default)]
 pub(super) struct Triggers {
-    /// Tables whose triggers are disabled, by their ids.
+    /// The tables whose triggers are disabled, by OID.
     disabled: BTreeMap<u32, String>,
     /// The table that the last statement wrote to, and whether that was a `COPY`.
-    last: Option<(String, bool)>,
-    /// What the dump itself has set, while the session acts as a replica.
-    own_role: Option<String>,
+    last_write: Option<(String, bool)>,
+    /// The `session_replication_role` that the dump itself has set, while the session acts as a
+    /// replica.
+    saved_role: Option<String>,
 }
 
 impl Triggers {
-    pub async fn switch(
+    /// Records that the dump has disabled or enabled all triggers of a table.
+    pub async fn set_disabled(
         &mut self,
         client: &Client,
         table: &str,
@@ -34,8 +36,8 @@ impl Triggers {
         Ok(())
     }
 
-    /// Before each statement. A replica would not apply rules either, so with those the foreign
-    /// keys are checked.
+    /// Sets `session_replication_role` for the next statement. A replica would not apply rules
+    /// either, so in a table with rules the foreign keys are checked, except for a `COPY`.
     pub async fn prepare(&mut self, client: &Client, statement: &Statement) -> Result<(), Error> {
         const IS_OFF: &str =
             "SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1::text) AND oid = ANY ($2) AND ($3 OR NOT relhasrules)),
@@ -44,30 +46,31 @@ impl Triggers {
             .target()
             .filter(|_| !self.disabled.is_empty())
             .map(|table| (table.to_string(), statement.starts("COPY")));
-        if next == self.last {
+        if next == self.last_write {
             return Ok(());
         }
-        if let Some(role) = self.own_role.take() {
-            client.batch_execute(&format!("SET {AS_REPLICA} = {role}")).await?;
+        if let Some(role) = self.saved_role.take() {
+            client.batch_execute(&format!("SET {REPLICATION_ROLE} = {role}")).await?;
         }
-        self.last = next;
-        let Some((table, is_copy)) = &self.last else { return Ok(()) };
+        self.last_write = next;
+        let Some((table, is_copy)) = &self.last_write else { return Ok(()) };
         let row = client
             .query_one(IS_OFF, &[table, &self.disabled.keys().collect::<Vec<_>>(), is_copy])
             .await?;
         if row.try_get(0)? && row.try_get::<_, &str>(1)? != "replica" {
-            client.batch_execute(&format!("SET {AS_REPLICA} = replica")).await?;
-            self.own_role = Some(row.try_get(1)?);
+            client.batch_execute(&format!("SET {REPLICATION_ROLE} = replica")).await?;
+            self.saved_role = Some(row.try_get(1)?);
         }
         Ok(())
     }
 
-    pub fn reconnected(&mut self) {
-        (self.last, self.own_role) = (None, None);
+    pub fn reset_session(&mut self) {
+        self.last_write = None;
+        self.saved_role = None;
     }
 
-    /// A table whose triggers were not enabled again.
-    pub fn left_off(&self) -> Option<&String> {
+    /// Returns a table whose triggers were not enabled again.
+    pub fn still_disabled(&self) -> Option<&String> {
         self.disabled.values().next()
     }
 }
