@@ -244,8 +244,11 @@ pub(super) async fn is_starting(node: &Node) -> bool {
         Ok(content) => content.lines().nth(7).is_none_or(|status| status.trim() == "starting"),
         Err(_) => files::is_file(node.paths.data.join("PG_VERSION")),
     };
-    reports_starting
-        && matches!(node.runtime.inspect(&served_instance(node)).await, Ok(instance) if matches!(instance.state, InstanceState::Running))
+    if !reports_starting {
+        return false;
+    }
+    let instance = node.runtime.inspect(&served_instance(node)).await;
+    instance.is_ok_and(|instance| instance.state == InstanceState::Running)
 }
 
 /// Waits up to one second for a starting server. After that, as in a long recovery, the caller

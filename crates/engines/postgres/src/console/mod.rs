@@ -357,7 +357,10 @@ impl<'a> StatementOutput<'a> {
                 ..done
             }),
             Some(error) => error,
-            None => ConsoleOutput::Done(ConsoleDone { seconds: self.started.elapsed().as_secs_f64(), ..ConsoleDone::default() }),
+            None => ConsoleOutput::Done(ConsoleDone {
+                seconds: self.started.elapsed().as_secs_f64(),
+                ..ConsoleDone::default()
+            }),
         };
         self.sink.send(result).await
     }

@@ -38,6 +38,17 @@ struct Table {
     security: (bool, bool),
 }
 
+impl Table {
+    fn column(&self, name: &str) -> Option<&(String, String, String)> {
+        self.columns.iter().find(|(column, ..)| is_same(column, name))
+    }
+
+    fn has_part(&self, name: &str) -> bool {
+        self.parts.iter().any(|(part, _)| part == name)
+    }
+}
+
+/// Selects the constraints, indexes and triggers of the table `c`.
 const PARTS: &str = "
 SELECT conname AS name, CASE WHEN conislocal AND conparentid = 0 AND contype IN ('p', 'u', 'f', 'c', 'x') THEN
        format('ALTER TABLE %s ADD CONSTRAINT %I %s;', c.oid::regclass, conname, pg_get_constraintdef(oid)) END AS statement
@@ -171,32 +182,32 @@ fn table_changes(name: &str, table: &Table, copy: &Table) -> Vec<String> {
     let is_constraint = |statement: &Option<String>| {
         statement.as_ref().is_some_and(|statement| statement.starts_with("ALTER TABLE"))
     };
-    let dropped = copy
-        .parts
-        .iter()
-        .filter(|old| is_constraint(&old.1) && table.parts.iter().all(|new| new.0 != old.0));
-    let mut statements: Vec<String> = dropped
-        .map(|old| format!("ALTER TABLE {name} DROP CONSTRAINT {};", ident(&old.0)))
-        .collect();
-    let removed =
-        copy.columns.iter().filter(|old| table.columns.iter().all(|new| !is_same(&new.0, &old.0)));
-    statements.extend(removed.map(|old| format!("ALTER TABLE {name} DROP {};", old.0)));
-    let is_required = |rest: &str| rest.ends_with(" NOT NULL");
-    statements.extend(table.columns.iter().filter_map(|new| {
-        match copy.columns.iter().find(|old| is_same(&old.0, &new.0)) {
-            None => Some(format!("ALTER TABLE {name} ADD {} {}{};", new.0, new.1, new.2)),
-            Some(old) if !is_same(&old.1, &new.1) => {
-                Some(format!("ALTER TABLE {name} ALTER {} TYPE {};", new.0, new.1))
-            }
-            Some(old) if is_required(&old.2) && !is_required(&new.2) => {
-                Some(format!("ALTER TABLE {name} ALTER {} DROP NOT NULL;", new.0))
-            }
-            Some(old) if !is_required(&old.2) && is_required(&new.2) => {
-                Some(format!("ALTER TABLE {name} ALTER {} SET NOT NULL;", new.0))
-            }
-            Some(_) => None,
+    let mut statements = vec![];
+    for (part, statement) in &copy.parts {
+        if is_constraint(statement) && !table.has_part(part) {
+            statements.push(format!("ALTER TABLE {name} DROP CONSTRAINT {};", ident(part)));
         }
-    }));
+    }
+    for (column, ..) in &copy.columns {
+        if table.column(column).is_none() {
+            statements.push(format!("ALTER TABLE {name} DROP {column};"));
+        }
+    }
+    let is_required = |options: &str| options.ends_with(" NOT NULL");
+    for (column, data_type, options) in &table.columns {
+        let change = match copy.column(column) {
+            None => format!("ADD {column} {data_type}{options}"),
+            Some((_, old_type, _)) if !is_same(old_type, data_type) => {
+                format!("ALTER {column} TYPE {data_type}")
+            }
+            Some((_, _, old_options)) => match (is_required(old_options), is_required(options)) {
+                (true, false) => format!("ALTER {column} DROP NOT NULL"),
+                (false, true) => format!("ALTER {column} SET NOT NULL"),
+                _ => continue,
+            },
+        };
+        statements.push(format!("ALTER TABLE {name} {change};"));
+    }
     for (in_source, in_cluster, [off, on]) in [
         (table.security.0, copy.security.0, ["DISABLE", "ENABLE"]),
         (table.security.1, copy.security.1, ["NO FORCE", "FORCE"]),
@@ -205,13 +216,8 @@ fn table_changes(name: &str, table: &Table, copy: &Table) -> Vec<String> {
             format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if in_source { on } else { off })
         }));
     }
-    statements.extend(
-        table
-            .parts
-            .iter()
-            .filter(|new| copy.parts.iter().all(|old| old.0 != new.0))
-            .filter_map(|new| new.1.clone()),
-    );
+    let added = table.parts.iter().filter(|(part, _)| !copy.has_part(part));
+    statements.extend(added.filter_map(|(_, statement)| statement.clone()));
     statements
 }
 
