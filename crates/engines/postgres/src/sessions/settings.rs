@@ -9,6 +9,10 @@ use std::collections::BTreeMap;
 pub(super) const SETTINGS_REASON: PinReason = "session settings";
 const DEFAULTS_REASON: PinReason = "changed default settings";
 
+/// This setting is not compared. Mainstay derives it from each node's free disk space and changes
+/// it at any time, so it can differ between the old and the new primary.
+const TEMP_FILE_LIMIT: &[u8] = b"temp_file_limit";
+
 /// Turns off the settings that would cancel or slow the gateway's queries, and returns their
 /// previous values.
 const LIFT_LIMITS: &str = "
@@ -157,7 +161,8 @@ impl Settings {
     /// Whether two sessions have the same settings. Until a session loads a library, it lacks the
     /// library's settings, or has them as custom parameters.
     fn equals(&self, other: &Settings) -> bool {
-        self.by_name.keys().chain(other.by_name.keys()).all(|name| {
+        let names = self.by_name.keys().chain(other.by_name.keys());
+        names.filter(|name| name.as_slice() != TEMP_FILE_LIMIT).all(|name| {
             match (self.by_name.get(name), other.by_name.get(name)) {
                 (Some(old), Some(new)) => {
                     old.value == new.value
@@ -167,5 +172,25 @@ impl Settings {
                 (old, new) => old.or(new).is_some_and(|only| only.source == b"default"),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(name: &str, value: &str) -> Settings {
+        let setting = Setting {
+            value: value.into(),
+            after_reset: value.into(),
+            source: "configuration file".into(),
+        };
+        Settings { custom_names: vec![], by_name: BTreeMap::from([(Vec::from(name), setting)]) }
+    }
+
+    #[test]
+    fn only_the_limit_that_follows_the_disk_may_differ() {
+        assert!(settings("temp_file_limit", "3GB").equals(&settings("temp_file_limit", "1000GB")));
+        assert!(!settings("work_mem", "4MB").equals(&settings("work_mem", "8MB")));
     }
 }
