@@ -22,7 +22,7 @@ use mainstay_drivers::{
     migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::{
-    migrating::{WITHIN, only, room, silent},
+    migrating::{PREFLIGHT_TIMEOUT, disk_space_check, preflight_with_checks, source_timeout_check},
     version_key,
 };
 use mainstay_model::{
@@ -139,17 +139,17 @@ pub(super) async fn check(
         check_target_is_empty(node).await?,
         check_tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some()),
     ];
-    let Some(source) = source else { return Ok(only(checks)) };
-    let facts = match timeout(WITHIN, read_facts(node, source, &mut checks)).await {
+    let Some(source) = source else { return Ok(preflight_with_checks(checks)) };
+    let facts = match timeout(PREFLIGHT_TIMEOUT, read_facts(node, source, &mut checks)).await {
         Ok(facts) => facts?,
         Err(_) => {
-            checks.push(silent());
+            checks.push(source_timeout_check());
             None
         }
     };
-    let Some(facts) = facts else { return Ok(only(checks)) };
+    let Some(facts) = facts else { return Ok(preflight_with_checks(checks)) };
     let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
-    checks.push(room(facts.bytes, free));
+    checks.push(disk_space_check(facts.bytes, free));
     checks.extend(check_facts(&facts, source));
     if facts.uses_icu && icu::is_missing(node) {
         let found = "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";

@@ -9,9 +9,9 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, runtime::ToolOutput};
 use mainstay_engine_support::{
-    arg, last_words,
-    migrating::{SOURCE, WITHIN, said, trusted_certificates},
-    private_file,
+    arg,
+    migrating::{PREFLIGHT_TIMEOUT, SOURCE, sanitize_server_message, trusted_certificates},
+    private_file, stderr_summary,
 };
 use mainstay_model::{Error, ErrorCode, migration::SourceTls};
 use serde::de::DeserializeOwned;
@@ -163,12 +163,13 @@ pub(super) async fn query_text(
 /// Returns one line for each row.
 pub async fn ask_source(node: &Node, from: &SourceDatabase, query: &str) -> Result<String> {
     let login = source(node, from).await?;
-    tokio::time::timeout(WITHIN, query_text(node, login, SOURCE, query)).await.unwrap_or_else(
-        |_| {
-            let message = format!("{SOURCE} did not answer within {} s", WITHIN.as_secs());
+    tokio::time::timeout(PREFLIGHT_TIMEOUT, query_text(node, login, SOURCE, query))
+        .await
+        .unwrap_or_else(|_| {
+            let message =
+                format!("{SOURCE} did not answer within {} s", PREFLIGHT_TIMEOUT.as_secs());
             Err(Error::unavailable(ErrorCode::SourceUnreachable, message))
-        },
-    )
+        })
 }
 
 /// Runs a query, and parses its result as JSON.
@@ -196,7 +197,7 @@ pub(super) fn psql_error(mut out: ToolOutput, server_name: &str) -> Error {
         !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block")
     };
     out.stderr = out.stderr.lines().filter(is_relevant).collect::<Vec<_>>().join("\n");
-    let detail = said(&last_words(&out));
+    let detail = sanitize_server_message(&stderr_summary(&out));
     // Mainstay's own statements raise their errors with this SQLSTATE.
     if let Some((_, message)) = detail.split_once("P0001: ") {
         return Error::failed(ErrorCode::SourceRefused, message);

@@ -7,7 +7,7 @@ use mainstay_drivers::{
     engine::Node,
     runtime::{ToolOutput, ToolStreams},
 };
-use mainstay_engine_support::last_words;
+use mainstay_engine_support::stderr_summary;
 use mainstay_model::{Error, ErrorCode};
 use std::{fs::File, io, os::fd::OwnedFd};
 
@@ -68,7 +68,7 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
     let read = read?;
     let written = written?;
     // If the writer fails, the reader fails at its next write, and its error adds nothing.
-    let has_no_reader = read.status < 0 || last_words(&read).contains("Broken pipe");
+    let has_no_reader = read.status < 0 || stderr_summary(&read).contains("Broken pipe");
     if has_no_reader && written.status != 0 {
         return check_exit(writer_name, &written);
     }
@@ -81,7 +81,7 @@ pub(super) fn check_exit(name: &str, out: &ToolOutput) -> Result<()> {
         0 => Ok(()),
         status => Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("{name} failed (exit status {status}): {}", last_words(out)),
+            format!("{name} failed (exit status {status}): {}", stderr_summary(out)),
         )),
     }
 }

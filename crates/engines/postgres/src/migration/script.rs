@@ -21,7 +21,7 @@ use lines::{BLOCK_BYTES, Decoder, Lines};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
-    migrating::said,
+    migrating::sanitize_server_message,
 };
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use notes::Notes;
@@ -348,11 +348,11 @@ impl Loader<'_> {
                     && (has_code(SqlState::INSUFFICIENT_PRIVILEGE)
                         || has_code(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) =>
             {
-                said(db.message())
+                sanitize_server_message(db.message())
             }
-            _ if tolerated.covers(db.code()) || is_storage => said(db.message()),
+            _ if tolerated.covers(db.code()) || is_storage => sanitize_server_message(db.message()),
             _ if statement.extension().is_some() && has_code(SqlState::DUPLICATE_OBJECT) => {
-                said(db.message())
+                sanitize_server_message(db.message())
             }
             _ => return Err(e),
         };
