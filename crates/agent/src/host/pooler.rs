@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 
 /// The prefix of the instance IDs of poolers.
 pub const POOLER: &str = "pooler-";
-const START_TIMEOUT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn pooler_id(cluster: &ClusterId) -> InstanceId {

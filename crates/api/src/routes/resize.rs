@@ -65,7 +65,7 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
             is_planned.then_some("this cancels the resize that waits for its maintenance window"),
         );
         return would_resize(&cluster, planned)
-            .warning(replaced)
+            .warning(Vec::from_iter(replaced))
             .locking(cluster.id.as_str())
             .planned(s)
             .await;
@@ -101,7 +101,7 @@ pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> 
             .setup
             .maintenance
             .is_some()
-            .then(|| "this replaces the restart or resize that is planned now".into());
+            .then_some("this replaces the restart or resize that is planned now");
         return would
             .also(format!("it will wait for {}, for {} minutes", window.begins, window.minutes))
             .warning(Vec::from_iter(replaced))

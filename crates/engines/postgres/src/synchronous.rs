@@ -55,7 +55,7 @@ impl SyncReplication for Postgres {
         };
         session.batch_execute(&format!("ALTER SYSTEM {change}")).await.map_err(sql(action))?;
         session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(action))?;
-        let mut wait = Wait::new(Duration::from_secs(2), Duration::from_millis(10));
+        let mut wait = Wait::new(Duration::from_secs(10), Duration::from_millis(10));
         loop {
             if session.query_one_scalar(IN_FORCE, &[&list, &names]).await.map_err(sql(action))? {
                 sleep(if names.is_empty() { Duration::ZERO } else { CHECKPOINTER_DELAY }).await;

@@ -230,7 +230,7 @@ async fn a_table_comes_back_and_everything_else_stays() {
                 .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         let snapshot = fixture.backup(&node).await.snapshot;
-        let values = listed(fixture, &node, sql.values).await;
+        let values = query(fixture, &node, sql.values).await;
         client.run(&format!("DROP TABLE {odd}")).await.unwrap();
         client.run("INSERT INTO customers VALUES (3)").await.unwrap();
         let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;

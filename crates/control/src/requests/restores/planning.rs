@@ -175,9 +175,11 @@ fn base(
         expected_outage_seconds: None,
         notes: vec![],
         warnings: match backup.metadata.as_ref().and_then(damage::damaged) {
-            Some(damage) => vec![format!(
+            Some(damage) => {
+                vec![format!(
                 "this backup will fail the checks of a restore: {damage}; choose an older one"
-            )],
+            ).into()]
+            }
             None if suspicious => {
                 vec!["this backup is suspicious: it is very different from the previous one".into()]
             }

@@ -239,14 +239,16 @@ pub(crate) async fn choose_build(
         format!("has {}", build::describe_builds(&entry.builds))
     };
     let why = format!(
-        "new machines need a build of {} that Mainstay installs, and it {has}; {BY_HAND}",
+        "new machines need a build of {} that Mainstay installs, and it {has}",
         entry.title
     );
     let choice = plan::hosts::builds::for_new(
         &entry,
         &VersionRequirement::parse(version.unwrap_or_default()),
     );
-    choice.map(|choice| choice.version()).ok_or_else(|| Error::invalid("version", why))
+    choice
+        .map(|choice| choice.version())
+        .ok_or_else(|| Error::invalid("version", why).with_hint(packages_hint()))
 }
 
 pub(crate) fn packages_hint() -> Message {

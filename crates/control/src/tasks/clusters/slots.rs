@@ -118,9 +118,9 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     // a missing slot is not taken as dropped.
     let is_settled = !is_busy || !losses.is_empty();
     conditions.extend(
-        losses
-            .into_iter()
-            .map(|(slot, sentence)| condition(cluster, AlertKind::SlotLost, &slot, sentence)),
+        losses.into_iter().map(|(slot, sentence)| {
+            condition(cluster, AlertKind::SlotLost, &slot, sentence.into())
+        }),
     );
     let seen = (is_settled && now != before).then_some(now);
     Ok(Findings { listed, conditions, created, seen })

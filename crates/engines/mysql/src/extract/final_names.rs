@@ -282,7 +282,7 @@ async fn swap(
         let count_waiting = format!(
             "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND STATE LIKE 'Waiting for table%'"
         );
-        let mut wait = Wait::new(Duration::from_secs(2), Duration::from_millis(10));
+        let mut wait = Wait::new(Duration::from_secs(10), Duration::from_millis(10));
         while lock_holder.scalar(ACTION, &count_waiting).await? == "0" {
             if !wait.tick().await {
                 break;

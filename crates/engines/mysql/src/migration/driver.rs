@@ -182,7 +182,7 @@ async fn refuse_shared_account(source: &SourceDatabase, session: &mut Session) -
         "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}"
     );
     // The session of the preflight checks may still be closing.
-    let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(100));
+    let mut wait = Wait::new(Duration::from_secs(3), Duration::from_millis(100));
     loop {
         if session.scalar("looking for sessions", &count_sessions).await? == "0" {
             return Ok(());

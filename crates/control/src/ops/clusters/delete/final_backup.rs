@@ -22,7 +22,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ActionKind, BackupId, ClusterId, Error, ErrorCode, Result,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, Message, Result,
     backup::{BackupKind, ReadPreference},
     cluster::ClusterStatus,
     node::{EngineState, Node, NodeObservation},
@@ -74,10 +74,13 @@ fn may_make(app: &App, topology: &Topology) -> Result<()> {
         return topology.primary().map(drop);
     };
     let why = seen.detail.unwrap_or_else(|| "its database does not run".into());
-    Err(Error::conflict(
-        ErrorCode::NoFinalBackup,
-        format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name),
-    ))
+    let skip = ActionKind::OptionSkipFinalBackup.action();
+    let message = format!(
+        "no final backup can be made of {}: {why}; or delete the cluster without a final backup ({skip})",
+        primary.name
+    );
+    let message = Message::quoting(message, &seen.actions);
+    Err(Error::conflict(ErrorCode::NoFinalBackup, message).with_action(skip))
 }
 
 /// Also checks it, before the deletion is submitted.
