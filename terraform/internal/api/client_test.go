@@ -113,3 +113,28 @@ func TestRunReportsTheEndOfItsOwnOperation(t *testing.T) {
 		}
 	}
 }
+
+func TestAStatusOfALaterVersionIsNeitherSuccessNorFailure(t *testing.T) {
+	ended := reply{200, `{"id":"op_1","status":"superseded","finished_at":"2026-11-20T12:00:00Z"}`}
+	run := func(replies ...reply) error {
+		client, _ := serve(t, replies...)
+		return client.Run(t.Context(), func() (*http.Response, error) { return client.AddNode(t.Context(), "shop", nil, AddNode{}) })
+	}
+	if err := run(operation("queued"), ended); err == nil || errors.Is(err, ErrFailed) || !strings.Contains(err.Error(), "superseded") {
+		t.Errorf("an unknown end: %v", err)
+	}
+	if err := run(operation("queued"), operation("paused"), operation("succeeded")); err != nil {
+		t.Errorf("an unknown status before the end: %v", err)
+	}
+	if err := run(refusal(409, "operation_in_progress"), ended, operation("queued"), operation("succeeded")); err != nil {
+		t.Errorf("an unknown end of another operation: %v", err)
+	}
+}
+
+func TestValuesOfALaterVersionKeepTheirNames(t *testing.T) {
+	client, _ := serve(t, reply{200, `{"status":"hibernating","mode":"ring","nodes":[{"role":"witness","status":"dozing"}]}`})
+	found, err := Decode[Cluster](client.ShowCluster(t.Context(), "shop", nil))
+	if err != nil || found.Status != "hibernating" || found.Mode != "ring" || found.Nodes[0].Role != "witness" || found.Nodes[0].Status != "dozing" {
+		t.Fatal(found, err)
+	}
+}

@@ -18,6 +18,9 @@ const (
 // ErrFailed marks an operation that has ended without success.
 var ErrFailed = errors.New("the operation did not succeed")
 
+// errUnknownResult marks an operation that has ended with a status of a later version. It may or may not have succeeded.
+var errUnknownResult = errors.New("the operation has ended with a status that this provider does not know")
+
 // Run sends a request that starts an operation, and waits for the operation's success.
 // While another operation holds the cluster, Run waits for that one and calls start again.
 func (c *Client) Run(ctx context.Context, start func() (*http.Response, error)) error {
@@ -57,13 +60,14 @@ func (c *Client) WaitForCluster(ctx context.Context, cluster string, kinds ...st
 }
 
 func (c *Client) waitForEnd(ctx context.Context, id string) error {
-	if err := c.Wait(ctx, id); !errors.Is(err, ErrFailed) {
+	if err := c.Wait(ctx, id); !errors.Is(err, ErrFailed) && !errors.Is(err, errUnknownResult) {
 		return err
 	}
 	return nil
 }
 
 // Wait waits for an operation's success, for as long as the operation makes progress.
+// An operation with an unknown status is in progress until it has an end time.
 func (c *Client) Wait(ctx context.Context, id string) error {
 	hint := fmt.Sprintf("see `mainstay operation show %s`", id)
 	lastProgress := ""
@@ -85,6 +89,11 @@ func (c *Client) Wait(ctx context.Context, id string) error {
 			return fmt.Errorf("%w: %s; %s", ErrFailed, reason, hint)
 		case OperationStatusStuck:
 			return fmt.Errorf("an operation needs attention: %s; %s", reason, hint)
+		case OperationStatusQueued, OperationStatusRunning, OperationStatusUnwinding:
+		default:
+			if operation.FinishedAt != nil {
+				return fmt.Errorf("%w: %s; %s", errUnknownResult, operation.Status, hint)
+			}
 		}
 		if progress := fmt.Sprint(operation.Percent, operation.Sentence); progress != lastProgress {
 			lastProgress = progress
