@@ -99,7 +99,7 @@ const create = createRoute({
 export const clusterRoute = createRoute({
   getParentRoute: () => projectRoute,
   path: '/clusters/$cluster',
-  validateSearch: search.restoring,
+  validateSearch: search.cluster,
   loader: ({ context, params }) => void context.queryClient.prefetchQuery(clusterQuery(params.project, params.cluster)),
   component: ClusterFrame,
 });

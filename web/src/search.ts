@@ -125,6 +125,24 @@ export function restoring(raw: Raw): RestoreSearch {
   return clean({ restore: text(raw['restore'], 60), at: text(raw['at'], 40), to: oneOf(raw['to'], ['new', 'this', 'other', 'tables'] as const) });
 }
 
+const linkedDialogs = [
+  'add', 'backup', 'copy', 'delete', 'finalize-upgrade', 'migrate', 'move', 'promote', 'reboot', 'refresh', 'reindex', 'release',
+  'remove', 'resize', 'restart', 'resync', 'rotate', 'shards', 'start', 'start-empty', 'stop', 'undo-upgrade', 'upgrade', 'use-storage',
+] as const;
+
+export type LinkedDialog = (typeof linkedDialogs)[number];
+
+/** Another dialog of a cluster, which the action of a message leads to. */
+export interface DialogSearch {
+  dialog?: LinkedDialog;
+  /** The node or storage that the dialog is about. */
+  subject?: string;
+}
+
+export function cluster(raw: Raw): RestoreSearch & DialogSearch {
+  return clean({ ...restoring(raw), dialog: oneOf(raw['dialog'], linkedDialogs), subject: text(raw['subject'], 60) });
+}
+
 export interface NodesSearch {
   view?: 'topology';
   node?: string;

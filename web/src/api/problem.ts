@@ -1,12 +1,15 @@
-import { plainText } from '~/shared/lib/localTimes';
-import type { InstallOffer, Problem } from './schema';
+import { plainText } from '~/shared/lib/messages';
+import type { Action, InstallOffer, Problem } from './schema';
 
-/** What the server said when it said no. */
+/** What the server said when it said no. Its `message` is plain text, with the labels of its actions in place of their commands. */
 export class ApiProblem extends Error {
   readonly status: number;
   readonly code: string;
   readonly title: string;
-  /** The message as plain text, to show below a field. */
+  /** The words of the server. */
+  readonly text: string;
+  readonly actions?: Action[];
+  /** The message, to show below a field. */
   readonly detail: string;
   readonly field?: string;
   /** Values with which the request can be repeated. */
@@ -22,12 +25,15 @@ export class ApiProblem extends Error {
   readonly at = Date.now();
 
   constructor(status: number, said: Partial<Problem>, retryAfter?: number) {
-    super(said.detail || said.title || `The server returned HTTP status ${status}.`);
+    const text = said.detail || said.title || `The server returned HTTP status ${status}.`;
+    super(plainText(text, said.actions));
     this.name = 'ApiProblem';
     this.status = status;
     this.code = said.code ?? 'unknown';
     this.title = said.title ?? `HTTP ${status}`;
-    this.detail = plainText(this.message);
+    this.text = text;
+    this.actions = said.actions;
+    this.detail = this.message;
     this.field = said.field ?? undefined;
     this.choices = said.choices;
     this.operation = said.operation ?? undefined;

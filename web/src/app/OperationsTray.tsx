@@ -5,6 +5,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { Operation } from '~/api/schema';
 import { activeOperationsQuery, merged, OperationSteps, recentOperationsQuery, title, tray } from '~/features/operations';
 import { count } from '~/shared/lib/bytes';
+import { plainText } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { Drawer } from '~/shared/ui/Drawer';
 import { Elapsed } from '~/shared/ui/Duration';
@@ -64,7 +65,7 @@ function Row({ project, operation: o }: { project: string; operation: Operation 
           <StatusBadge noun="operation" status={o.status} />
         </Group>
         <Text size="sm" c="dimmed">
-          {active(o) ? `${progress(o)}: ${o.sentence || currentStep(o)}${o.percent > 0 ? `, ${o.percent} %` : ''}, ` : ''}
+          {active(o) ? `${progress(o)}: ${plainText(o.sentence, o.actions) || currentStep(o)}${o.percent > 0 ? `, ${o.percent} %` : ''}, ` : ''}
           <Elapsed from={o.created_at} to={o.finished_at} />
         </Text>
       </UnstyledButton>

@@ -2,11 +2,12 @@ import { IconAlertTriangle, IconCircleCheck, IconEyeCheck, IconPlayerPause, Icon
 import type { AddNotifier, Alert, Notifier } from '~/api/schema';
 import { nameWrong } from '~/shared/lib/name';
 import { OUTAGES } from '~/shared/lib/outages';
-import type { Look } from '~/shared/lib/statuses';
+import { unknownLook, type Look } from '~/shared/lib/statuses';
 
 /** An alert that somebody has seen is still an alert. */
 export function alertLook(a: Pick<Alert, 'kind' | 'state' | 'acknowledged_at'>): Look {
   if (a.state === 'cleared') return { word: 'Resolved', tone: 'idle', icon: IconCircleCheck };
+  if (a.state !== 'open') return unknownLook(a.state);
   if (a.acknowledged_at) return { word: 'Seen', tone: 'warn', icon: IconEyeCheck };
   return OUTAGES.includes(a.kind) ? { word: 'Critical', tone: 'bad', icon: IconCircleX } : { word: 'Warning', tone: 'warn', icon: IconAlertTriangle };
 }

@@ -14,17 +14,18 @@ it('reads actions and actors as words', () => {
   expect(actorName('user:ann@example.org')).toBe('ann@example.org');
 });
 
-it('takes the detail apart, also where braces are inside of strings', () => {
-  const parts = pieces('asked {"description":"a } and \\" {","keep":false}; made {"backup":"bk_1"}; operation op_1');
+it('shows each part of the detail by its name', () => {
+  const asked = { description: 'a } and " {', keep: false };
+  const parts = pieces({ detail_parts: { asked, made: { backup: 'bk_1' }, operation: 'op_1' } as never });
   expect(parts.map((p) => p.name)).toEqual(['asked', 'made', 'operation']);
-  expect(JSON.parse(parts[0]!.text)).toEqual({ description: 'a } and " {', keep: false });
+  expect(JSON.parse(parts[0]!.text)).toEqual(asked);
   expect(parts[2]!.text).toBe('op_1');
 });
 
-it('leaves a sentence a sentence', () => {
-  expect(pieces('storage elsewhere still has bk_1; delete them first')).toEqual([{ name: 'said', text: 'storage elsewhere still has bk_1; delete them first' }]);
-  expect(pieces('')).toEqual([]);
-  expect(pieces('asked {"broken')).toEqual([{ name: 'said', text: 'asked {"broken' }]);
+it('puts the message first, and leaves it as it is', () => {
+  const message = 'asked {"zork; operation op_1';
+  expect(pieces({ detail_parts: { asked: {}, message } as never })[0]).toEqual({ name: 'message', text: message });
+  expect(pieces({})).toEqual([]);
 });
 
 it('asks for the days of the reader, the last one whole', () => {

@@ -1,4 +1,5 @@
 import { IconBan, IconCircleCheck, IconCircleX } from '@tabler/icons-react';
+import type { AuditEntry } from '~/api/schema';
 import type { Look } from '~/shared/lib/statuses';
 import { lookOf } from '~/shared/lib/statuses';
 import type { AuditSearch } from './search';
@@ -54,53 +55,10 @@ export function span(s: Pick<AuditSearch, 'from' | 'until'>): { since?: string; 
 export interface Piece {
   name: string;
   text: string;
-  /** JSON, which reads better over several lines. */
-  json?: boolean;
 }
 
-/** The detail is a line of pieces, "asked {…}; made {…}; operation op_…": each by its name. */
-export function pieces(detail: string): Piece[] {
-  const out: Piece[] = [];
-  let rest = detail;
-  while (rest !== '') {
-    const found = /^(\w+) ([{[])/.exec(rest);
-    const end = found ? endOfJson(rest, found[0].length - 1) : -1;
-    if (found?.[1] && end > 0) {
-      out.push({ name: found[1], text: pretty(rest.slice(found[0].length - 1, end)), json: true });
-      rest = rest.slice(end).replace(/^; /, '');
-      continue;
-    }
-    const cut = rest.search(/; \w+ [{[]|; operation /);
-    const part = cut < 0 ? rest : rest.slice(0, cut);
-    const operation = /^operation (op_\w+)$/.exec(part);
-    out.push(operation?.[1] ? { name: 'operation', text: operation[1] } : { name: 'said', text: part });
-    rest = cut < 0 ? '' : rest.slice(cut + 2);
-  }
-  return out;
-}
-
-function endOfJson(text: string, from: number): number {
-  let depth = 0;
-  let quoted = false;
-  for (let n = from; n < text.length; n += 1) {
-    const c = text[n];
-    if (quoted) {
-      if (c === '\\') n += 1;
-      else if (c === '"') quoted = false;
-    } else if (c === '"') quoted = true;
-    else if (c === '{' || c === '[') depth += 1;
-    else if (c === '}' || c === ']') {
-      depth -= 1;
-      if (depth === 0) return n + 1;
-    }
-  }
-  return -1;
-}
-
-function pretty(json: string): string {
-  try {
-    return JSON.stringify(JSON.parse(json), null, 2);
-  } catch {
-    return json;
-  }
+/** The parts of an entry's detail. The message comes first, as it says why a request failed. */
+export function pieces({ detail_parts: parts = {} }: Pick<AuditEntry, 'detail_parts'>): Piece[] {
+  const all = Object.entries<unknown>(parts).map(([name, value]) => ({ name, text: typeof value === 'string' ? value : JSON.stringify(value, null, 2) }));
+  return all.toSorted((a, b) => Number(b.name === 'message') - Number(a.name === 'message'));
 }

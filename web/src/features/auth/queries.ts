@@ -4,7 +4,7 @@ import { api, ask } from '~/api/client';
 import { setConnection } from '~/api/connection';
 import { isProblem } from '~/api/problem';
 import { tellSession } from '~/api/session';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { setDrift } from '~/shared/lib/now';
 
 /** Who asks, and the role in each project. Not a project's: it outlives a change of project. */

@@ -45,7 +45,7 @@ it('filters by the days of the reader, the last one whole', () => {
 });
 
 it('says what went wrong, what it took and why it is kept', () => {
-  const b = backup({ finished_at: new Date(Date.parse(at(20)) + 41_000).toISOString(), keep_reason: '7 days, until 2026-12-07T10:19:15.745989Z' });
+  const b = backup({ finished_at: new Date(Date.parse(at(20)) + 41_000).toISOString(), keep_reason: 'zork', keep_rule: '7 days' });
   expect([tookSeconds(b), addedBytes(b), keptBecause(b)]).toEqual([41, 5, '7 days']);
   expect(tookSeconds(backup({}))).toBeUndefined();
   expect(trouble(backup({ copies: [{ storage: 's3', status: 'failed', error: 'access denied' }] as never }))).toBe('s3: access denied');
@@ -110,7 +110,7 @@ it('filters cancelled backups apart from failed ones', () => {
 });
 
 it('names the group backup that keeps a backup by its time', () => {
-  expect(keptBecause(backup({ keep_reason: 'part of group backup gb_01m7wgnp400000000000000000' }))).toMatch(/^part of the group backup from [^_]+$/);
+  expect(keptBecause(backup({ keep_reason: 'part of group backup gb_01m7wgnp400000000000000000' }))).toMatch(/^part of group backup “[^_]+”$/);
 });
 
 it('shows days that are not loaded as unknown, never as none or failed', () => {

@@ -2,7 +2,7 @@ import { loadedAfter } from '~/api/pages';
 import type { Backup, BackupCopy } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { errorOf, statusOf } from '~/shared/lib/failure';
-import { plainText } from '~/shared/lib/localTimes';
+import { plainText } from '~/shared/lib/messages';
 import { lookOf } from '~/shared/lib/statuses';
 import { moment, parse, type Clock } from '~/shared/lib/time';
 import type { BackupsSearch } from './search';
@@ -56,7 +56,7 @@ export function unusable(b: Backup): string | undefined {
 }
 
 /** The tone counts too: what is suspicious is not good. */
-export const sound = (b: Backup): boolean => b.status === 'completed' && b.proof !== 'suspicious';
+export const sound = (b: Backup): boolean => b.status === 'completed' && ['idle', 'good'].includes(lookOf('proof', b.proof).tone);
 
 export const isGoing = (b: Backup): boolean => b.status === 'deleting' && Boolean(b.deleting_until);
 
@@ -88,19 +88,19 @@ export function stayOf(c: BackupCopy): Stay | undefined {
 export function copyName(c: BackupCopy): string {
   const word = lookOf('copy', c.status).word.toLowerCase();
   if (c.status === 'expired') return `${c.storage}: ${word}, retention period ended`;
-  return `${c.storage}: ${word}${c.error && !isLetGo(c) ? `, ${plainText(c.error)}` : ''}`;
+  return `${c.storage}: ${word}${c.error && !isLetGo(c) ? `, ${plainText(c.error, c.error_actions)}` : ''}`;
 }
 
 /** Why it did not work, in one line: its own error, else that of a copy. */
 export function trouble(b: Backup): string | undefined {
   if (b.error || b.cancelled) return errorOf(b);
   const bad = b.copies.find((c) => c.error && !isLetGo(c));
-  return bad ? plainText(`${bad.storage}: ${bad.error}`) : undefined;
+  return bad ? plainText(`${bad.storage}: ${bad.error}`, bad.error_actions) : undefined;
 }
 
-/** The server says why it is kept with the time in UTC; the reader's zone is said in its own column. */
+/** The rule comes without its time, which has its own column. */
 export function keptBecause(b: Backup): string {
-  return plainText(b.keep_reason.replace(/, until \d{4}-\d\d-\d\dT[\d:.]+Z$/, ''));
+  return b.keep_rule ? plainText(b.keep_rule) : plainText(b.keep_reason, b.keep_reason_actions);
 }
 
 /** Of when its data is; until that is known, when it was begun. */
@@ -164,9 +164,11 @@ export function lastDays(now: number, days: number): number[] {
   return Array.from({ length: days }, (_, n) => new Date(today.getFullYear(), today.getMonth(), today.getDate() - (days - 1 - n)).getTime());
 }
 
+const isUnknown = (b: Backup) => lookOf('backup', b.status).tone === 'unknown' || lookOf('proof', b.proof).tone === 'unknown';
+
 function stateOf(backups: readonly Backup[], hasMore: boolean): DayState {
   if (backups.some(sound)) return 'good';
-  if (hasMore) return 'unknown';
+  if (hasMore || backups.some(isUnknown)) return 'unknown';
   if (backups.some((b) => b.status === 'partial' || b.proof === 'suspicious')) return 'partial';
   if (backups.some((b) => b.status === 'running')) return 'running';
   return backups.some((b) => statusOf(b) === 'failed') ? 'failed' : 'none';
@@ -199,7 +201,7 @@ export function cellSentence(cell: Cell): string {
   const good = cell.backups.filter(sound).length;
   const rest = new Map<string, number>();
   for (const b of cell.backups.filter((x) => !sound(x))) {
-    const word = b.status === 'completed' ? 'suspicious' : lookOf('backup', statusOf(b)).word.toLowerCase();
+    const word = b.status === 'completed' ? lookOf('proof', b.proof).word.toLowerCase() : lookOf('backup', statusOf(b)).word.toLowerCase();
     rest.set(word, (rest.get(word) ?? 0) + 1);
   }
   return [...(good > 0 ? [`${good} good`] : []), ...[...rest].map(([word, n]) => `${n} ${word}`), ...(cell.hasMore ? ['earlier backups not loaded'] : [])].join(', ');

@@ -1,10 +1,11 @@
+import type { EnumTable, Known } from '~/api/enums';
 import type { EngineBuild, EngineCategory, EngineEntry, Mode } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
 import type { CreateSearch } from '~/search';
 import { hasPostgresVersion, modeTitle } from './model';
 
 /** In the order in which they are shown. */
-const CATEGORIES: Record<EngineCategory, string> = {
+const CATEGORIES: EnumTable<EngineCategory, string> = {
   databases: 'Databases',
   caches: 'Caches',
   analytics: 'Analytics',
@@ -13,7 +14,7 @@ const CATEGORIES: Record<EngineCategory, string> = {
   infrastructure: 'Infrastructure',
 };
 
-const isKnown = (category: string): category is EngineCategory => Object.hasOwn(CATEGORIES, category);
+const isKnown = (category: string): category is Known<EngineCategory> => Object.hasOwn(CATEGORIES, category);
 
 export const categoryTitle = (category: string): string => (isKnown(category) ? CATEGORIES[category] : category);
 

@@ -19,7 +19,7 @@ it('promises a failover only to three shards with replicas', () => {
 
 it('shows the loss of a host as good only if the cluster survives it', () => {
   const host_failover = { sentence: 'a replica takes over' } as HostFailover;
-  expect(hostLossLook({ survives_host_loss: true, host_failover })).toEqual({ tone: 'good', word: 'Yes', text: 'A replica takes over.' });
+  expect(hostLossLook({ survives_host_loss: true, host_failover })).toEqual({ tone: 'good', word: 'Yes', text: host_failover.sentence });
   expect(hostLossLook({ survives_host_loss: false, host_failover })).toMatchObject({ tone: 'warn', word: 'No' });
   expect(hostLossLook({ survives_host_loss: false })).toMatchObject({ tone: 'idle', word: 'No' });
 });

@@ -1,6 +1,6 @@
 import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
+import type { ServerText } from '~/shared/lib/messages';
 import { USUAL_SHARDS } from '~/shared/lib/shards';
 import type { Tone } from '~/shared/lib/statuses';
 
@@ -28,7 +28,7 @@ export function shardFailoverText(shards: number, alone: number): string {
 }
 
 /** Whether the cluster continues by itself if a host is lost now, and why. The server gives no reason while there is one host. */
-export function hostLossLook(c: Pick<Cluster, 'survives_host_loss' | 'host_failover'>): { tone: Tone; word: string; text: string } {
+export function hostLossLook(c: Pick<Cluster, 'survives_host_loss' | 'host_failover'>): { tone: Tone; word: string } & ServerText {
   if (!c.host_failover) return { tone: 'idle', word: 'No', text: 'Mainstay has only one host.' };
-  return { tone: c.survives_host_loss ? 'good' : 'warn', word: c.survives_host_loss ? 'Yes' : 'No', text: asSentence(c.host_failover.sentence) };
+  return { tone: c.survives_host_loss ? 'good' : 'warn', word: c.survives_host_loss ? 'Yes' : 'No', text: c.host_failover.sentence, actions: c.host_failover.actions };
 }

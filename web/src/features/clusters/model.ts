@@ -1,5 +1,5 @@
 import type { Backup, Cluster, EngineEntry, Mode } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { isSharded, nodeStatus } from '~/shared/lib/nodes';
 import { recoverability, type Said } from '~/shared/lib/recoverability';
 import { lookOf, trouble, type Tone } from '~/shared/lib/statuses';

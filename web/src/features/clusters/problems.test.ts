@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Remedy } from '~/api/schema';
-import { mayNeedRepair, problemsOf, withoutCommands, withoutStatus } from './problems';
+import { mayNeedRepair, problemsOf, withoutStatus } from './problems';
 
 const nodes = [
   { id: 'n1', name: 'shop-1', role: 'primary', status: 'failed' },
@@ -10,12 +10,11 @@ const alert = (kind: string, object = '') => ({ id: kind, kind, object, state: '
 const cluster = (part: object) => ({ name: 'shop', status: 'running', nodes, ...part }) as Cluster;
 const buttons = (part: object) => problemsOf(cluster(part), false).map((p) => p.buttons.map((r) => r.label).join(', '));
 
-it('leaves out the commands that have a button, and no others', () => {
-  expect(withoutCommands('shop-1 is down: exit code 1; for details, run `mainstay node logs shop shop-1`. `mainstay cluster repair shop` shows what to do')).toBe('shop-1 is down: exit code 1');
-  expect(withoutCommands('CPU above 90.5 %; `mainstay node metrics` shows the use. Add resources')).toBe('CPU above 90.5 %. Add resources');
-  const full = 'the disk is full; databases stop: `mainstay disk release` frees 1GB; table `orders` is large';
-  expect(withoutCommands(full)).toBe(full);
-  expect(problemsOf(cluster({ alerts: [{ ...alert('disk_full'), sentence: full }] }), false)[0]?.text).toContain('“Release reserve” frees 1GB');
+it('passes on the text and the actions of an alert and of the status', () => {
+  const [release, logs] = [{ kind: 'release_disk_reserve', command: 'mainstay disk release' }, { kind: 'show_logs', command: 'mainstay node logs' }];
+  const shown = problemsOf(cluster({ status_reason: 'frob', status_reason_actions: [logs], alerts: [{ ...alert('disk_full'), sentence: 'zork', actions: [release] }] }), false);
+  expect(shown.find((p) => p.key === 'disk_full')).toMatchObject({ text: 'zork', actions: [release] });
+  expect(shown.find((p) => p.key === 'status')).toMatchObject({ text: 'frob', actions: [logs] });
 });
 
 it('puts an outage before the status, and that before other alerts', () => {
@@ -24,14 +23,11 @@ it('puts an outage before the status, and that before other alerts', () => {
   expect(all.map((p) => `${p.key} ${p.tone}`)).toEqual(['node_down bad', 'status bad', 'drill_overdue warn']);
 });
 
-it.each([
-  ['writes_blocked', 'refuses writes'],
-  ['limit_reached', 'refuses connections'],
-])('shows %s of a degraded cluster once, and as critical', (kind, effect) => {
-  const alerts = [{ ...alert(kind), sentence: `node shop-1 of cluster shop ${effect}: it is at its limit` }];
-  const shown = (reason: string) => problemsOf(cluster({ status: 'degraded', status_reason: reason, alerts }), false).map((p) => `${p.key} ${p.tone}`);
-  expect(shown(`shop-1 ${effect}: it is at its limit`)).toEqual([`${kind} bad`]);
-  expect(shown('shop-2 lags: not connected')).toEqual([`${kind} bad`, 'status warn']);
+it.each(['writes_blocked', 'limit_reached'])('shows %s of a degraded cluster once, and as critical', (kind) => {
+  const shown = (kinds: string[]) => problemsOf(cluster({ status: 'degraded', status_reason: 'zork', status_alert_kinds: kinds, alerts: [alert(kind)] }), false).map((p) => `${p.key} ${p.tone}`);
+  expect(shown([kind])).toEqual([`${kind} bad`]);
+  expect(shown([])).toEqual([`${kind} bad`, 'status warn']);
+  expect(shown([kind, 'login_refused'])).toEqual([`${kind} bad`, 'status warn']);
 });
 
 it('does not repeat the status in the next steps', () => {
@@ -62,12 +58,12 @@ it('does not repeat what the operation says', () => {
 
 it('keeps the advice on which node has the newest writes', () => {
   const text = 'shop-3 has more. To keep these writes, run `mainstay node promote shop shop-3 --allow-data-loss`; to give them up, run `mainstay node remove shop shop-3`';
-  expect(withoutCommands(text)).toBe(text);
+  expect(problemsOf(cluster({ alerts: [{ ...alert('node_down', 'n1'), sentence: text }] }), false)[0]?.text).toBe(text);
 });
 
 it('shows a warning of the engine once, also for a running cluster', () => {
-  const warned = { status_reason: 'the login is refused' };
-  const raised = { ...alert('login_refused'), sentence: 'in cluster shop, the login is refused' };
+  const warned = { status_reason: 'zork', status_alert_kinds: ['login_refused'] };
+  const raised = { ...alert('login_refused'), sentence: 'frob' };
   expect(problemsOf(cluster(warned), false)).toMatchObject([{ tone: 'warn', text: warned.status_reason }]);
   expect(problemsOf(cluster({ ...warned, alerts: [raised] }), false)).toMatchObject([{ text: raised.sentence }]);
 });

@@ -1,4 +1,6 @@
+import { entryOf } from '~/api/enums';
 import type { Alert, Cluster, Remedy, Role } from '~/api/schema';
+import type { ServerText } from '~/shared/lib/messages';
 import { OUTAGES, REPAIRABLE } from '~/shared/lib/outages';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
 import type { Dialog } from './ui/dialogContext';
@@ -6,10 +8,9 @@ import type { Dialog } from './ui/dialogContext';
 /** A button of a banner. `page` is below the cluster's address, or below the project's if it starts with a slash. */
 export type ProblemButton = { label: string; dialog: Dialog; needs: Role } | { label: string; page: string; search?: Record<string, string> };
 
-export interface Problem {
+export interface Problem extends ServerText {
   key: string;
   tone: Tone;
-  text: string;
   buttons: ProblemButton[];
   manualPath?: string | null;
 }
@@ -71,11 +72,6 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   known_password: [{ label: 'View network access', page: 'access' }],
 };
 
-/** The cause of these alerts is in the status at once, also of a running cluster. The alert comes later, and names the node in other words. */
-const ALSO_IN_STATUS: string[] = ['too_few_copies', 'login_refused', 'known_password', 'writes_blocked', 'limit_reached', 'disk_full'];
-
-const repeatsStatus = (a: Alert, reason: string) => ALSO_IN_STATUS.includes(a.kind) && a.sentence.includes(reason.replace(/^.*?: /, ''));
-
 /** What an attached cluster has of them. */
 const OF_BACKUPS = new Set<ProblemButton>([BACK_UP, BACKUPS, STORAGES, STUCK]);
 
@@ -83,34 +79,26 @@ function buttonsOf(a: Alert, c: Cluster): ProblemButton[] {
   const node = c.nodes.find((n) => n.id === a.object);
   const logs = node ? [{ label: 'View logs', page: 'nodes', search: { node: node.name } }] : [];
   if (a.kind === 'node_slow') return [METRICS, ...logs];
-  return a.kind === 'node_down' ? logs : (BY_KIND[a.kind] ?? []);
+  return a.kind === 'node_down' ? logs : (entryOf(BY_KIND, a.kind) ?? []);
 }
 
-/** Commands for which the dashboard has a page or a dialog. Others must stay in the text. */
-const REPLACED = /`(mainstay )?(node (logs|list|metrics|add|move)|cluster (repair|reindex|replication)|backup test|host show|operation |coordination show|disk list)/;
-
-/** Without the clauses that advise such a command. The first clause says what is wrong, and always stays. */
-export function withoutCommands(sentence: string): string {
-  return sentence
-    .split(/(?=[.;] )/)
-    .filter((clause, n) => n === 0 || !REPLACED.test(clause))
-    .join('');
+/** The status has the cause of some alerts at once. Their banners take its place when they are raised. */
+function isStatusInAlerts({ status_alert_kinds: kinds = [] }: Cluster, alerts: readonly Alert[]): boolean {
+  return kinds.length > 0 && kinds.every((kind) => alerts.some((a) => a.kind === kind));
 }
 
 /** What is wrong with a cluster, the worst first. While `isWorkedOn`, the operation explains a busy status. */
 export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const { tone } = lookOf('cluster', c.status);
-  const problem = (key: string, shade: Tone, text: string, all: ProblemButton[]): Problem => {
+  const problem = (key: string, shade: Tone, message: ServerText, all: ProblemButton[]): Problem => {
     const buttons = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || OF_BACKUPS.has(r));
-    // This clause also says how much is freed, so the button's name takes the command's place.
-    const named = buttons.includes(RELEASE) ? text.replace('`mainstay disk release`', '“Release reserve”') : text;
-    return { key, tone: shade, text: buttons.length > 0 ? withoutCommands(named) : text, buttons };
+    return { key, tone: shade, ...message, buttons };
   };
-  const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, a.sentence, buttonsOf(a, c)), manualPath: a.manual_path });
+  const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, { text: a.sentence, actions: a.actions }, buttonsOf(a, c)), manualPath: a.manual_path });
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
   const why = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn) ? undefined : c.status_reason;
-  const reason = why && !alerts.some((a) => repeatsStatus(a, why)) ? why : undefined;
+  const reason = why && !isStatusInAlerts(c, alerts) ? { text: why, actions: c.status_reason_actions } : undefined;
   const reasonTone = c.status === 'running' ? 'warn' : tone;
   return [
     ...outages.map((a) => ofAlert(a, 'bad')),

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { placeOf, summaryOf, withoutCommands } from './model';
+import { placeOf, stateLook, summaryOf } from './model';
 
 it('is good only if every check was made and nothing is open', () => {
   expect(summaryOf([])).toEqual({ tone: 'good', text: 'No open findings.' });
@@ -9,12 +9,14 @@ it('is good only if every check was made and nothing is open', () => {
 });
 
 it('leads to the page of the cluster, the project or the installation', () => {
-  expect(placeOf('no_allow_list', 'lab', 'shop').to).toBe('/p/lab/clusters/shop/access');
+  expect(placeOf('no_allow_list', 'lab', 'shop')?.to).toBe('/p/lab/clusters/shop/access');
   expect(placeOf('no_offsite_storage', 'lab', 'lab')).toMatchObject({ to: '/p/lab/storages', opens: true });
-  expect(placeOf('control_plane_kit_not_saved', 'lab', 'installation').to).toBe('/p/default/recovery');
+  expect(placeOf('control_plane_kit_not_saved', 'lab', 'installation')?.to).toBe('/p/default/recovery');
 });
 
-it('leaves out advice for the command line', () => {
-  expect(withoutCommands('etcd does not answer; see `mainstay coordination show`')).toBe('etcd does not answer');
-  expect(withoutCommands('a build waits; to use it: mainstay cluster upgrade shop; settings wait')).toBe('a build waits; settings wait');
+it('never counts a state or code of a later version as good', () => {
+  const later = 'snoozed' as never;
+  expect(summaryOf([{ state: later }]).tone).toBe('unknown');
+  expect(stateLook(later)).toEqual({ tone: 'unknown', prefix: 'Snoozed: ' });
+  expect(placeOf(later, 'lab', 'shop')).toBeUndefined();
 });

@@ -1,8 +1,16 @@
+import { entryOf, valueName, type EnumTable } from '~/api/enums';
 import type { Finding, FindingObject } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import type { Tone } from '~/shared/lib/statuses';
 
-export const TONES: Record<Finding['state'], Tone> = { open: 'warn', unknown: 'unknown', accepted: 'idle' };
+const STATES: EnumTable<Finding['state'], { tone: Tone; prefix: string }> = {
+  open: { tone: 'warn', prefix: '' },
+  unknown: { tone: 'unknown', prefix: 'Could not check whether this applies: ' },
+  accepted: { tone: 'idle', prefix: 'Accepted: ' },
+};
+
+/** The tone of a finding, and what stands before its title. */
+export const stateLook = (state: Finding['state']) => entryOf(STATES, state) ?? { tone: 'unknown' as const, prefix: `${valueName(state)}: ` };
 
 /** Where a finding is mended. `opens` is set if the page has a dialog for it. */
 export interface Place {
@@ -17,7 +25,7 @@ const NODES: Place = { label: 'View nodes', to: '{cluster}/nodes' };
 const MAINTENANCE: Place = { label: 'View maintenance', to: '{cluster}/settings' };
 const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
 
-const PLACES: Record<Finding['code'], Place> = {
+const PLACES: EnumTable<Finding['code'], Place> = {
   endpoint_address_lost: { label: 'View cluster', to: '{cluster}' },
   no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: true },
   backups_only_local: { label: 'View recovery status', to: '{cluster}' },
@@ -51,9 +59,10 @@ const PLACES: Record<Finding['code'], Place> = {
   manual_steps_after_upgrade: HOSTS,
 };
 
-/** With the address for this object. */
-export function placeOf(code: Finding['code'], project: string, name: string): Place {
-  const place = PLACES[code];
+/** With the address for this object. A code that this build does not know has no place. */
+export function placeOf(code: Finding['code'], project: string, name: string): Place | undefined {
+  const place = entryOf(PLACES, code);
+  if (!place) return undefined;
   const cluster = `/p/${project}/clusters/${encodeURIComponent(name)}`;
   return { ...place, to: place.to.replace('{cluster}', cluster).replace('{project}', `/p/${project}`) };
 }
@@ -64,22 +73,15 @@ export const nameOf = (f: Finding, o: FindingObject): string | undefined => (f.o
 export function labelOf(f: Finding, o: FindingObject): string {
   if (f.object_kind === 'installation') return 'Installation';
   if (f.object_kind === 'cluster') return o.name;
-  return `${f.object_kind === 'host' ? 'Host' : 'Project'} ${o.name}`;
+  return `${valueName(f.object_kind)} ${o.name}`;
 }
-
-/** Without the clauses that advise a command, as a link takes their place. The first clause always stays. */
-export const withoutCommands = (detail: string): string =>
-  detail
-    .split('; ')
-    .filter((clause, n) => n === 0 || !/`|\bmainstay [a-z]/.test(clause))
-    .join('; ');
 
 /** A check that could not be made is never good. */
 export function summaryOf(findings: readonly Pick<Finding, 'state'>[]): { tone: Tone; text: string } {
   const inState = (state: Finding['state']) => findings.filter((f) => f.state === state).length;
   const open = inState('open');
-  const unknown = inState('unknown');
   const accepted = inState('accepted');
+  const unknown = findings.length - open - accepted;
   const parts = [open > 0 ? `${count(open, 'open finding')}.` : 'No open findings.'];
   if (unknown > 0) parts.push(`${count(unknown, 'check')} could not be made.`);
   if (accepted > 0) parts.push(`${count(accepted, 'finding')} accepted.`);

@@ -1,6 +1,7 @@
+import { entryOf, valueName, type EnumTable } from '~/api/enums';
 import type { DumpPart, MigrationCheck, MigrationNouns, MigrationPlan, MigrationProfile, MigrationRequest, Operation } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
-import type { Tone } from '~/shared/lib/statuses';
+import { trouble, type Tone } from '~/shared/lib/statuses';
 
 /** A source as it is typed. */
 export interface Draft {
@@ -101,12 +102,13 @@ export async function* partsOf(file: Blob, size = 512 * 1024): AsyncGenerator<Du
   }
 }
 
-export const tones: Record<MigrationCheck['result'], Tone> = { ok: 'good', warning: 'warn', stop: 'bad' };
+const tones: EnumTable<MigrationCheck['result'], Tone> = { ok: 'good', warning: 'warn', stop: 'bad' };
+
+export const checkTone = (check: Pick<MigrationCheck, 'result'>): Tone => entryOf(tones, check.result) ?? 'unknown';
 
 /** What is in the way comes first. */
 export function sorted(checks: readonly MigrationCheck[]): MigrationCheck[] {
-  const rank = { stop: 0, warning: 1, ok: 2 };
-  return checks.toSorted((a, b) => rank[a.result] - rank[b.result]);
+  return checks.toSorted((a, b) => trouble(checkTone(a)) - trouble(checkTone(b)));
 }
 
 /** What a person should know before it starts. */
@@ -114,6 +116,7 @@ export function impact(plan: Pick<MigrationPlan, 'method' | 'cluster' | 'source_
   if (plan.method === 'live') return `Applications can keep writing to the source during the copy. You choose when they switch to ${plan.cluster}.`;
   if (plan.source_effect === 'unchanged') return 'The source is not changed, and still accepts writes. Stop the applications that write to it first; otherwise the migration fails.';
   if (plan.source_effect === 'emptied') return `The source is emptied: its messages are moved to ${plan.cluster}. Stop all applications that use it first.`;
+  if (plan.source_effect && plan.source_effect !== 'read_only') return `Effect on the source: ${valueName(plan.source_effect)}.`;
   return `The source becomes read-only when the migration starts: applications that use it get errors until they connect to ${plan.cluster}.`;
 }
 
@@ -164,6 +167,6 @@ export function resultOf(operation: Pick<Operation, 'output'>): Result {
     allow: output.to_allow_writes ?? undefined,
     paused: output.paused_seconds ?? undefined,
     arrived: `${tables} ${rows}`.trim() || undefined,
-    source: sourceStates[output.source_effect ?? 'read_only'],
+    source: entryOf(sourceStates, output.source_effect ?? 'read_only'),
   };
 }

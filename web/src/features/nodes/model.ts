@@ -34,6 +34,6 @@ export type Edge = 'streaming' | 'catching_up' | 'no_news';
 export function edge(n: Node): Edge {
   // One of several primaries has no lag.
   const lag = n.role === 'primary' ? 0 : n.lag_bytes;
-  if (n.status === 'unknown' || lag === null || lag === undefined) return nodeStatus(n) === 'seeding' || n.status === 'creating' ? 'catching_up' : 'no_news';
+  if (lookOf('node', n.status).tone === 'unknown' || lag === null || lag === undefined) return nodeStatus(n) === 'seeding' || n.status === 'creating' ? 'catching_up' : 'no_news';
   return n.status === 'running' || n.verifying ? 'streaming' : 'catching_up';
 }

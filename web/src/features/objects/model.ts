@@ -1,3 +1,4 @@
+import { entryOf } from '~/api/enums';
 import type { ClusterObjects, ConsumerLag, IndexStats, QueueStats, TopicStats } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
 
@@ -36,7 +37,7 @@ export const indexSummary = (index: IndexStats): string =>
 const RANKS = { red: 0, yellow: 1, green: 2 };
 
 /** Health is sorted by how bad it is, not by its name. */
-export const healthRank = ({ health }: Pick<IndexStats, 'health'>): number | undefined => (health ? RANKS[health] : undefined);
+export const healthRank = ({ health }: Pick<IndexStats, 'health'>): number | undefined => (health ? entryOf(RANKS, health) : undefined);
 
 /** Says what could not be read, and what the limit has left out. */
 export function notices({ kind, omitted, omitted_lags, warnings }: Pick<ClusterObjects, 'kind' | 'omitted' | 'omitted_lags' | 'warnings'>): string[] {

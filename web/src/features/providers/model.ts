@@ -1,7 +1,8 @@
 import { IconAlertTriangle, IconCircleCheck, IconCircleX, IconHelpCircle, IconLoader2 } from '@tabler/icons-react';
+import { entryOf, type EnumTable } from '~/api/enums';
 import type { ChangeProvider, Machine, MachineOrder, MachinePlan, MachineStatus, Price } from '~/api/schema';
 import { count, engineBytes } from '~/shared/lib/bytes';
-import type { Look } from '~/shared/lib/statuses';
+import { unknownLook, type Look } from '~/shared/lib/statuses';
 
 export const KINDS: Record<string, string> = { hetzner: 'Hetzner Cloud', digitalocean: 'DigitalOcean', ec2: 'Amazon EC2' };
 
@@ -37,7 +38,7 @@ export function rentedOf({ provider, region, plan }: MachineDraft, plans: readon
   return { provider, region, plan, offer, order: { provider, region, plan: offer.name, price_per_month: offer.price?.per_month } };
 }
 
-const looks: Record<MachineStatus, Look> = {
+const looks: EnumTable<MachineStatus, Look> = {
   creating: { word: 'Creating', tone: 'busy', icon: IconLoader2 },
   in_use: { word: 'In use', tone: 'good', icon: IconCircleCheck },
   idle: { word: 'No nodes', tone: 'warn', icon: IconAlertTriangle },
@@ -47,7 +48,7 @@ const looks: Record<MachineStatus, Look> = {
   unknown: { word: 'Unknown', tone: 'unknown', icon: IconHelpCircle },
 };
 
-export const machineLook = (m: Machine): Look => looks[m.status] ?? looks.unknown;
+export const machineLook = (m: Machine): Look => entryOf(looks, m.status) ?? unknownLook(m.status);
 
 export function destroyBlocked(m: Machine): string | undefined {
   if (m.host) return `Remove host ${m.host} to destroy its machine.`;

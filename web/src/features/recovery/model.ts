@@ -1,7 +1,7 @@
 import type { Storage, WhatIsThere } from '~/api/schema';
 import { isHere } from '~/features/storages';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import type { Tone } from '~/shared/lib/statuses';
 
 /** The command for an empty machine, with what reaches the storage; secrets are named by a file, never written. */

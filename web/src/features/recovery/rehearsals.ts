@@ -1,8 +1,9 @@
+import type { EnumTable } from '~/api/enums';
 import type { Check, Rehearsal, RehearsalResult, Rehearsals } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import type { Tone } from '~/shared/lib/statuses';
 
-export const RESULT_TONES: Record<RehearsalResult, Tone> = { passed: 'good', failed: 'bad', skipped: 'idle' };
+export const RESULT_TONES: EnumTable<RehearsalResult, Tone> = { passed: 'good', failed: 'bad', skipped: 'idle' };
 
 export function intervalText(days: number | null | undefined): string {
   if (!days) return 'Off';
@@ -22,7 +23,7 @@ export function nextAtHour(hour: number, now: number): Date {
 
 /** "2 clusters passed, 1 failed". */
 export function tallyText({ clusters }: Pick<Rehearsal, 'clusters'>): string {
-  const parts = (['passed', 'failed', 'skipped'] as const).map((result) => ({ result, n: clusters.filter((c) => c.result === result).length })).filter(({ n }) => n > 0);
+  const parts = [...new Set(['passed', 'failed', 'skipped', ...clusters.map((c) => c.result)])].map((result) => ({ result, n: clusters.filter((c) => c.result === result).length })).filter(({ n }) => n > 0);
   return parts.map(({ result, n }, i) => `${i === 0 ? count(n, 'cluster') : n} ${result}`).join(', ') || 'No clusters';
 }
 

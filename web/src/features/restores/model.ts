@@ -1,6 +1,7 @@
 import type { Backup, Cluster, Restore, RestoreRequest } from '~/api/schema';
 import { asOf, restorable } from '~/features/backups';
 import { statusOf } from '~/shared/lib/failure';
+import type { ServerText } from '~/shared/lib/messages';
 import { nameWrong } from '~/shared/lib/name';
 import { serverNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
@@ -78,7 +79,7 @@ export function withNewestMoment(asked: RestoreSearch, window: Window | undefine
   return window.to > (parse(asOf(newest)) ?? 0) ? { ...asked, at: written(window.to), to: 'this' } : asked;
 }
 
-export const isAboutNewerData = (warning: string): boolean => warning.startsWith('newer data is available');
+export const isAboutNewerData = ({ actions = [] }: ServerText): boolean => actions.some((a) => a.kind === 'option_newer_time' || a.kind === 'restore_newer_backup');
 
 /** `orders-db-restored`, or the first of its like that is free. */
 export function freeName(cluster: string, taken: readonly string[]): string {

@@ -1,4 +1,5 @@
-import type { Assertion, BackupPolicy, PointInTime, SetBackupPolicy, SetPointInTime } from '~/api/schema';
+import { entryOf, type EnumTable } from '~/api/enums';
+import type { Assertion, BackupPolicy, PointInTime, SetBackupPolicy, SetPointInTime, ReadFrom } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { Tone } from '~/shared/lib/statuses';
@@ -61,8 +62,10 @@ export const policyBody = (d: PolicyDraft): SetBackupPolicy => ({
   min_keep: Number(d.minKeep),
 });
 
+const SOURCES: EnumTable<ReadFrom, string> = { primary: 'Taken from the primary', replica: 'Taken from a replica if one is in sync' };
+
 export function policyText(p: BackupPolicy, fixedSource = false): string {
-  const from = p.from === 'primary' ? 'Taken from the primary' : 'Taken from a replica if one is in sync';
+  const from = entryOf(SOURCES, p.from) ?? `Taken from “${p.from}”`;
   const least = p.min_keep === 1 ? 'The last good backup is' : `The last ${p.min_keep} good backups are`;
   const manual = p.manual_keep_last ? `The last ${count(p.manual_keep_last, 'manual backup')} ${p.manual_keep_last === 1 ? 'is' : 'are'} kept` : 'Manual backups are kept 7 days';
   return `${fixedSource ? '' : `${from}. `}${least} always kept. ${manual}.${p.manual_limit ? ' At most one manual backup an hour.' : ''}`;

@@ -1,3 +1,4 @@
+import { wordOf, type EnumTable } from '~/api/enums';
 import type { Gfs, Overlap, Retention, Schedule, SetSchedule, Weekday } from '~/api/schema';
 import { copyBodyOf, copyFaults, hasFaults, placesText, shortened, type DaysOf } from '~/features/copies';
 import { bytes, count } from '~/shared/lib/bytes';
@@ -13,9 +14,9 @@ export interface Of {
 
 export const weekdays: readonly Weekday[] = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'];
 
-const names: Record<Weekday, string> = { mon: 'Monday', tue: 'Tuesday', wed: 'Wednesday', thu: 'Thursday', fri: 'Friday', sat: 'Saturday', sun: 'Sunday' };
+const names: EnumTable<Weekday, string> = { mon: 'Monday', tue: 'Tuesday', wed: 'Wednesday', thu: 'Thursday', fri: 'Friday', sat: 'Saturday', sun: 'Sunday' };
 
-export const dayShort = (day: Weekday): string => names[day].slice(0, 3);
+export const dayShort = (day: Weekday): string => wordOf(names, day).slice(0, 3);
 export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
 
 export interface When {

@@ -25,6 +25,8 @@ export function rangeOf({ kind }: Parameter): string {
     case 'text':
       if (kind.form) return kind.form === 'host' ? 'a host name or an address, without a port' : 'a URL that begins with http:// or https://';
       return 'at most 500 characters, without quotes, backticks, \\, $ or control characters';
+    default:
+      return 'see the manual of the engine';
   }
 }
 

@@ -88,7 +88,7 @@ export function useUseStorage(project: string, storage: string) {
 export interface ClusterOutcome {
   cluster: string;
   /** Why the cluster does not use the storage. */
-  error?: string;
+  error?: Error;
 }
 
 /** Adds the storage to each cluster, and starts its first backup there. The refusal of one cluster stops no other. */
@@ -100,7 +100,7 @@ export function useUseForClusters(project: string, storage: string) {
       for (const cluster of clusters) {
         const error = await addToStorages(project, cluster, storage, newKey()).then(
           () => undefined,
-          (refusal: Error) => refusal.message,
+          (refusal: Error) => refusal,
         );
         outcomes.push({ cluster, error });
       }

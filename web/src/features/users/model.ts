@@ -1,9 +1,12 @@
+import { wordOf, type EnumTable } from '~/api/enums';
 import type { DbAccess, DbUser, PatchDbUser, ReplicationSlot } from '~/api/schema';
 import { isUnreadable } from '~/shared/lib/amounts';
 import { engineBytes } from '~/shared/lib/bytes';
 import type { Scope } from './scopes';
 
-export const accessTitles: Record<DbAccess, string> = { 'read-only': 'Read-only', 'read-write': 'Read-write', owner: 'Owner', replication: 'Replication' };
+const accessTitles: EnumTable<DbAccess, string> = { 'read-only': 'Read-only', 'read-write': 'Read-write', owner: 'Owner', replication: 'Replication' };
+
+export const accessTitle = (access: string): string => wordOf(accessTitles, access);
 
 export const scopeText = (user: DbUser, { field, things }: Scope): string => user[field].join(field === 'keys' ? ' ' : ', ') || `All ${things}`;
 

@@ -1,7 +1,8 @@
+import type { EnumTable } from '~/api/enums';
 import type { DbSession, QueryStats } from '~/api/schema';
 import { duration } from '~/shared/lib/time';
 
-export const stateTitles: Record<DbSession['state'], string> = { blocked: 'Blocked', active: 'Active', idle_in_transaction: 'Idle in transaction', idle: 'Idle' };
+export const stateTitles: EnumTable<DbSession['state'], string> = { blocked: 'Blocked', active: 'Active', idle_in_transaction: 'Idle in transaction', idle: 'Idle' };
 
 /** Each node numbers its sessions by itself. */
 export const sessionKey = ({ node, id }: Pick<DbSession, 'node' | 'id'>): string => `${node} ${id}`;

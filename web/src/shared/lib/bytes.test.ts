@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { bytes, count, engineBytes, exactBytes, percent, withByteUnits } from './bytes';
+import { bytes, count, engineBytes, exactBytes, percent } from './bytes';
 
 it.each([
   [0, '0 B'],
@@ -23,8 +23,4 @@ it('tells the exact number, one thing and many', () => {
 
 it('has no decimals above one percent', () => {
   expect([percent(0), percent(0.44), percent(12.6)]).toEqual(['0 %', '0.4 %', '13 %']);
-});
-
-it('rounds only the byte counts of a text', () => {
-  expect(withByteUnits('1268 files, 64387837 bytes, 12 bytes')).toBe('1268 files, 64.4 MB, 12 bytes');
 });

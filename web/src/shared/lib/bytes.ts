@@ -23,9 +23,6 @@ export function exactBytes(value: number): string {
   return `${new Intl.NumberFormat('en').format(value)} ${value === 1 ? 'byte' : 'bytes'}`;
 }
 
-/** Rounds the byte counts in a text of the server. */
-export const withByteUnits = (text: string): string => text.replace(/\b(\d{4,}) bytes\b/g, (_, digits: string) => bytes(Number(digits)));
-
 export function count(n: number, one: string, many = `${one}s`): string {
   return `${new Intl.NumberFormat('en').format(n)} ${n === 1 ? one : many}`;
 }

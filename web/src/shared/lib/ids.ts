@@ -6,20 +6,11 @@ function madeAt(body: string): string {
   return new Date(milliseconds).toISOString();
 }
 
-const NOUNS: Record<string, string> = { bk: 'backup', gb: 'group backup', rs: 'restore', op: 'operation' };
+/** The ID of a backup, group backup, restore or operation, unless it is a part of a path or the value of an option. */
+const ID = /(?<![^\s(])(?<!--[a-z-]+ )(?:bk|gb|rs|op)_(0[0-9a-hjkmnp-tv-z]{25})(?![./]?\w)/g;
 
-/** Commands and the values of options need their IDs. */
-const COMMAND = /(`[^`]+`|: mainstay .*|--[a-z-]+ \w+)/;
+/** An ID in brackets only repeats what stands before it. */
+const ID_IN_BRACKETS = / \((?:bk|gb|rs|op)_\w{26}\)/g;
 
-/** An ID with the words that belong to it, as in "safety backup ID of shop". Before the ID of a backup, "restore" is a verb. */
-const MENTION = /(?<![^\s(])((?:the|its|safety|previous|final|newest) )?(?:(?:group )?[Bb]ackup |restore (?=rs)|(?:sub-)?operation )?(bk|gb|rs|op)_(\w{26})(?![./]?\w)(?: of (\d{4}-[\dT:.-]+Z)|( of (?:cluster |group )?[a-z][a-z\d-]*))?/g;
-
-/** People know a backup, a restore or an operation by its time. An ID in brackets only repeats what stands before it. */
-export function withoutIds(text: string): string {
-  const named = (_: string, before = 'the ', prefix = '', body = '', at = madeAt(body), owner = '') => `${before}${NOUNS[prefix]}${owner} from ${at}`;
-  return text
-    .replace(/ \((?:bk|gb|rs|op)_\w{26}\)/g, '')
-    .split(COMMAND)
-    .map((part, n) => (n % 2 === 0 ? part.replace(MENTION, named) : part))
-    .join('');
-}
+/** People know a backup, a restore or an operation by its time, so that takes the place of its ID. */
+export const withoutIds = (text: string): string => text.replace(ID_IN_BRACKETS, '').replace(ID, (_, body: string) => `“${madeAt(body)}”`);

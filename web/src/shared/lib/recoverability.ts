@@ -1,3 +1,5 @@
+import type { Action } from '~/api/schema';
+import { plainText } from './messages';
 import { duration, moment, parse, type Clock } from './time';
 import type { Tone } from './statuses';
 
@@ -15,7 +17,7 @@ export interface Facts {
 /** What makes a recovery point worse than it looks. */
 export interface Context {
   /** Alerts that hold now, by kind. */
-  alerts?: readonly { kind: string; sentence: string }[];
+  alerts?: readonly { kind: string; sentence: string; actions?: Action[] }[];
   /** No news from the cluster: since when. */
   heardAt?: number;
   unreachable?: boolean;
@@ -52,7 +54,7 @@ export function recoverability(facts: Facts, now: number, context: Context = {},
   if (context.unreachable && context.heardAt !== undefined) {
     return { tone: 'unknown', text: `The latest restore point is ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`, way: 'look' };
   }
-  if (late) return { tone: 'bad', text: `The latest restore point is still ${point}: ${lower(late.sentence)}`, way: 'look' };
+  if (late) return { tone: 'bad', text: `The latest restore point is still ${point}: ${lower(plainText(late.sentence, late.actions))}`, way: 'look' };
   const copies = facts.copies === 1 && facts.copies_verified === 1 ? 'Backup verified' : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
   const start = `The latest restore point is ${point}. ${copies}`;
   if (facts.copies_verified < facts.copies) return { tone: 'warn', text: `${start}.`, way: 'look' };

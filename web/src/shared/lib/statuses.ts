@@ -26,6 +26,7 @@ import {
   IconTrash,
   IconTrashX,
 } from '@tabler/icons-react';
+import { entryOf, valueName } from '~/api/enums';
 
 export type Tone = 'good' | 'busy' | 'warn' | 'bad' | 'idle' | 'unknown';
 
@@ -108,12 +109,11 @@ export const statuses = {
 
 export type Noun = keyof typeof statuses;
 
-/** A status this build does not know is shown as its own word, and as unknown: never as good. */
+/** A value that this build does not know is shown by its name, and as unknown: never as good. */
+export const unknownLook = (value: string): Look => look(valueName(value), 'unknown', IconHelpCircle);
+
 export function lookOf(noun: Noun, status: string): Look {
-  const known = (statuses[noun] as Record<string, Look>)[status];
-  if (known && Object.hasOwn(statuses[noun], status)) return known;
-  const word = status.replaceAll('_', ' ');
-  return look(word.charAt(0).toUpperCase() + word.slice(1) || 'Unknown', 'unknown', IconHelpCircle);
+  return entryOf<Look>(statuses[noun], status) ?? unknownLook(status);
 }
 
 /** What needs a person comes first. */

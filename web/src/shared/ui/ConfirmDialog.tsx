@@ -3,6 +3,7 @@ import { Button, Modal, Stack } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useConnection } from '~/api/connection';
 import { DialogFooter } from './DialogFooter';
+import { LeaveDialog } from './leave';
 import { Sentence } from './Sentence';
 
 interface Props {
@@ -51,7 +52,9 @@ export function ConfirmDialog(props: Props) {
         <Modal.Header role="none">
           <Modal.Title>{title}</Modal.Title>
         </Modal.Header>
-        <Modal.Body pt={0}>{opened ? <Inside {...props} onClose={close} /> : null}</Modal.Body>
+        <Modal.Body pt={0}>
+          <LeaveDialog value={close}>{opened ? <Inside {...props} onClose={close} /> : null}</LeaveDialog>
+        </Modal.Body>
       </Modal.Content>
     </Modal.Root>
   );

@@ -3,7 +3,7 @@ import { Link } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { CopyButton } from './CopyField';
 import { InstallButton } from './InstallButton';
-import { Message } from './Message';
+import { ErrorMessage } from './Message';
 import { Sentence } from './Sentence';
 
 interface Props {
@@ -17,12 +17,11 @@ interface Props {
 /** A part of a page that could not be had says so in its own place, with what to do. */
 export function ErrorCard({ error, things, project, retry }: Props) {
   const problem = isProblem(error) ? error : undefined;
-  const detail = error instanceof Error ? error.message : 'An error occurred on this page.';
   return (
     <Card withBorder role="alert">
       <Stack gap="sm">
         <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
-          Could not load {things}. <Message text={detail} />
+          Could not load {things}. {error instanceof Error ? <ErrorMessage error={error} /> : 'An error occurred on this page.'}
         </Sentence>
         {problem?.install ? <InstallButton offer={problem.install} /> : null}
         <Group gap="sm">
@@ -57,13 +56,12 @@ export function ActError({ error }: { error: unknown }) {
       </div>
     );
   }
-  const text = error instanceof Error ? error.message : 'An error occurred on this page. No request was sent to Mainstay.';
   const stale = problem?.status === 412 ? 'This item changed after you opened it. Review the current state and apply again. ' : '';
   return (
     <div role="alert">
       <Sentence tone="bad" banner>
         {stale}
-        <Message text={text} />
+        {error instanceof Error ? <ErrorMessage error={error} /> : 'An error occurred on this page. No request was sent to Mainstay.'}
         {problem?.requestId ? (
           <details>
             <summary>Details</summary>

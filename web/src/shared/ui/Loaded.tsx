@@ -3,7 +3,7 @@ import type { UseQueryResult } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import { useStanding } from '~/shared/lib/role';
 import { ErrorCard } from './ErrorCard';
-import { Message } from './Message';
+import { ErrorMessage } from './Message';
 import { Sentence } from './Sentence';
 import { Waiting } from './Skeletons';
 import { Time } from './Time';
@@ -26,7 +26,7 @@ export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
       <>
         {failure ? (
           <Sentence tone="unknown" banner>
-            Could not update {things} since <Time at={new Date(query.dataUpdatedAt).toISOString()} />. <Message text={failure.message} />
+            Could not update {things} since <Time at={new Date(query.dataUpdatedAt).toISOString()} />. <ErrorMessage error={failure} />
           </Sentence>
         ) : null}
         {children(query.data)}
@@ -37,7 +37,7 @@ export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
   if (isProblem(query.error, 403)) {
     return (
       <Sentence tone="warn" banner>
-        The {role} role has no access to {things} in {project}. <Message text={query.error.message} />
+        The {role} role has no access to {things} in {project}. <ErrorMessage error={query.error} />
       </Sentence>
     );
   }

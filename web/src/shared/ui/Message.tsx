@@ -1,23 +1,62 @@
-import { Fragment } from 'react';
-import { markedSentence, markedText, piecesOf } from '~/shared/lib/localTimes';
+import { Fragment, useContext } from 'react';
+import { Link, useParams } from '@tanstack/react-router';
+import { isProblem } from '~/api/problem';
+import type { Action } from '~/api/schema';
+import { actionText, controlOf, linkOf, optionText } from '~/shared/lib/actions';
+import { isCommand, piecesOf, sentenceOf, type Piece, type ServerText } from '~/shared/lib/messages';
+import { useMay, useStanding } from '~/shared/lib/role';
 import { CopyButton } from './CopyField';
+import { LeaveDialog } from './leave';
 import classes from './Message.module.css';
 
-/** A sentence of the server. */
-export function Message({ text }: { text: string }) {
-  return <WithCommands text={markedSentence(text)} />;
+/** A sentence of the server, with a link for each of its actions. */
+export function Message(message: ServerText) {
+  return <Pieces pieces={sentenceOf(message)} cluster={message.cluster} />;
 }
 
-/** A text of the server without a capital or a full stop. Commands that have no button are code that can be copied. */
-export function WithCommands({ text }: { text: string }) {
-  return piecesOf(markedText(text)).map((piece, n) => (
-    <Fragment key={n}>
-      {piece.kind === 'text' ? piece.text : <code className={classes.code}>{piece.text}</code>}
-      {piece.kind === 'command' ? (
+/** The same without a capital or a full stop. */
+export function WithCommands(message: ServerText) {
+  return <Pieces pieces={piecesOf(message)} cluster={message.cluster} />;
+}
+
+/** Why a request failed, and what to do. */
+export function ErrorMessage({ error, cluster }: { error: Error; cluster?: string }) {
+  return isProblem(error) ? <Message text={error.text} actions={error.actions} cluster={cluster} /> : <Message text={error.message} />;
+}
+
+function Pieces({ pieces, cluster }: { pieces: Piece[]; cluster: ServerText['cluster'] }) {
+  return pieces.map((piece, n) => <Fragment key={n}>{piece.kind === 'action' ? <ActionLink action={piece.action} cluster={cluster} /> : piece.kind === 'text' ? piece.text : <Code text={piece.text} />}</Fragment>);
+}
+
+function Code({ text }: { text: string }) {
+  return (
+    <>
+      <code className={classes.code}>{text}</code>
+      {isCommand(text) ? (
         <span className={classes.copy}>
-          <CopyButton value={piece.text} what="command" />
+          <CopyButton value={text} what="command" />
         </span>
       ) : null}
-    </Fragment>
-  ));
+    </>
+  );
+}
+
+/** Leads to the page or dialog of an action, and never performs it. An action that leads nowhere is shown as its command. */
+function ActionLink({ action, cluster }: { action: Action; cluster: ServerText['cluster'] }) {
+  const { project } = useStanding();
+  const clusterOfPage = useParams({ strict: false, select: (params) => params.cluster });
+  const leave = useContext(LeaveDialog);
+  const control = controlOf(action);
+  const link = linkOf(action, project, cluster ?? clusterOfPage);
+  const mayOpen = useMay(link?.needs ?? 'viewer');
+  if (control && !control.place) return actionText(action);
+  if (!control || !link) return <Code text={action.command} />;
+  return (
+    <>
+      <Link to={link.to} search={(mayOpen ? link.search : undefined) as never} title={action.command} className={classes.action} onClick={leave}>
+        {control.label}
+      </Link>
+      {optionText(control)}
+    </>
+  );
 }

@@ -2,13 +2,15 @@ import { useEffect, useRef, type ReactNode } from 'react';
 import { Group, Progress } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { say } from '~/shared/lib/announce';
-import { failureText } from '~/shared/lib/failure';
+import { failureOf } from '~/shared/lib/failure';
 import { lookOf } from '~/shared/lib/statuses';
+import { Message, WithCommands } from './Message';
 import { StatusIcon } from './StatusBadge';
 import { Elapsed } from './Duration';
 import classes from './OperationBar.module.css';
 
-export const active = (o: Operation) => ['queued', 'running', 'unwinding', 'stuck'].includes(o.status);
+/** With a status that this build does not know, an operation is active until it has an end time. */
+export const active = (o: Operation) => ['queued', 'running', 'unwinding', 'stuck'].includes(o.status) || (lookOf('operation', o.status).tone === 'unknown' && !o.finished_at);
 
 /** Without those that were not needed from the beginning. A step that a user skipped has an end time. */
 export const neededSteps = (o: Operation) => o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
@@ -60,9 +62,9 @@ export function OperationBar({ operation, title, doing, result, actions }: Props
   const tone = lookOf('operation', o.status).tone;
   const running = active(o);
   const at = position(o);
-  const detail = running && (o.sentence || currentStep(o));
-  const failure = running ? undefined : failureText(o);
-  const outcome = failure ? <span className={classes.error}>{failure}</span> : o.status === 'succeeded' && result;
+  const detail = running && (o.sentence ? <WithCommands text={o.sentence} actions={o.actions} cluster={o.cluster} /> : currentStep(o));
+  const failure = running ? undefined : failureOf(o);
+  const outcome = failure ? <span className={classes.error}><Message {...failure} /></span> : o.status === 'succeeded' && result;
   return (
     <section className={classes.bar} data-tone={tone} aria-label={`Operation: ${title}`} tabIndex={-1}>
       <div className={classes.line}>

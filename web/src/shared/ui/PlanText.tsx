@@ -1,5 +1,6 @@
 import { Stack } from '@mantine/core';
 import type { Plan } from '~/api/schema';
+import { withActions } from '~/shared/lib/messages';
 import { Message } from './Message';
 import { PlannedSteps } from './StepList';
 import { Sentence } from './Sentence';
@@ -8,14 +9,14 @@ import { Sentence } from './Sentence';
 export function PlanText({ plan, steps = true, summary = true }: { plan: Plan; steps?: boolean; summary?: boolean }) {
   return (
     <Stack gap="sm">
-      {(summary ? plan.summary : []).map((line) => (
-        <p key={line} style={{ margin: 0 }}>
-          <Message text={line} />
+      {withActions(summary ? plan.summary : [], plan.summary_messages).map((line) => (
+        <p key={line.text} style={{ margin: 0 }}>
+          <Message {...line} />
         </p>
       ))}
-      {plan.warnings.map((line) => (
-        <Sentence key={line} tone="warn">
-          <Message text={line} />
+      {withActions(plan.warnings, plan.warning_messages).map((line) => (
+        <Sentence key={line.text} tone="warn">
+          <Message {...line} />
         </Sentence>
       ))}
       {steps && plan.steps.length > 0 ? (

@@ -1,7 +1,8 @@
-import { IconCircle, IconCircleCheck, IconCircleX, IconArrowBackUp, IconLoader2, IconBan } from '@tabler/icons-react';
+import { IconCircle, IconCircleCheck, IconCircleX, IconArrowBackUp, IconHelpCircle, IconLoader2, IconBan } from '@tabler/icons-react';
+import { entryOf, valueName } from '~/api/enums';
 import type { Step } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
 import { Elapsed } from './Duration';
+import { Message } from './Message';
 import classes from './StepList.module.css';
 
 const looks: Record<string, { icon: typeof IconCircle; word: string; tone: string }> = {
@@ -16,11 +17,11 @@ const looks: Record<string, { icon: typeof IconCircle; word: string; tone: strin
 };
 
 /** What was done, what is being done, what is to come. */
-export function StepList({ steps }: { steps: readonly Step[] }) {
+export function StepList({ steps, cluster }: { steps: readonly Step[]; cluster?: string | null }) {
   return (
     <ol className={classes.steps}>
       {steps.map((step) => {
-        const look = looks[step.status] ?? { icon: IconCircle, word: step.status, tone: 'idle' };
+        const look = entryOf(looks, step.status) ?? { icon: IconHelpCircle, word: valueName(step.status), tone: 'unknown' };
         const Icon = look.icon;
         return (
           <li key={step.name} className={classes.step} data-tone={look.tone}>
@@ -28,7 +29,8 @@ export function StepList({ steps }: { steps: readonly Step[] }) {
             <span className="ms-visually-hidden">{look.word}: </span>
             <span className={classes.title}>
               {step.title || step.name}
-              {step.error ? <span className={classes.error}>{asSentence(step.error)}</span> : null}
+              {look.tone === 'unknown' ? <span aria-hidden> ({look.word})</span> : null}
+              {step.error ? <span className={classes.error}><Message text={step.error} actions={step.error_actions} cluster={cluster} /></span> : null}
             </span>
             {step.started_at && (step.finished_at || look.tone === 'busy') ? (
               <span className={classes.took}>

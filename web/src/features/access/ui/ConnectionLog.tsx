@@ -1,6 +1,7 @@
 import { useState, type FormEvent } from 'react';
 import { Button, Checkbox, Group, Stack, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { wordOf, type EnumTable } from '~/api/enums';
 import type { ConnectionEntry } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { parse } from '~/shared/lib/time';
@@ -12,9 +13,9 @@ import { Time } from '~/shared/ui/Time';
 import { connectionLogQuery, LOG_LINES } from '../queries';
 import classes from './AccessPage.module.css';
 
-const endpoints: Record<ConnectionEntry['endpoint'], string> = { read_write: 'Read-write', read_only: 'Read-only', pooled: 'Pooled', node: 'Node', extra: 'Extra' };
+const endpoints: EnumTable<ConnectionEntry['endpoint'], string> = { read_write: 'Read-write', read_only: 'Read-only', pooled: 'Pooled', node: 'Node', extra: 'Extra' };
 
-const outcomes: Record<ConnectionEntry['outcome'], string> = {
+const outcomes: EnumTable<ConnectionEntry['outcome'], string> = {
   accepted: 'Accepted',
   not_allowed: 'Refused: not in the allow-list',
   tls_required: 'Refused: TLS is required',
@@ -30,10 +31,10 @@ const columns: Column<ConnectionEntry>[] = [
   { id: 'at', head: 'Last connection', sort: (e) => parse(e.last_at), cell: (e) => <Time at={e.last_at} /> },
   { id: 'count', head: 'Connections', number: true, sort: (e) => e.count, cell: (e) => e.count },
   { id: 'address', head: 'Client', name: true, text: (e) => e.address, cell: (e) => <code>{e.address}</code> },
-  { id: 'endpoint', head: 'Endpoint', cell: (e) => endpoints[e.endpoint] },
+  { id: 'endpoint', head: 'Endpoint', cell: (e) => wordOf(endpoints, e.endpoint) },
   { id: 'host', head: 'Host', name: true, cell: (e) => e.host },
   { id: 'tls', head: 'Encryption', cell: encryption },
-  { id: 'outcome', head: 'Result', cell: (e) => outcomes[e.outcome] },
+  { id: 'outcome', head: 'Result', cell: (e) => wordOf(outcomes, e.outcome) },
 ];
 
 /** Who has connected, and who was refused? */
@@ -85,10 +86,10 @@ function Summary({ entry: e }: { entry: ConnectionEntry }) {
   return (
     <div>
       <strong>
-        {e.address} · {outcomes[e.outcome]}
+        {e.address} · {wordOf(outcomes, e.outcome)}
       </strong>
       <Text size="xs" c="dimmed">
-        {[count(e.count, 'connection'), endpoints[e.endpoint], e.host, encryption(e)].join(' · ')} · <Time at={e.last_at} />
+        {[count(e.count, 'connection'), wordOf(endpoints, e.endpoint), e.host, encryption(e)].join(' · ')} · <Time at={e.last_at} />
       </Text>
     </div>
   );

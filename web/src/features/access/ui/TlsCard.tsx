@@ -3,10 +3,10 @@ import { Card, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { ClusterTls } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
+import { withActions } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { PlanText } from '~/shared/ui/PlanText';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -28,10 +28,10 @@ export function TlsCard({ project, cluster }: { project: string; cluster: string
         <Loaded query={query} things="the TLS setting">
           {(tls) => (
             <>
-              {query.error ? <Sentence tone="unknown">The current state is unknown. {asSentence(query.error.message)}</Sentence> : <State tls={tls} />}
-              {tls.warnings.map((warning) => (
-                <Sentence key={warning} tone="warn">
-                  <Message text={warning} />
+              {query.error ? <Sentence tone="unknown">The current state is unknown. <ErrorMessage error={query.error} /></Sentence> : <State tls={tls} />}
+              {withActions(tls.warnings, tls.warning_messages).map((warning) => (
+                <Sentence key={warning.text} tone="warn">
+                  <Message {...warning} />
                 </Sentence>
               ))}
               {tls.enforced ? null : <PlainTextClients clients={tls.plain_text_clients} />}

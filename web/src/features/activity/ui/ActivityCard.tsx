@@ -1,5 +1,6 @@
 import { Card } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { eventLine } from '../model';
@@ -16,11 +17,11 @@ export function ActivityCard({ project, cluster, order }: { project: string; clu
       {data.events.length === 0 ? <Sentence tone="idle">Nothing has happened yet.</Sentence> : null}
       <ul className={classes.list}>
         {data.events.map((e) => {
-          const { tone, text } = eventLine(e);
+          const { tone, message } = eventLine(e);
           return (
             <li key={`${e.at} ${e.noun} ${e.kind} ${e.sentence}`} className={classes.row}>
               <span className={classes.text}>
-                <Sentence tone={tone}>{text}</Sentence>
+                <Sentence tone={tone}><Message {...message} /></Sentence>
               </span>
               <span className={classes.when}>
                 <Time at={e.at} as="age" />

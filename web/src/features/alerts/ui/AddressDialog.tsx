@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { PasswordInput, Text, TextInput } from '@mantine/core';
 import { isProblem } from '~/api/problem';
 import type { Notifier } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { usePatchNotifier } from '../queries';
 

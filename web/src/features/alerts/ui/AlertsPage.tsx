@@ -5,7 +5,7 @@ import { Link, useParams } from '@tanstack/react-router';
 import type { Alert } from '~/api/schema';
 import { clusterRemediesQuery, Remedies } from '~/features/operations';
 import { actorName } from '~/shared/lib/actor';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { REPAIRABLE } from '~/shared/lib/outages';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -29,7 +29,7 @@ const fields: Field<Alert>[] = [
   { id: 'raised', head: 'Raised', sort: (a) => Date.parse(a.raised_at) },
   { id: 'kind', head: 'Kind', text: (a) => alertKind(a.kind) },
   { id: 'object', head: 'Object', text: (a) => a.cluster ?? a.object_name },
-  { id: 'message', head: 'Message', text: (a) => asSentence(a.sentence) },
+  { id: 'message', head: 'Message', text: (a) => asSentence(a.sentence, a.actions) },
 ];
 
 /** What is wrong now, and who is told? */
@@ -161,7 +161,7 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         <Badge look={alertLook(a)} />
       </span>
       <div className={classes.text}>
-        <Message text={a.sentence} /> <ManualLink path={a.manual_path} />
+        <Message text={a.sentence} actions={a.actions} cluster={a.cluster} /> <ManualLink path={a.manual_path} />
         <span className={classes.detail}>
           {alertKind(a.kind)} · <About project={project} alert={a} /> · since <Time at={a.raised_at} />
           {a.cleared_at ? (
@@ -185,7 +185,7 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         </Button>
       ) : null}
       {a.state === 'cleared' || a.acknowledged_at ? null : (
-        <ActButton needs="operator" variant="default" size="compact-sm" loading={seen.isPending} onClick={() => seen.mutate(a.id)} aria-label={`Mark as seen: ${asSentence(a.sentence)}`}>
+        <ActButton needs="operator" variant="default" size="compact-sm" loading={seen.isPending} onClick={() => seen.mutate(a.id)} aria-label={`Mark as seen: ${asSentence(a.sentence, a.actions)}`}>
           Mark as seen
         </ActButton>
       )}

@@ -4,7 +4,7 @@ import { useInfiniteQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import type { AuditEntry } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes } from '~/shared/lib/messages';
 import { parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';
@@ -104,7 +104,7 @@ const columns: Column<AuditEntry>[] = [
     cell: (e) => (
       <>
         <Badge look={resultLook(e.result)} />
-        {e.result === 'done' ? null : <span className={classes.said}>{pieces(e.detail).find((p) => p.name === 'said')?.text}</span>}
+        {e.result === 'done' ? null : <span className={classes.said}>{pieces(e).find((p) => p.name === 'message')?.text}</span>}
       </>
     ),
   },

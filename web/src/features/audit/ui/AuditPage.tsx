@@ -1,9 +1,9 @@
 import { Button, Checkbox, Menu, Stack } from '@mantine/core';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
+import { ErrorMessage } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -51,7 +51,7 @@ export function AuditPage() {
         {verify.data ? <Sentence tone="good">{count(verify.data.rows, 'entry', 'entries')} checked. No entry was changed or removed.</Sentence> : null}
         {verify.error ? (
           <Sentence tone="bad" banner>
-            {asSentence(verify.error.message)}
+            <ErrorMessage error={verify.error} />
           </Sentence>
         ) : null}
         {administrator ? (

@@ -1,8 +1,9 @@
 import { Stack } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
+import { valueName } from '~/api/enums';
 import type { AuditEntry } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes } from '~/shared/lib/messages';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Drawer } from '~/shared/ui/Drawer';
 import { Facts } from '~/shared/ui/Facts';
@@ -37,17 +38,15 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
           ['Action', <span key="a" title={e.action}>{actionTitle(e.action)}</span>],
         ]}
       />
-      {pieces(e.detail).map((piece, n) => (
-        // Two pieces may be called the same.
-        // oxlint-disable-next-line react/no-array-index-key
-        <section key={n} aria-label={names[piece.name] ?? 'Detail'}>
-          {piece.name === 'said' ? (
+      {pieces(e).map((piece) => (
+        <section key={piece.name} aria-label={names[piece.name] ?? 'Detail'}>
+          {piece.name === 'message' ? (
             <Sentence tone={e.result === 'done' ? 'idle' : look.tone} banner>
               {piece.text}
             </Sentence>
           ) : (
             <>
-              <h3 className={classes.head}>{names[piece.name] ?? piece.name}</h3>
+              <h3 className={classes.head}>{names[piece.name] ?? valueName(piece.name)}</h3>
               {piece.name === 'operation' ? (
                 <Link to="/p/$project/operations" params={{ project }} search={{ op: piece.text, show: 'all' }}>
                   View operation

@@ -3,9 +3,7 @@ import { IconCircleCheck, IconCircleX, IconAlertTriangle } from '@tabler/icons-r
 import { useQuery } from '@tanstack/react-query';
 import type { Backup, BackupCopy, Check } from '~/api/schema';
 import { useEngineTitle } from '~/features/clusters';
-import { withByteUnits } from '~/shared/lib/bytes';
-import { errorOf, statusOf } from '~/shared/lib/failure';
-import { asSentence, plainText } from '~/shared/lib/localTimes';
+import { statusOf } from '~/shared/lib/failure';
 import { duration } from '~/shared/lib/time';
 import { Bytes } from '~/shared/ui/Bytes';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -13,6 +11,7 @@ import { Drawer } from '~/shared/ui/Drawer';
 import { Duration } from '~/shared/ui/Duration';
 import { Facts } from '~/shared/ui/Facts';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message, WithCommands } from '~/shared/ui/Message';
 import { ActButton, RoleGate } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -49,9 +48,9 @@ function Inside({ project, id, onRestore, onAct }: Omit<Props, 'onClose' | 'id'>
     <Loaded query={query} things="this backup">
       {(b) => (
         <Stack gap="lg">
-          {errorOf(b) ? (
+          {b.error && !b.cancelled ? (
             <Sentence tone="bad" banner>
-              {errorOf(b)}
+              <Message text={b.error} actions={b.error_actions} cluster={b.cluster} />
             </Sentence>
           ) : null}
           {isGoing(b) ? (
@@ -138,7 +137,7 @@ function CopyStay({ copy, pinned }: { copy: BackupCopy; pinned: boolean }) {
           This copy has expired and is being removed.{stay.until ? <> Until <Time at={stay.until} />, you can cancel this with “Keep copies” in the backup’s menu.</> : null}
         </>
       ) : (
-        asSentence(stay.why)
+        <Message text={stay.why} actions={copy.keep_reason_actions} />
       )}
     </span>
   );
@@ -164,7 +163,7 @@ function CopiesPart({ backup: b, onAct }: { backup: Backup; onAct: (ask: BackupA
                 , <Bytes value={c.added_bytes} none="nothing added" /> added
               </span>
               {b.status === 'deleting' ? null : <CopyStay copy={c} pinned={b.pinned} />}
-              {c.error && !b.cancelled && !isLetGo(c) ? <span className={classes.error}>{asSentence(c.error)}</span> : null}
+              {c.error && !b.cancelled && !isLetGo(c) ? <span className={classes.error}><Message text={c.error} actions={c.error_actions} /></span> : null}
             </div>
             <StatusBadge noun="copy" status={statusOf({ ...c, cancelled: b.cancelled })} />
           </li>
@@ -183,13 +182,12 @@ function CheckRow({ check }: { check: Check }) {
   const Icon = check.ok ? IconCircleCheck : check.optional ? IconAlertTriangle : IconCircleX;
   const ink = check.ok ? 'good' : check.optional ? 'warn' : 'bad-text';
   // A failed check may compare sizes that differ by a few bytes.
-  const detail = check.ok ? withByteUnits(check.detail) : check.detail;
   return (
     <li className={classes.item}>
       <Icon size={16} stroke={1.75} role="img" aria-label={check.ok ? 'Passed' : 'Failed'} color={`var(--ms-${ink}-ink)`} style={{ flex: 'none', marginTop: 2 }} />
       <div className={classes.grow}>
         {checkTitle(check.name)}
-        <span className={classes.detail}>{plainText(detail)}</span>
+        <span className={classes.detail}><WithCommands text={check.detail} actions={check.actions} /></span>
       </div>
     </li>
   );

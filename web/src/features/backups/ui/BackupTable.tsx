@@ -3,7 +3,7 @@ import { Anchor, Button, Group, Stack, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import type { Backup } from '~/api/schema';
 import { statusOf } from '~/shared/lib/failure';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes } from '~/shared/lib/messages';
 import { ColumnsMenu } from '~/shared/ui/ColumnsMenu';
 import { DataTable } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';

@@ -4,11 +4,13 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { BackupItem } from '~/api/schema';
 import { operationQuery, useChoose } from '~/features/operations';
-import { failureText } from '~/shared/lib/failure';
+import { failureOf } from '~/shared/lib/failure';
+import { plainText } from '~/shared/lib/messages';
 import { aboutRows, ItemList, RowsTable } from '~/shared/ui/Browse';
 import { Drawer } from '~/shared/ui/Drawer';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { rowsOf } from '../model';
@@ -72,8 +74,8 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
   };
   if (operation && !isOpen) {
     const ended = operation.status !== 'running' && operation.status !== 'queued';
-    const failure = failureText(operation);
-    return <Sentence tone={failure ? 'bad' : 'idle'}>{failure ?? (ended ? 'The temporary instance of this backup has stopped.' : `Restoring the backup: ${operation.sentence}`)}</Sentence>;
+    const failure = failureOf(operation);
+    return <Sentence tone={failure ? 'bad' : 'idle'}>{failure ? <Message {...failure} /> : ended ? 'The temporary instance of this backup has stopped.' : `Restoring the backup: ${plainText(operation.sentence, operation.actions)}`}</Sentence>;
   }
   return (
     <Loaded query={contents} things="the tables of this backup">

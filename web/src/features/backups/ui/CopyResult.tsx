@@ -1,7 +1,9 @@
 import { Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { operationQuery } from '~/features/operations';
-import { failureText } from '~/shared/lib/failure';
+import { failureOf } from '~/shared/lib/failure';
+import { plainText } from '~/shared/lib/messages';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 
 interface Output {
@@ -13,9 +15,9 @@ interface Output {
 export function CopyResult({ project, id }: { project: string; id: string }) {
   const { data: operation } = useQuery(operationQuery(project, id));
   if (!operation) return null;
-  const failure = failureText(operation);
-  if (failure) return <Sentence tone="bad">{failure}</Sentence>;
-  if (operation.status !== 'succeeded') return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The copy was cancelled.' : `Copying: ${operation.sentence}`}</Sentence>;
+  const failure = failureOf(operation);
+  if (failure) return <Sentence tone="bad"><Message {...failure} /></Sentence>;
+  if (operation.status !== 'succeeded') return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The copy was cancelled.' : `Copying: ${plainText(operation.sentence, operation.actions)}`}</Sentence>;
   const { copied, restored } = operation.output as Output;
   const { name, left_out: leftOut } = copied;
   return (

@@ -9,7 +9,7 @@ import { isSharded } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage } from '~/shared/ui/Message';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -68,7 +68,7 @@ function PlanError({ error }: { error: unknown }) {
   return (
     <div role="status">
       <Sentence tone="idle">
-        <Message text={error.message} />
+        <ErrorMessage error={error} />
       </Sentence>
     </div>
   );

@@ -6,7 +6,7 @@ import { cellSentence, type Cell, type DayState, type Lane } from '../model';
 import classes from './Backups.module.css';
 
 const icons: Record<DayState, TablerIcon> = { good: IconCheck, partial: IconCircleHalf2, failed: IconX, running: IconLoader2, none: IconMinus, unknown: IconQuestionMark };
-const words: Record<DayState, string> = { good: 'good', partial: 'partial or suspicious', failed: 'failed', running: 'in progress', none: 'none', unknown: 'not loaded' };
+const words: Record<DayState, string> = { good: 'good', partial: 'partial or suspicious', failed: 'failed', running: 'in progress', none: 'none', unknown: 'not loaded or unknown' };
 
 const dayText = (day: number) => new Intl.DateTimeFormat('en-GB', { weekday: 'short', day: 'numeric', month: 'short' }).format(day);
 const dayNumber = (day: number) => new Intl.DateTimeFormat('en-GB', { day: 'numeric' }).format(day);

@@ -1,7 +1,7 @@
 import { useState, type ReactNode } from 'react';
 import { notifications } from '@mantine/notifications';
 import type { Backup } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';

@@ -5,7 +5,7 @@ import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
 import { kindOf, recentBackupsQuery } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';

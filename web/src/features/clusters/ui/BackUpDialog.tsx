@@ -5,10 +5,11 @@ import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence, withActions } from '~/shared/lib/messages';
 import { sharedStorages, storagesUnlessDefault } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { snapshotStoragesQuery, stopPlanQuery, storageNamesQuery, useBackUp } from '../queries';
 import { useEngine } from './useEngine';
@@ -26,8 +27,7 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
   const { data } = useQuery(storageNamesQuery(project));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
   const engine = useEngine(project, cluster);
-  // The note may name an option of the command line, for which this dialog has a checkbox.
-  const note = engine?.backup_note?.replace(/ \(`--[a-z-]+`\)/g, '');
+  const note = engine?.backup_note;
   const mayStop = cluster.status !== 'stopped' && engine?.capabilities?.includes('stopped_backups');
   const [stopNodes, setStopNodes] = useState(false);
   const stop = useQuery({ ...stopPlanQuery(project, cluster.name), enabled: stopNodes });
@@ -54,8 +54,8 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
   return (
     <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={refused ? undefined : act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : hasFaults(copies) ? 'Enter a valid number of days for each storage, or leave its field empty.' : noStorage} onConfirm={confirm} focus="action">
       <Stack gap="md">
-        {note && !stopNodes ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}>{note}</Sentence> : null}
-        {mayStop ? <Checkbox label="Stop all nodes to back up messages" description={stopNodes ? (stop.error?.message ?? stop.data?.warnings.map((warning) => asSentence(warning)).join(' ')) : undefined} checked={stopNodes} onChange={(e) => setStopNodes(e.currentTarget.checked)} /> : null}
+        {note && !stopNodes ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}><Message text={note} actions={engine?.backup_note_actions} /></Sentence> : null}
+        {mayStop ? <Checkbox label="Stop all nodes to back up messages" description={stopNodes ? (stop.error?.message ?? withActions(stop.data?.warnings, stop.data?.warning_messages).map((warning) => asSentence(warning.text, warning.actions)).join(' ')) : undefined} checked={stopNodes} onChange={(e) => setStopNodes(e.currentTarget.checked)} /> : null}
         <TextInput label="Description" placeholder="before the migration" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
         <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={wrong ? 'Enter at least 1 day.' : undefined} />
         <Checkbox label="Keep until deleted" checked={keep} onChange={(e) => setKeep(e.currentTarget.checked)} />

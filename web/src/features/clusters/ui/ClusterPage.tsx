@@ -8,12 +8,13 @@ import type { Cluster } from '~/api/schema';
 import { useCommands, type Command } from '~/app/palette';
 import { deletedClustersQuery } from '~/features/bin';
 import { recentOperationsQuery } from '~/features/operations';
-import { failureText } from '~/shared/lib/failure';
+import { failureOf } from '~/shared/lib/failure';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { isSharded, resyncBlocked } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
 import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton, Waiting } from '~/shared/ui/Skeletons';
@@ -27,7 +28,7 @@ import { pageAddress, pagePath, tabWith, type TabPage } from '../tabs';
 import { Banners } from './Banners';
 import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
-import { DialogContext, type Dialog } from './dialogContext';
+import { DialogContext, linkedDialog, type Dialog } from './dialogContext';
 import { ClusterDialogs, ClusterRestore } from './lazyDialogs';
 import { useCanAddNodes, useEngine, useEngineTitle } from './useEngine';
 import classes from './ClusterPage.module.css';
@@ -58,7 +59,7 @@ export function ClusterPage() {
         <ClusterTabs project={project} cluster={cluster} />
         {cluster.attached ? <AttachedOutlet project={project} cluster={cluster} /> : <Outlet />}
       </Stack>
-      {dialog ? <ClusterDialogs project={project} cluster={cluster} dialog={dialog} onClose={close} /> : null}
+      {dialog ? <ClusterDialogs key={JSON.stringify(dialog)} project={project} cluster={cluster} dialog={dialog} onClose={close} /> : null}
       <Restoring project={project} cluster={cluster} />
     </DialogContext>
   );
@@ -72,9 +73,10 @@ function AttachedOutlet({ project, cluster: c }: { project: string; cluster: Clu
   return <EmptyState action={<LinkButton to={`/p/${project}/clusters/${c.status === 'deleted' ? c.id : c.name}/backups`}>View backups</LinkButton>}>This page is not available for attached clusters. Mainstay only backs up {c.name}.</EmptyState>;
 }
 
-/** One dialog at a time. That for a restore is in the address, so that it can be sent to somebody. */
+/** One dialog at a time. That for a restore is in the address, so that it can be sent to somebody, and so is one that a link opens. */
 function useDialogs() {
   const [dialog, setDialog] = useState<Exclude<Dialog, { what: 'restore' }>>();
+  const linked = linkedDialog(useSearch({ from: '/shell/p/$project/clusters/$cluster' }));
   const navigate = useNavigate();
   const open = useCallback(
     (next: Dialog) => {
@@ -83,7 +85,11 @@ function useDialogs() {
     },
     [navigate],
   );
-  return { dialog, open, close: () => setDialog(undefined) };
+  const close = () => {
+    setDialog(undefined);
+    if (linked) void navigate({ to: '.', search: (before: object) => clean({ ...before, dialog: undefined, subject: undefined }), replace: true } as never);
+  };
+  return { dialog: linked ?? dialog, open, close };
 }
 
 /** The restore dialog opens over the page that one is on. */
@@ -120,11 +126,12 @@ function NotThere({ project, name }: { project: string; name: string }) {
   useAddress(project, name, deleted);
   const last = useQuery(recentOperationsQuery(project)).data?.items.find((o) => o.cluster === name);
   if (data && !deleted && last?.status === 'failed') {
+    const failure = failureOf(last);
     return (
       <>
         <PageHead title={`${name} was not created`} />
         <Sentence tone="bad" banner>
-          {failureText(last)}
+          {failure ? <Message {...failure} /> : null}
         </Sentence>
         <Group gap="sm" mt="md">
           <LinkButton to={`/p/${project}/operations`} search={{ show: 'all', op: last.id }}>

@@ -1,7 +1,8 @@
 import { useQuery } from '@tanstack/react-query';
 import { priceText as machinesPrice, sizeText } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
-import { Message } from '~/shared/ui/Message';
+import { withActions } from '~/shared/lib/messages';
+import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { dailyText, modeNotes, nodesOf, nodesText, planWords, priceText, type Choice, type Kept } from '../create';
 import { titlesOf } from '../model';
@@ -18,11 +19,11 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
   const words = plan && planWords(plan, choice.severalHosts);
   const price = plan?.price_per_month;
   // The first line is what stands here already; then come the hosts or machines, if any, and the schedule where none was chosen.
-  const settings = data?.summary.slice(rented || choice.severalHosts ? 3 : 2) ?? [];
+  const settings = withActions(data?.summary, data?.summary_messages).slice(rented || choice.severalHosts ? 3 : 2);
   // These stand beside the mode.
   const notes = modeNotes(choice.engine, choice.mode);
   // Earlier steps warn beside their own fields, so the server's warnings appear in the last one.
-  const warnings = data && isLast ? data.warnings.filter((w) => !notes.includes(w)) : [];
+  const warnings = data && isLast ? withActions(data.warnings, data.warning_messages).filter((w) => !notes.includes(w.text)) : [];
   return (
     <section className={classes.summary} aria-label="Summary">
       <strong>
@@ -43,7 +44,7 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
           <strong>Total: {machinesPrice(rented.offer.price, nodesOf(choice))}</strong>
         </>
       ) : null}
-      {rented && error ? <Sentence tone="bad"><Message text={error.message} /></Sentence> : null}
+      {rented && error ? <Sentence tone="bad"><ErrorMessage error={error} /></Sentence> : null}
       {choice.severalHosts && !rented ? <span>Host: {choice.host ?? 'automatic'}</span> : null}
       {words ? (
         <span>
@@ -58,7 +59,7 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
           <summary>{count(settings.length, 'setting')} chosen for this size</summary>
           <ul className={classes.settings}>
             {settings.map((line) => (
-              <li key={line}><Message text={line} /></li>
+              <li key={line.text}><Message {...line} /></li>
             ))}
           </ul>
         </details>
@@ -66,8 +67,8 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
       {price === null || price === undefined ? null : <span>{priceText(price, nodesOf(choice))}</span>}
       {choice.mode === 'single' ? <Sentence tone="warn">Single node: if its host is lost, you can recover only from backups.</Sentence> : null}
       {warnings.map((w) => (
-        <Sentence key={w} tone="warn">
-          <Message text={w} />
+        <Sentence key={w.text} tone="warn">
+          <Message {...w} />
         </Sentence>
       ))}
     </section>

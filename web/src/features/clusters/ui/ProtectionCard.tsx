@@ -1,5 +1,6 @@
 import { Switch } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
+import { withActions } from '~/shared/lib/messages';
 import { hasOwnFailover, isSharded } from '~/shared/lib/nodes';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -50,12 +51,12 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
         .filter((update) => update.kind !== 'restart')
         .map((update) => (
           <div key={update.kind} className={classes.line}>
-            <Sentence tone="warn"><Message text={update.sentence} /></Sentence>
+            <Sentence tone="warn"><Message text={update.sentence} actions={update.actions} /></Sentence>
           </div>
         ))}
-      {(c.notes ?? []).map((note) => (
-        <div key={note} className={classes.line}>
-          <Sentence tone="warn"><Message text={note} /></Sentence>
+      {withActions(c.notes, c.note_messages).map((note) => (
+        <div key={note.text} className={classes.line}>
+          <Sentence tone="warn"><Message {...note} /></Sentence>
         </div>
       ))}
       <ActError error={patch.error} />

@@ -4,7 +4,7 @@ import { IconLock } from '@tabler/icons-react';
 import { useConnection } from '~/api/connection';
 import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { nodeLook } from '~/shared/lib/nodes';
 import { trouble } from '~/shared/lib/statuses';
@@ -90,8 +90,8 @@ function Status({ cluster: c }: { cluster: Cluster }) {
     <>
       <StatusBadge noun="cluster" status={c.status} stale={stale} observedAt={heard ? new Date(heard).toISOString() : undefined} />
       {c.status_reason ? (
-        <Tooltip label={asSentence(c.status_reason)}>
-          <span className={classes.reason}>{asSentence(c.status_reason)}</span>
+        <Tooltip label={asSentence(c.status_reason, c.status_reason_actions)}>
+          <span className={classes.reason}>{asSentence(c.status_reason, c.status_reason_actions)}</span>
         </Tooltip>
       ) : null}
     </>

@@ -39,7 +39,7 @@ export function ClusterDialogs({ project, cluster, dialog, onClose }: { project:
     case 'shards':
       return <ShardsDialog {...common} />;
     case 'resync':
-      return <ResyncDialog {...common} />;
+      return <ResyncDialog {...common} node={dialog.node} />;
     case 'delete':
       return <DeleteDialog {...common} />;
     case 'network':

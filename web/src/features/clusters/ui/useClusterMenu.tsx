@@ -7,7 +7,7 @@ import { api, ask, newKey } from '~/api/client';
 import type { Cluster, Operation } from '~/api/schema';
 import { began } from '~/features/operations';
 import { say } from '~/shared/lib/announce';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';

@@ -1,16 +1,17 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import type { Finding, FindingObject } from '~/api/schema';
-import { plainText } from '~/shared/lib/localTimes';
+import { linkOf } from '~/shared/lib/actions';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { ManualLink } from '~/shared/ui/ManualLink';
+import { WithCommands } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
-import { labelOf, nameOf, placeOf, TONES, withoutCommands } from '../model';
+import { labelOf, nameOf, placeOf, stateLook } from '../model';
 import { useAcceptFinding, useReopenFinding } from '../queries';
 import classes from './Doctor.module.css';
 
@@ -19,14 +20,13 @@ interface Props {
   finding: Finding;
 }
 
-const PREFIXES: Record<Finding['state'], string> = { open: '', unknown: 'Could not check whether this applies: ', accepted: 'Accepted: ' };
-
 export function FindingItem({ project, finding: f }: Props) {
-  const title = `${PREFIXES[f.state]}${f.title}`;
+  const { tone, prefix } = stateLook(f.state);
+  const title = `${prefix}${f.title}`;
   const more = f.count - f.objects.length;
   return (
     <li aria-label={title}>
-      <Sentence tone={TONES[f.state]}>
+      <Sentence tone={tone}>
         <strong>{title}.</strong> {f.state === 'open' ? f.remedy : null} <ManualLink path={f.manual_path} />
       </Sentence>
       <ul className={classes.objects}>
@@ -47,11 +47,13 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
   const { administrator } = useStanding();
   const mayDecide = f.object_kind === 'host' || f.object_kind === 'installation' ? administrator : admin;
   const place = placeOf(f.code, project, o.name);
+  const cluster = f.object_kind === 'cluster' ? o.name : undefined;
+  const isLinked = o.actions?.some((action) => linkOf(action, project, cluster)?.to === place?.to);
   const label = labelOf(f, o);
   return (
     <li className={classes.object} aria-label={label}>
       <span className={classes.about}>
-        {label}: <span className={classes.dim}>{plainText(withoutCommands(o.detail))}.</span>
+        {label}: <span className={classes.dim}><WithCommands text={`${o.detail}.`} actions={o.actions} cluster={cluster} /></span>
         {o.accepted ? (
           <>
             {' '}
@@ -60,9 +62,11 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
           </>
         ) : null}
       </span>
-      <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { open: true } : undefined}>
-        {place.label}
-      </LinkButton>
+      {place && !isLinked ? (
+        <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { open: true } : undefined}>
+          {place.label}
+        </LinkButton>
+      ) : null}
       {mayDecide && f.state === 'accepted' ? (
         <ActButton variant="subtle" size="compact-sm" loading={reopen.isPending} onClick={() => reopen.mutate({ code: f.code, name: nameOf(f, o) })}>
           Reopen

@@ -2,7 +2,7 @@ import { Text } from '@mantine/core';
 import type { Group, GroupBackup } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { errorOf, statusOf } from '~/shared/lib/failure';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes } from '~/shared/lib/messages';
 import { lookOf } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';

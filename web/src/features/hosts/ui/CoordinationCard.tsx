@@ -32,7 +32,7 @@ export function CoordinationCard({ project }: { project: string }) {
             </ActButton>
           ) : null}
         </Group>
-        <Sentence tone={coordinationTone(data)}><Message text={data.sentence} /></Sentence>
+        <Sentence tone={coordinationTone(data)}><Message text={data.sentence} actions={data.actions} /></Sentence>
         {data.members.map((m, n) => {
           const { tone, text } = memberLook(m);
           // Hosts that were removed all have the same name.

@@ -4,8 +4,9 @@ import { newKey } from '~/api/client';
 import type { Host, HostMove } from '~/api/schema';
 import { title } from '~/features/operations';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
+import { withActions } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useDrainHost } from '../queries';
 import { useProjectName } from './useProjectName';
@@ -15,16 +16,16 @@ export function DrainHostDialog({ project, host: h, onClose }: { project: string
   const [key] = useState(newKey);
   const act = useDrainHost(project, h.id);
   if (act.data) {
-    const { moves, refused } = act.data;
+    const { moves, refused, refused_messages: messages } = act.data;
     return (
       <ConfirmDialog key="result" opened onClose={onClose} title={`Drain ${h.name}`} action="Done" onConfirm={onClose} result>
         <p style={{ margin: 0 }}>
           Host {h.name} gets no new nodes.{moves.length > 0 ? ` ${count(moves.length, 'operation')} started:` : ''}
         </p>
         <Moves moves={moves} />
-        {refused.map((why) => (
-          <Sentence key={why} tone="warn" banner>
-            {asSentence(`Not moved: ${why}`)}
+        {withActions(refused, messages).map((why) => (
+          <Sentence key={why.text} tone="warn" banner>
+            <Message text={`Not moved: ${why.text}`} actions={why.actions} />
           </Sentence>
         ))}
       </ConfirmDialog>

@@ -46,7 +46,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
         </Group>
         {h.status_reason ? (
           <Sentence tone={reasonTone(h)} banner>
-            <Message text={h.status_reason} />
+            <Message text={h.status_reason} actions={h.status_reason_actions} />
           </Sentence>
         ) : null}
         {h.first && hosts.length > 1 ? <Sentence tone="idle">Runs the dashboard and the API.</Sentence> : null}

@@ -5,6 +5,7 @@ import type { Host, HostRemoved } from '~/api/schema';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import { monthlyText, useReloadProviders } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
+import { withActions } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -14,7 +15,7 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { mayBeGone } from '../model';
 import { removePlanQuery, useRemoveHost } from '../queries';
 
-const leftToDo = ({ lost, ssh_key_left: key }: HostRemoved): string[] => (key ? [...lost, key] : lost);
+const leftToDo = ({ lost, lost_messages: messages, ssh_key_left: key }: HostRemoved) => withActions(key ? [...lost, key] : lost, messages);
 
 export function RemoveHostDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
   const [checked, setChecked] = useState(false);
@@ -26,8 +27,8 @@ export function RemoveHostDialog({ project, host: h, onClose }: { project: strin
   const act = useRemoveHost(project, h);
   const { data, error } = useQuery({ ...removePlanQuery(project, h.id, how), enabled: !undecided && !act.isPending && !act.isSuccess });
   const lost = act.data && leftToDo(act.data).map((line) => (
-    <Sentence key={line} tone="warn">
-      <Message text={line} />
+    <Sentence key={line.text} tone="warn">
+      <Message {...line} />
     </Sentence>
   ));
   const removed = (result: HostRemoved) => {

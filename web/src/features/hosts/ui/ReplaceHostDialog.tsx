@@ -3,6 +3,7 @@ import { Select } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { Host } from '~/api/schema';
+import { withActions } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -20,14 +21,14 @@ export function ReplaceHostDialog({ project, host: h, onClose }: { project: stri
   const act = useReplaceHost(project, h);
   const { data, error } = useQuery({ ...replacePlanQuery(project, h.id, heir), enabled: heir !== '' && !act.isPending && !act.isSuccess });
   if (act.data) {
-    const { moves, refused, removed, ssh_key_left: keyLeft } = act.data;
+    const { moves, refused, refused_messages: messages, removed, ssh_key_left: keyLeft } = act.data;
     return (
       <ConfirmDialog key="result" opened onClose={onClose} title={`Replace ${h.name}`} action="Done" onConfirm={onClose} result>
         <p style={{ margin: 0 }}>{removed ? `Host ${h.name} is removed.` : `Host ${h.name} gets no new nodes. Remove it when it has none left.`}</p>
         <Moves moves={moves} />
-        {(keyLeft ? [...refused, keyLeft] : refused).map((why) => (
-          <Sentence key={why} tone="warn" banner>
-            <Message text={why} />
+        {withActions(keyLeft ? [...refused, keyLeft] : refused, messages).map((why) => (
+          <Sentence key={why.text} tone="warn" banner>
+            <Message {...why} />
           </Sentence>
         ))}
       </ConfirmDialog>

@@ -2,6 +2,7 @@ import { memo, useState, type FormEvent } from 'react';
 import { Button, Checkbox, Group, NativeSelect, Stack, Switch, Text, TextInput } from '@mantine/core';
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useNavigate, useSearch } from '@tanstack/react-router';
+import { wordOf } from '~/api/enums';
 import type { LogEntry } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
 import { count } from '~/shared/lib/bytes';
@@ -117,7 +118,7 @@ function Entries({ source, filter, follow }: { source: LogSource; filter: LogFil
 }
 
 const Entry = memo(function Entry({ entry }: { entry: LogEntry }) {
-  const label = { error: 'Error', warning: 'Warning', info: entry.slow ? 'Slow' : '' }[entry.severity];
+  const label = wordOf({ info: entry.slow ? 'Slow' : '' }, entry.severity);
   return (
     <li className={classes.entry}>
       <div className={classes.when}>

@@ -1,6 +1,6 @@
 import type { Cluster } from '~/api/schema';
 import { sizeText } from '~/features/clusters/create';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';

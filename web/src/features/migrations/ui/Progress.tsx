@@ -32,7 +32,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                   </Button>
                 }
               >
-                <Message text={operation.sentence} /> When you cut over, the source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
+                <Message text={operation.sentence} actions={operation.actions} /> When you cut over, the source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
               </Sentence>
             ) : null}
             {operation.status === 'succeeded' && arrived ? <Sentence tone="good">{arrived}</Sentence> : null}

@@ -3,7 +3,7 @@ import type { MigrationPlan } from '~/api/schema';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Message, WithCommands } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
-import { extent, impact, sorted, tones } from '../model';
+import { extent, impact, sorted, checkTone } from '../model';
 
 interface Props {
   plan: MigrationPlan;
@@ -19,7 +19,7 @@ export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart
   return (
     <Stack gap="md">
       {sorted(plan.checks).map((check) => (
-        <Sentence key={`${check.name} ${check.detail}`} tone={tones[check.result]}>
+        <Sentence key={`${check.name} ${check.detail}`} tone={checkTone(check)}>
           <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: <WithCommands text={check.detail} />
           {check.fix ? (
             <Text size="sm" c="dimmed">

@@ -118,7 +118,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       blocked={incomplete ? 'Choose a plan.' : error ? error.message : data && current ? undefined : 'Checking what will change…'}
       onConfirm={confirm}
     >
-      {force ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
+      {force || (node && !found) ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
       {inShard && verb === 'add' ? (
         <NativeSelect
           label="Shard"

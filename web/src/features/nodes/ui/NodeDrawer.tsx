@@ -47,7 +47,7 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
     <Stack gap="lg">
       {n.status_reason ? (
         <Sentence tone="warn" banner>
-          <Message text={n.status_reason} />
+          <Message text={n.status_reason} actions={n.status_reason_actions} />
         </Sentence>
       ) : null}
       <Facts

@@ -126,7 +126,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       cell: (n) => (
         <>
           <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
-          {n.status_reason ? <span className={classes.reason}><Message text={n.status_reason} /></span> : null}
+          {n.status_reason ? <span className={classes.reason}><Message text={n.status_reason} actions={n.status_reason_actions} /></span> : null}
         </>
       ),
     },

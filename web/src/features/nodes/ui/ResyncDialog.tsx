@@ -14,13 +14,13 @@ import { resyncNote } from '../model';
 import { resyncPlanQuery, useResync } from '../queries';
 
 /** Replaces the data of nodes by a copy of the data of the node that receives writes. */
-export function ResyncDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function ResyncDialog({ project, cluster, node, onClose }: { project: string; cluster: Cluster; node?: string; onClose: () => void }) {
   const primary = receiver(cluster.nodes);
   const sharded = isSharded(cluster);
   const others = cluster.nodes.filter((n) => (sharded ? n.role !== 'primary' : n !== primary));
   const noun = isMultiPrimary(cluster) ? 'node' : 'replica';
   const fenced = others.filter((n) => n.status === 'fenced');
-  const [nodes, setNodes] = useState((fenced.length > 0 ? fenced : others).map((n) => n.name));
+  const [nodes, setNodes] = useState((node ? others.filter((n) => n.name === node) : fenced.length > 0 ? fenced : others).map((n) => n.name));
   const [wantsRewind, setWantsRewind] = useState(true);
   const hasFenced = fenced.some((n) => nodes.includes(n.name));
   const rewind = wantsRewind && hasFenced;

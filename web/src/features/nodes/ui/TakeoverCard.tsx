@@ -1,7 +1,7 @@
 import { Card, Stack } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { HostFailoverLine } from '~/features/clusters';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 
 /** Which nodes could take over now, and why the others could not. The server names none where the engine fails over by itself. */
@@ -12,7 +12,7 @@ export function TakeoverCard({ cluster }: { cluster: Cluster }) {
         <HostFailoverLine cluster={cluster} />
         {cluster.host_failover?.nodes.map((n) => (
           <Sentence key={n.name} tone={n.can_take_over ? 'good' : 'warn'}>
-            {asSentence(`Node ${n.name} ${n.can_take_over ? 'can' : 'cannot'} take over: ${n.reason}`)}
+            <Message text={`Node ${n.name} ${n.can_take_over ? 'can' : 'cannot'} take over: ${n.reason}`} actions={n.reason_actions} />
           </Sentence>
         ))}
       </Stack>

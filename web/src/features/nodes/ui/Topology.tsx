@@ -1,3 +1,4 @@
+import { valueName } from '~/api/enums';
 import type { Cluster, Host, Node } from '~/api/schema';
 import { useMediaQuery } from '@mantine/hooks';
 import { placeText } from '~/features/hosts';
@@ -91,7 +92,7 @@ function Way({ from, to, foot }: { from: Placed; to: Placed; foot: number }) {
 function Box({ placed: { node: n, x, y }, onOpen }: { placed: Placed; onOpen: (n: Node) => void }) {
   const look = nodeLook(n);
   const Icon = look.icon;
-  const role = n.role === 'primary' ? 'Primary' : 'Replica';
+  const role = valueName(n.role);
   return (
     <foreignObject x={x} y={y} width={BOX.w} height={BOX.h}>
       <button type="button" className={classes.node} data-tone={look.tone} onClick={() => onOpen(n)}>

@@ -2,6 +2,7 @@ import { useState, type ReactNode } from 'react';
 import { Stack, TextInput, Title } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
+import type { Known } from '~/api/enums';
 import type { ClusterObjects, ObjectKind } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
@@ -17,7 +18,7 @@ import classes from './Objects.module.css';
 const TITLES = { topics: 'Topics', queues: 'Queues', indices: 'Indices' };
 
 /** The topics, queues or indices of a cluster. An engine has at most one of these kinds. */
-export function ObjectsPage({ kind }: { kind: ObjectKind }) {
+export function ObjectsPage({ kind }: { kind: Known<ObjectKind> }) {
   return <EngineTab title={TITLES[kind]} needs={kind} page={Objects} />;
 }
 

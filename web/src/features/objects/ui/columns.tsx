@@ -1,6 +1,7 @@
-import { IconAlertTriangle, IconCircleCheck, IconCircleX, IconHelpCircle } from '@tabler/icons-react';
+import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react';
+import { entryOf, type EnumTable } from '~/api/enums';
 import type { ConsumerLag, IndexStats, QueueStats, TopicStats } from '~/api/schema';
-import type { Look } from '~/shared/lib/statuses';
+import { unknownLook, type Look } from '~/shared/lib/statuses';
 import { Bytes } from '~/shared/ui/Bytes';
 import type { Column } from '~/shared/ui/DataTable';
 import { Badge } from '~/shared/ui/StatusBadge';
@@ -20,14 +21,13 @@ function figure<T>(id: string, head: string, value: (row: T) => Figure): Column<
   return { id, head, number: true, sort: value, cell };
 }
 
-const HEALTH: Record<'red' | 'yellow' | 'green' | 'unknown', Look> = {
+const HEALTH: EnumTable<NonNullable<IndexStats['health']>, Look> = {
   red: { word: 'Red', tone: 'bad', icon: IconCircleX },
   yellow: { word: 'Yellow', tone: 'warn', icon: IconAlertTriangle },
   green: { word: 'Green', tone: 'good', icon: IconCircleCheck },
-  unknown: { word: 'Unknown', tone: 'unknown', icon: IconHelpCircle },
 };
 
-export const healthBadge = (index: IndexStats) => <Badge look={HEALTH[index.health ?? 'unknown']} />;
+export const healthBadge = (index: IndexStats) => <Badge look={entryOf(HEALTH, index.health ?? '') ?? unknownLook(index.health ?? 'unknown')} />;
 
 export const TOPIC_COLUMNS: Column<TopicStats>[] = [
   text('name', 'Topic', (topic) => topic.name),

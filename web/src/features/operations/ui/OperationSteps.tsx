@@ -2,7 +2,8 @@ import { Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
-import { failureText } from '~/shared/lib/failure';
+import { failureOf } from '~/shared/lib/failure';
+import { Message } from '~/shared/ui/Message';
 import { neededSteps, progress } from '~/shared/ui/OperationBar';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Elapsed } from '~/shared/ui/Duration';
@@ -16,7 +17,7 @@ import { Remedies } from './Remedies';
 
 /** All of one operation: its steps, and what can be decided about it. */
 export function OperationSteps({ project, operation: o }: { project: string; operation: Operation }) {
-  const failure = failureText(o);
+  const failure = failureOf(o);
   return (
     <Stack gap="md">
       <Group gap="sm">
@@ -28,10 +29,10 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
       </Group>
       {failure ? (
         <Sentence tone="bad" banner>
-          {failure}
+          <Message {...failure} />
         </Sentence>
       ) : null}
-      <StepList steps={neededSteps(o)} />
+      <StepList steps={neededSteps(o)} cluster={o.cluster} />
       <RoleGate needs="operator">
         <Choices project={project} operation={o} />
       </RoleGate>

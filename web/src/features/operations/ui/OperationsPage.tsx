@@ -4,8 +4,9 @@ import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router'
 import { useMemo } from 'react';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
-import { failureText } from '~/shared/lib/failure';
+import { failureOf } from '~/shared/lib/failure';
 import { kindTitle } from '~/shared/lib/kinds';
+import { plainText } from '~/shared/lib/messages';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
@@ -15,6 +16,7 @@ import { Elapsed } from '~/shared/ui/Duration';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { FilterMenu } from '~/shared/ui/FilterMenu';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { active, currentStep, progress } from '~/shared/ui/OperationBar';
 import { PageHead } from '~/shared/ui/PageHead';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -152,10 +154,10 @@ function Filters({ all, search, change }: FiltersProps) {
 
 /** Where it is, or how it ended. */
 function At({ operation: o }: { operation: Operation }) {
-  const failure = failureText(o);
-  if (failure) return <span className={classes.error}>{failure}</span>;
+  const failure = failureOf(o);
+  if (failure) return <span className={classes.error}><Message {...failure} /></span>;
   if (!active(o)) return o.finished_at ? <>Finished <Time at={o.finished_at} /></> : <Unknown why="No end time" />;
-  const text = [progress(o), o.sentence || currentStep(o), o.percent > 0 ? `${o.percent} %` : ''].filter(Boolean).join(', ');
+  const text = [progress(o), plainText(o.sentence, o.actions) || currentStep(o), o.percent > 0 ? `${o.percent} %` : ''].filter(Boolean).join(', ');
   return <span className={classes.at}>{text}</span>;
 }
 

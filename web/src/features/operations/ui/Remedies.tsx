@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Card, Group, Stack, Text } from '@mantine/core';
 import { newKey } from '~/api/client';
 import type { Remedy } from '~/api/schema';
-import { plainText } from '~/shared/lib/localTimes';
+import { plainText, quotedIn } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -66,13 +66,13 @@ export function Remedies({ project, cluster, remedies }: Props) {
                 <Stack gap={4}>
                   <Group justify="space-between" gap="xs">
                     <Text fw={500}>
-                      <WithCommands text={r.title} />
+                      <WithCommands text={r.title} actions={quotedIn(r.title, r.actions)} cluster={cluster} />
                     </Text>
                     {action(r)}
                   </Group>
                   {r.reason || losesData(r) ? (
                     <Text size="sm">
-                      <Message text={r.reason} /> <Loss remedy={r} />
+                      <Message text={r.reason} actions={quotedIn(r.reason, r.actions)} cluster={cluster} /> <Loss remedy={r} />
                     </Text>
                   ) : null}
                   {r.command && !action(r) ? <CopyField command value={r.command} what="command" /> : null}
@@ -88,7 +88,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
         <ConfirmDialog
           opened
           onClose={() => ask(undefined)}
-          title={plainText(asked.title)}
+          title={plainText(asked.title, quotedIn(asked.title, asked.actions))}
           action={buttonOf(asked)?.label ?? ''}
           typed={nameToType(asked, cluster)}
           danger
@@ -97,7 +97,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
           onConfirm={() => run(asked)}
         >
           <p style={{ margin: 0 }}>
-            <Message text={asked.reason} /> {buttonOf(asked)?.effect}
+            <Message text={asked.reason} actions={quotedIn(asked.reason, asked.actions)} cluster={cluster} /> {buttonOf(asked)?.effect}
           </p>
           {losesData(asked) ? (
             <Sentence tone={asked.loss === 'none' ? 'idle' : 'warn'}>

@@ -18,7 +18,7 @@ const place = (m: Machine) => `${m.provider} · ${m.region} · ${m.plan}`;
 const reason = (m: Machine) =>
   m.status_reason ? (
     <Text size="sm" c="dimmed" maw={360} style={{ whiteSpace: 'normal' }}>
-      <Message text={m.status_reason} />
+      <Message text={m.status_reason} actions={m.status_reason_actions} />
     </Text>
   ) : null;
 

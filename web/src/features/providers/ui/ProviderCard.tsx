@@ -1,7 +1,7 @@
 import { Card, Group, Stack, Title } from '@mantine/core';
 import { IconFlask } from '@tabler/icons-react';
 import type { Provider } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Facts } from '~/shared/ui/Facts';

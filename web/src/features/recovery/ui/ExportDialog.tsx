@@ -3,7 +3,7 @@ import { Button, Checkbox, Group } from '@mantine/core';
 import { IconDownload } from '@tabler/icons-react';
 import type { RecoveryKit } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { plainText } from '~/shared/lib/localTimes';
+import { plainText } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useExportKey, useExportKit } from '../queries';

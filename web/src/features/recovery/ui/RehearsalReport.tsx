@@ -1,5 +1,6 @@
 import { Group, Stack, Text } from '@mantine/core';
 import { IconDownload } from '@tabler/icons-react';
+import { entryOf } from '~/api/enums';
 import type { Rehearsal, RehearsedCluster } from '~/api/schema';
 import { checkName } from '~/features/storages';
 import { Duration } from '~/shared/ui/Duration';
@@ -21,7 +22,7 @@ export function RehearsalReport({ rehearsal: r }: { rehearsal: Rehearsal }) {
   return (
     <Stack gap="sm">
       <Sentence tone={r.passed ? 'good' : 'bad'} banner>
-        <strong>Rehearsal {r.passed ? 'passed' : 'failed'}.</strong> Started <Time at={r.started_at} />, took <Duration seconds={r.seconds} />. {tallyText(r)}. {r.error ? <Message text={r.error} /> : null}
+        <strong>Rehearsal {r.passed ? 'passed' : 'failed'}.</strong> Started <Time at={r.started_at} />, took <Duration seconds={r.seconds} />. {tallyText(r)}. {r.error ? <Message text={r.error} actions={r.error_actions} /> : null}
       </Sentence>
       {r.warnings.map((warning) => (
         <Sentence key={warning} tone="warn">
@@ -57,11 +58,11 @@ function ClusterResult({ cluster: c }: { cluster: RehearsedCluster }) {
   ] as const;
   return (
     <li className={classes.result}>
-      <Sentence tone={RESULT_TONES[c.result]}>
+      <Sentence tone={entryOf(RESULT_TONES, c.result) ?? 'unknown'}>
         <strong>
           {c.project}/{c.cluster}
         </strong>
-        : {c.result}. {c.reason ? <Message text={c.reason} /> : null}
+        : {c.result}. {c.reason ? <Message text={c.reason} actions={c.reason_actions} /> : null}
       </Sentence>
       {c.result === 'skipped' ? null : <Facts facts={facts} />}
       {c.notes.map((note) => (
@@ -74,7 +75,7 @@ function ClusterResult({ cluster: c }: { cluster: RehearsedCluster }) {
           <summary>Checks ({c.checks.length})</summary>
           {c.checks.map((check) => (
             <Sentence key={check.name + check.detail} tone={checkLook(check).tone}>
-              {checkName(check.name)}, {checkLook(check).word}: <WithCommands text={check.detail} />
+              {checkName(check.name)}, {checkLook(check).word}: <WithCommands text={check.detail} actions={check.actions} />
             </Sentence>
           ))}
         </details>

@@ -1,7 +1,9 @@
 import { Stack } from '@mantine/core';
+import { entryOf, type EnumTable } from '~/api/enums';
 import type { Backup, RestorePlan } from '~/api/schema';
 import { nameOf } from '~/features/backups';
 import { useClock } from '~/shared/lib/clock';
+import { withActions } from '~/shared/lib/messages';
 import { useNow, serverNow } from '~/shared/lib/now';
 import { bytes } from '~/shared/lib/bytes';
 import { duration, exact, parse } from '~/shared/lib/time';
@@ -22,6 +24,9 @@ interface Props {
   waiting: boolean;
 }
 
+const KEPT = 'The current credentials are kept.';
+const CREDENTIALS: EnumTable<RestorePlan['action'], string> = { new_cluster: 'The new cluster gets its own credentials.', in_place: KEPT, other_cluster: KEPT };
+
 /** The plan as the server made it. */
 export function RestorePlanPart({ plan, backup, error, waiting }: Props) {
   return (
@@ -40,7 +45,8 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
   const point = parse(plan.recovery_point);
   const until = parse(plan.until);
   const old = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
-  const otherWarnings = plan.warnings.filter((text) => !isAboutNewerData(text));
+  const warnings = withActions(plan.warnings, plan.warning_messages);
+  const otherWarnings = warnings.filter((warning) => !isAboutNewerData(warning));
   const space = plan.space_needed_bytes > 0 ? `${bytes(plan.space_needed_bytes)} of disk space` : 'no additional disk space';
   return (
     <Stack gap="sm">
@@ -56,12 +62,12 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
             {plan.storage}, and the WAL archive after it.
           </>
         )}{' '}
-        The restore needs {space}. {plan.action === 'new_cluster' ? 'The new cluster gets its own credentials.' : 'The current credentials are kept.'}
+        The restore needs {space}. {entryOf(CREDENTIALS, plan.action)}
         {plan.expected_outage_seconds ? ` The expected outage is about ${duration(plan.expected_outage_seconds)}.` : null}
       </p>
-      {plan.warnings.filter(isAboutNewerData).map((text) => (
-        <Sentence key={text} tone="warn" banner>
-          <Message text={text} />
+      {warnings.filter(isAboutNewerData).map((line) => (
+        <Sentence key={line.text} tone="warn" banner>
+          <Message {...line} cluster={backup?.cluster} />
         </Sentence>
       ))}
       {plan.loses.length > 0 ? (
@@ -73,17 +79,17 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
             ))}
           </ul>
         </Sentence>
-      ) : (
+      ) : plan.action === 'new_cluster' ? (
         <Sentence tone="good">The backup is restored to a new cluster, so no data is overwritten.</Sentence>
-      )}
-      {otherWarnings.map((text) => (
-        <Sentence key={text} tone="warn">
-          <Message text={text} />
+      ) : null}
+      {otherWarnings.map((line) => (
+        <Sentence key={line.text} tone="warn">
+          <Message {...line} cluster={backup?.cluster} />
         </Sentence>
       ))}
-      {plan.notes?.map((text) => (
-        <Sentence key={text} tone="idle">
-          <Message text={text} />
+      {withActions(plan.notes, plan.note_messages).map((line) => (
+        <Sentence key={line.text} tone="idle">
+          <Message {...line} cluster={backup?.cluster} />
         </Sentence>
       ))}
       <details open={plan.steps.length <= 9}>

@@ -7,7 +7,7 @@ import { asOf, BackupDialog, backupsOfQuery } from '~/features/backups';
 import { clusterQuery, useDialog } from '~/features/clusters';
 import { useClock } from '~/shared/lib/clock';
 import { errorOf, statusOf } from '~/shared/lib/failure';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes } from '~/shared/lib/messages';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { serverNow } from '~/shared/lib/now';
 import { between, exact, parse } from '~/shared/lib/time';
@@ -16,6 +16,7 @@ import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Elapsed } from '~/shared/ui/Duration';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -158,7 +159,7 @@ function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): C
       cell: (r) => (
         <>
           <StatusBadge noun="restore" status={statusOf(r)} />
-          {errorOf(r) ? <span className={classes.error}>{errorOf(r)}</span> : null}
+          {r.error && !r.cancelled ? <span className={classes.error}><Message text={r.error} actions={r.error_actions} /></span> : null}
           {r.differences?.length ? <span className={classes.error}>Accepted differences: {r.differences.join('; ')}</span> : null}
         </>
       ),

@@ -2,7 +2,7 @@ import { Group, Text, Title } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { failureText } from '~/shared/lib/failure';
-import { localTimes } from '~/shared/lib/localTimes';
+import { localTimes, plainText } from '~/shared/lib/messages';
 import { lookOf } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
@@ -12,7 +12,7 @@ import { Time } from '~/shared/ui/Time';
 
 function resultOf(o: Operation): string {
   const copied = (o.output as { copied?: { name: string; rows: number } | null } | null)?.copied;
-  return failureText(o) ?? (copied ? `${copied.name}: ${count(copied.rows, 'row or key', 'rows or keys')}` : o.sentence);
+  return failureText(o) ?? (copied ? `${copied.name}: ${count(copied.rows, 'row or key', 'rows or keys')}` : plainText(o.sentence, o.actions));
 }
 
 const columns: Column<Operation>[] = [

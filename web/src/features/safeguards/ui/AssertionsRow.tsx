@@ -3,8 +3,7 @@ import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { assertionsQuery } from '../queries';
@@ -22,7 +21,7 @@ export function AssertionsRow({ project, cluster }: { project: string; cluster: 
       {all.length > 0 ? 'Change checks…' : 'Add checks…'}
     </ActButton>
   ) : null;
-  const refused = isProblem(query.error, 409) ? <span className={classes.dim}><Message text={query.error.message} /></span> : query.error ? <Sentence tone="bad">{asSentence(query.error.message)}</Sentence> : null;
+  const refused = isProblem(query.error, 409) ? <span className={classes.dim}><ErrorMessage error={query.error} /></span> : query.error ? <Sentence tone="bad"><ErrorMessage error={query.error} /></Sentence> : null;
   return (
     <Row label="Restore test checks" action={action}>
       {!all ? (

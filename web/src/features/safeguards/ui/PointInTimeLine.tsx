@@ -5,10 +5,10 @@ import { useEngineTitle, enginesQuery } from '~/features/clusters';
 import { inWords, momentsQuery, windowOf } from '~/features/restores';
 import { count } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { sharedStorages } from '~/shared/lib/storageList';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -33,7 +33,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
         ) : p ? (
           <Standing kept={p} />
         ) : query.error ? (
-          <Sentence tone="bad">{asSentence(query.error.message)}</Sentence>
+          <Sentence tone="bad"><ErrorMessage error={query.error} /></Sentence>
         ) : null}
       </div>
       {p && (can || p.on) ? (

@@ -1,8 +1,8 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
 import { isSharded } from '~/shared/lib/nodes';
+import { ErrorMessage } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { policyText } from '../model';
@@ -24,7 +24,7 @@ export function PolicyRow({ project, cluster }: { project: string; cluster: Clus
   ) : null;
   return (
     <Row label="Rules" action={action}>
-      {p ? policyText(p, fixedSource) : query.error ? <Sentence tone="bad">{asSentence(query.error.message)}</Sentence> : null}
+      {p ? policyText(p, fixedSource) : query.error ? <Sentence tone="bad"><ErrorMessage error={query.error} /></Sentence> : null}
       {open && p ? <PolicyDialog project={project} cluster={cluster.name} fixedSource={fixedSource} policy={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
     </Row>
   );

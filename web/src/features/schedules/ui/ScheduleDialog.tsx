@@ -11,7 +11,7 @@ import { count } from '~/shared/lib/bytes';
 import { sharedStorages } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
@@ -107,7 +107,7 @@ function Preview({ project, of, draft, schedule, ready }: { project: string; of:
     <section aria-label="Preview" aria-live="polite">
       {data?.stop ? <Sentence tone="warn"><Message text={data.stop} /></Sentence> : null}
       <span className={classes.legend}>Next runs</span>
-      {error ? <Sentence tone="bad"><Message text={error.message} /></Sentence> : data ? (
+      {error ? <Sentence tone="bad"><ErrorMessage error={error} /></Sentence> : data ? (
         <ul className={classes.runs}>
           {data.next_runs.map((at, n) => (
             <li key={at}>

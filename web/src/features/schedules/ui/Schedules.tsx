@@ -2,12 +2,13 @@ import { useState } from 'react';
 import { Button, Group } from '@mantine/core';
 import { IconCalendarRepeat, IconPlayerPause, IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
+import { valueName } from '~/api/enums';
 import type { Group as Grouped, Schedule } from '~/api/schema';
 import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { ActButton, useOffline } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
@@ -110,13 +111,13 @@ function Row({ project, schedule: s, named, name, onEdit, onRemove }: RowProps) 
             , next <Time at={s.next_runs[0]} as="age" />
           </>
         ) : null}
-        {s.waiting ? <Sentence tone="warn"><Message text={s.waiting} /></Sentence> : null}
+        {s.waiting ? <Sentence tone="warn"><Message text={s.waiting} actions={s.waiting_actions} /></Sentence> : null}
         {missed?.reason ? (
           <Sentence tone="warn">
-            The run of <Time at={missed.at} /> was {missed.status === 'missed' ? 'missed' : 'skipped'}. <Message text={missed.reason} />
+            The run of <Time at={missed.at} /> was {valueName(missed.status).toLowerCase()}. <Message text={missed.reason} />
           </Sentence>
         ) : null}
-        {pause.error ? <Sentence tone="bad"><Message text={pause.error.message} /></Sentence> : null}
+        {pause.error ? <Sentence tone="bad"><ErrorMessage error={pause.error} /></Sentence> : null}
       </div>
       {admin ? (
         <Group gap={4} wrap="nowrap">

@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { Card, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { entryOf } from '~/api/enums';
 import type { Cluster } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { savedWindow, suggestedWindow, timeZone, useSetWindow, windowBody, WindowFields, windowLength, type WindowChoice } from '~/features/maintenance';
@@ -39,7 +40,7 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
           </Sentence>
         ) : null}
         {last ? (
-          <Sentence tone={TONES[last.result]}>
+          <Sentence tone={entryOf(TONES, last.result) ?? 'unknown'}>
             Last window: <Time at={last.at} />. <Message text={last.sentence} />
           </Sentence>
         ) : null}

@@ -48,6 +48,7 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
             ))}
           </Stack>
         </Radio.Group>
+        {MODES.some((m) => m.value === saved.mode) ? null : <Sentence tone="unknown">The current mode is {saved.mode}.</Sentence>}
         {mode === 'off' ? null : (
           <NumberInput label="Pool size" description="Server connections for each user and database, on each host" min={1} max={1000} allowDecimal={false} hideControls disabled={!admin} value={size} onChange={(value) => setDraft({ ...draft, size: value })} />
         )}

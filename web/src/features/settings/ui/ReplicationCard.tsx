@@ -33,6 +33,7 @@ export function ReplicationCard({ project, cluster: c }: { project: string; clus
             ))}
           </Stack>
         </Radio.Group>
+        {modes.some((mode) => mode.value === saved) ? null : <Sentence tone="unknown">The current mode is {saved}.</Sentence>}
         {saved !== 'async' && inForce === 'async' ? <Sentence tone="warn">Writes do not wait for a replica right now.</Sentence> : null}
         {!ready && chosen !== 'async' ? <Sentence tone="warn">Failover between hosts is not ready. The Nodes tab shows why.</Sentence> : null}
         <ActError error={patch.error} />

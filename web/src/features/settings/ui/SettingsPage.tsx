@@ -8,6 +8,7 @@ import type { Parameter } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
 import { SafeguardsCard } from '~/features/safeguards';
 import { count } from '~/shared/lib/bytes';
+import { withActions } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { EmptyState } from '~/shared/ui/EmptyState';
@@ -37,9 +38,9 @@ export function SettingsPage() {
   if (!query.data) return <ErrorCard error={query.error} things="the settings" retry={() => void query.refetch()} />;
   return (
     <Stack gap="lg">
-      {(query.data.warnings ?? []).map((text) => (
-        <Sentence key={text} tone="warn" banner>
-          <Message text={text} />
+      {withActions(query.data.warnings, query.data.warning_messages).map((warning) => (
+        <Sentence key={warning.text} tone="warn" banner>
+          <Message {...warning} />
         </Sentence>
       ))}
       <Editor project={project} cluster={cluster} {...query.data} reload={() => void query.refetch()} />

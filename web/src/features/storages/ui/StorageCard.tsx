@@ -4,11 +4,11 @@ import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-r
 import { useQuery } from '@tanstack/react-query';
 import type { Check, Storage } from '~/api/schema';
 import { bytes, count, engineBytes } from '~/shared/lib/bytes';
-import { plainText } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { LOCAL } from '~/shared/lib/storageList';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { WithCommands } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -108,7 +108,7 @@ function Verdict({ storage: s }: { storage: Storage }) {
   }
   return (
     <Sentence tone="bad" banner>
-      {failed[0] ? `${checkName(failed[0].name)}: ${failed[0].detail}` : 'Unhealthy.'} Checked <Time at={last.at} as="age" />.
+      {failed[0] ? <WithCommands text={`${checkName(failed[0].name)}: ${failed[0].detail}`} actions={failed[0].actions} /> : 'Unhealthy.'} Checked <Time at={last.at} as="age" />.
     </Sentence>
   );
 }
@@ -181,7 +181,7 @@ function Row({ row }: { row: Check }) {
       <Icon size={16} stroke={1.75} role="img" aria-label={word} color={`var(--ms-${ink}-ink)`} />
       <Group gap={4} style={{ minWidth: 0, flex: 1 }}>
         <span>
-          {checkName(row.name)} <span className={classes.detail}>{plainText(row.detail)}</span>
+          {checkName(row.name)} <span className={classes.detail}><WithCommands text={row.detail} actions={row.actions} /></span>
           {way ? <span className={classes.way}>{way}</span> : null}
         </span>
       </Group>

@@ -6,7 +6,7 @@ import { clustersQuery, offsiteStoragesQuery } from '~/features/clusters';
 import { count } from '~/shared/lib/bytes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
-import { Message } from '~/shared/ui/Message';
+import { ErrorMessage } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useUseForClusters, type ClusterOutcome } from '../queries';
@@ -75,7 +75,7 @@ function Outcomes({ project, storage, outcomes }: Props & { outcomes: readonly C
       {outcomes.map(({ cluster, error }) =>
         error === undefined ? null : (
           <Sentence key={cluster} tone="bad">
-            Could not add {storage} to {cluster}. <Message text={error} />
+            Could not add {storage} to {cluster}. <ErrorMessage error={error} cluster={cluster} />
           </Sentence>
         ),
       )}

@@ -106,6 +106,8 @@ function reply(value: ConsoleValue, indent: string): string {
       return red(`(error) ${clean(value.value)}`);
     case 'list':
       return list(value.value, indent);
+    default:
+      return dim(clean(JSON.stringify(value)));
   }
 }
 

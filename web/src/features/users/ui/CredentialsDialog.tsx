@@ -2,10 +2,10 @@ import { Button, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { CaCertificateLink, useDialog } from '~/features/clusters';
 import { operationQuery } from '~/features/operations';
-import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { active } from '~/shared/ui/OperationBar';
 import { Sentence } from '~/shared/ui/Sentence';
 import { credentialsQuery, type Place } from '../queries';
@@ -32,7 +32,7 @@ export function CredentialsDialog({ project, cluster, user, after, onClose }: Pr
         <Credentials project={project} cluster={cluster} user={user} />
       ) : operation?.error || (operation && !active(operation)) ? (
         <div role="alert">
-          <Sentence tone="bad">{asSentence(operation.error?.message ?? 'the operation was cancelled')}</Sentence>
+          <Sentence tone="bad"><Message text={operation.error?.message ?? 'the operation was cancelled'} actions={operation.error?.actions} /></Sentence>
         </div>
       ) : (
         <Sentence tone="busy">Applying the change to every node…</Sentence>
@@ -69,7 +69,7 @@ function Credentials({ project, cluster, user }: Place & { user: string }) {
               </div>
             ) : null,
           )}
-          {login.note ? <Sentence tone="idle">{asSentence(login.note)}</Sentence> : null}
+          {login.note ? <Sentence tone="idle"><Message text={login.note} actions={login.note_actions} /></Sentence> : null}
           {login.tls_url ? <CaCertificateLink /> : null}
           <Text size="xs" c="dimmed">
             You can show these credentials again later. Viewing them is logged.

@@ -5,7 +5,7 @@ import { clusterQuery, useEngine } from '~/features/clusters';
 import { secondsOf } from '~/shared/lib/amounts';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { Sentence } from '~/shared/ui/Sentence';
-import { accessTitles, type UserForm } from '../model';
+import { accessTitle, type UserForm } from '../model';
 import { databasesQuery, type Place } from '../queries';
 import type { Scope } from '../scopes';
 
@@ -31,7 +31,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
       <Radio.Group label="Access" value={form.access} onChange={(next) => set({ access: next as DbAccess })}>
         <Stack gap="xs" mt={4}>
           {Object.entries(scope.levels).map(([value, description]) => (
-            <Radio key={value} value={value} label={accessTitles[value as DbAccess]} description={description} />
+            <Radio key={value} value={value} label={accessTitle(value)} description={description} />
           ))}
         </Stack>
       </Radio.Group>

@@ -1,5 +1,6 @@
 import { Anchor, Card, Group, Stack, Text, Title } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { valueName } from '~/api/enums';
 import type { IndexFinding, IndexProblem } from '~/api/schema';
 import { bytes, count } from '~/shared/lib/bytes';
 import { duration } from '~/shared/lib/time';
@@ -17,6 +18,12 @@ const sections: readonly [IndexProblem, string][] = [
   ['unused', 'Unused indexes'],
 ];
 
+/** One section for each problem that this build does not know. */
+function otherSections(findings: readonly IndexFinding[]) {
+  const others = findings.map((finding) => finding.problem).filter((problem) => !sections.some(([known]) => known === problem));
+  return [...new Set(others)].map((problem) => [problem, valueName(problem)] as const);
+}
+
 function reason(finding: IndexFinding) {
   const counted = typeof finding.counted_seconds === 'number' ? ` in ${duration(finding.counted_seconds)}` : '';
   switch (finding.problem) {
@@ -30,8 +37,10 @@ function reason(finding: IndexFinding) {
           The index <code>{finding.covered_by}</code> serves its queries.
         </>
       );
-    default:
+    case 'unused':
       return `No node has used it${counted}.`;
+    default:
+      return `${valueName(finding.problem)}.`;
   }
 }
 
@@ -72,7 +81,7 @@ export function Indexes({ project, cluster, onOpen }: { project: string; cluster
           </Text>
           <Warnings warnings={warnings} />
           {findings.length === 0 ? <EmptyState>{warnings.length === 0 ? 'No unused, duplicate or invalid index, and no large table that is often scanned.' : 'No findings in what could be read.'}</EmptyState> : null}
-          {sections.map(([problem, title]) => {
+          {[...sections, ...otherSections(findings)].map(([problem, title]) => {
             const found = findings.filter((finding) => finding.problem === problem);
             return found.length === 0 ? null : (
               <Stack key={problem} gap="sm" component="section" aria-label={title}>

@@ -1,11 +1,11 @@
 import { useState } from 'react';
 import { Card, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { wordOf } from '~/api/enums';
 import { isProblem } from '~/api/problem';
 import type { Cluster, DbSession } from '~/api/schema';
 import { say } from '~/shared/lib/announce';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -13,6 +13,7 @@ import { DataTable, type Column, type MenuItem, type Sort } from '~/shared/ui/Da
 import { Duration } from '~/shared/ui/Duration';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
+import { ErrorMessage } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -28,7 +29,7 @@ const MAX_SESSIONS = 500;
 const SHOWN = 5;
 
 const waitsFor = (s: DbSession) => [...s.blocked_by, ...(s.blocked_by_prepared ? ['a prepared transaction'] : [])].join(', ');
-const state = (s: DbSession) => (waitsFor(s) ? `Blocked by ${waitsFor(s)}` : stateTitles[s.state]);
+const state = (s: DbSession) => (waitsFor(s) ? `Blocked by ${waitsFor(s)}` : wordOf(stateTitles, s.state));
 const stateFor = (s: DbSession) => `${state(s)} for ${duration(s.seconds)}`;
 const origin = (s: DbSession) => [s.database, s.application].filter(Boolean).join(' · ');
 /** A session of the pooler serves several clients in turn. */
@@ -92,7 +93,7 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
         <Stack gap="md">
           {query.error ? (
             <Sentence tone="unknown">
-              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />. {asSentence(query.error.message)}
+              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />. <ErrorMessage error={query.error} />
             </Sentence>
           ) : null}
           <Warnings warnings={warnings} />
