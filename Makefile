@@ -65,7 +65,7 @@ site: web/node_modules/.package-lock.json
 	@rm -rf target/site
 	npm --prefix web run --silent manual -- --output=../target/site --pathprefix='$(or $(BASE),/)'
 
-web/dist/index.html: $(shell find web/src web/public web/scripts -type f -not -path web/src/api/schema.ts) web/index.html web/vite.config.ts \
+web/dist/index.html: $(shell find web/src web/public web/scripts -type f -not -path web/src/api/schema.ts) web/index.html web/vite.config.ts web/gen/generate.js \
     openapi.json web/node_modules/.package-lock.json web/gen/node_modules/.package-lock.json
 	cd web && npm run --silent gen && npm run --silent build
 
