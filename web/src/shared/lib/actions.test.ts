@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { ApiProblem } from '~/api/problem';
 import type { Action } from '~/api/schema';
+// oxlint-disable-next-line import/default
 import routerSource from '~/router.tsx?raw';
 import { cluster as clusterSearch } from '~/search';
 import { actionText, controlOf, CONTROLS, linkOf } from './actions';
