@@ -91,15 +91,15 @@ it('leads from an alert that arrives in the stream to the logs of its node', asy
 
 // The primary is still down.
 it.each([
-  ['remove', 'Remove shop-2', 'Remove even if writes may be lost', 'Promote'],
-  ['promote', 'Promote shop-2', 'Promote even if recent writes may be lost', 'Remove'],
-])('names the checkbox of its own dialog when it refuses to %s a node', async (dialog, title, checkbox, other) => {
+  ['remove', 'Remove shop-2', 'Remove even if writes may be lost'],
+  ['promote', 'Promote shop-2', 'Promote even if recent writes may be lost'],
+])('names the checkbox of its own dialog when it refuses to %s a node', async (dialog, title, checkbox) => {
   const page = await nonsensePage();
   await page.goto(`/p/default/clusters/shop/nodes?dialog=${dialog}&subject=shop-2`);
   const ask = new Asking(page, title);
   const refusal = await ask.dialog.getByRole('alert').filter({ hasText: 'zork' }).innerText();
-  expect(refusal).toContain(`“${checkbox}”`);
-  expect(refusal).not.toContain(other);
+  // A remedy may follow, as a link to another dialog "with" that dialog's checkbox.
+  expect(refusal.match(/(?<!with )“\w+ even if [^”]+”/g)).toEqual([`“${checkbox}”`]);
   expect(await ask.dialog.getByRole('checkbox', { name: checkbox }).isChecked()).toBe(false);
   await ask.button('Cancel').click();
   await page.waitForURL('**/clusters/shop/nodes');
