@@ -11,6 +11,7 @@ pub mod failover_state;
 pub mod host_usage;
 pub mod leadership;
 pub mod probes;
+mod queries;
 pub mod recent_metrics;
 pub mod recent_objects;
 pub mod shared_map;

@@ -12,7 +12,6 @@ use mainstay_control::requests::clusters::ClusterView;
 use mainstay_model::{
     Error, Result, backup::Backup, fleet::Host, node::NodeRole, workload::ActivityCounters,
 };
-use mainstay_store as store;
 
 pub(super) async fn add_cluster(
     s: &ApiState,
@@ -68,7 +67,7 @@ pub(super) async fn add_cluster(
     if let Some(reading) = s.app.objects.get(&cluster.id) {
         add_objects(reading.current(s.app.now()), &labels, families);
     }
-    let last_good = store::backups::last_good(&mut *s.app.store.read().await?, &cluster.id).await?;
+    let last_good = s.app.last_good_backup(&cluster.id).await?;
     if let Some(backup) = last_good {
         add_backup(&backup, &labels, families);
     }

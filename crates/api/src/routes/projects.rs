@@ -34,7 +34,7 @@ async fn mark_exported(s: &ApiState, project: &ProjectId) -> Result<()> {
 }
 
 async fn view(s: &ApiState, project: Project) -> Result<dto::Project> {
-    let mark = store::kv::get(&mut *s.app.store.read().await?, &exported_mark(&project.id)).await?;
+    let mark = s.app.stored_value(&exported_mark(&project.id)).await?;
     Ok(views::project(project, mark.is_some()))
 }
 

@@ -178,7 +178,7 @@ pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>)
     let is_there = |b: &Backup| {
         storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id))
     };
-    let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;
+    let all = app.cluster_backups(cluster).await?;
     let why = match all
         .into_iter()
         .find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b))
@@ -321,7 +321,7 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
 
 /// Whether it is the cluster's only good backup.
 pub async fn is_last_good(app: &App, backup: &Backup) -> Result<bool> {
-    let all = store::backups::of_cluster(&mut *app.store.read().await?, &backup.cluster).await?;
+    let all = app.cluster_backups(&backup.cluster).await?;
     Ok(backup.is_restorable() && all.iter().all(|b| b.id == backup.id || !b.is_good()))
 }
 

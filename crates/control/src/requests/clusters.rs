@@ -159,7 +159,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 }
 
 pub async fn get(app: &App, id: &ClusterId) -> Result<Cluster> {
-    store::clusters::get(&mut *app.store.read().await?, id).await
+    app.cluster(id).await
 }
 
 /// Looks at the nodes now.
@@ -254,8 +254,7 @@ async fn view_with(
     if let Some(source) =
         cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none())
     {
-        overview.last_good =
-            store::backups::last_good(&mut *app.store.read().await?, source).await?;
+        overview.last_good = app.last_good_backup(source).await?;
     }
     let drills = Drills { newest: overview.newest_drill, passed: overview.passed_drill };
     let cluster = shards::as_seen(app, cluster);

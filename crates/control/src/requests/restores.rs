@@ -407,7 +407,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if restore.previous_until.is_some_and(|until| until <= app.now()) {
         return Err(gone(&format!("the replaced data is no longer kept{backup}")));
     }
-    let cluster = store::clusters::get(&mut *app.store.read().await?, &restore.target).await?;
+    let cluster = app.cluster(&restore.target).await?;
     services::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
         return Err(gone(&format!(
@@ -425,7 +425,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     }
     let voters = restore.previous_voters.clone();
     if cluster.is_sharded() || services::nodes::multi_primary::vote(app, &cluster).await? {
-        let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+        let nodes = app.cluster_nodes(&cluster.id).await?;
         if nodes.len() != voters.len() + 1
             || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))
         {

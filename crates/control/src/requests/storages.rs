@@ -110,11 +110,7 @@ pub async fn admit(
         let options = &app.options;
         roots = options.storage_roots.clone();
         roots.extend(options.default_storage.parent().filter(|_| roots.is_empty()).map(Into::into));
-        for row in store::storages::all(&mut *app.store.read().await?)
-            .await?
-            .iter()
-            .filter(|row| &row.project != project)
-        {
+        for row in app.all_storages().await?.iter().filter(|row| &row.project != project) {
             taken.extend(location::place_of(row)?.directory().map(Into::into));
         }
     }
@@ -330,7 +326,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     // The check above was only about the credentials. This one also knows which backups the storage
     // should have.
     let _recorded = check(app, &row).await;
-    store::storages::get(&mut *app.store.read().await?, &row.id).await
+    app.storage(&row.id).await
 }
 
 /// Whether a check failed for another reason than a lack of space or damage that new backups avoid.
@@ -483,7 +479,7 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
 /// What `storage check` does: [`check`], and a comparison of the storage with the records.
 pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let mut report = check(app, row).await?;
-    let row = store::storages::get(&mut *app.store.read().await?, &row.id).await?;
+    let row = app.storage(&row.id).await?;
     if contents::is_comparable(&row) {
         let findings = contents::compare(app, &row).await?;
         report.rows.retain(|check| check.name != damage::ROW);

@@ -193,7 +193,7 @@ pub(crate) async fn copies_in(tx: &mut Tx, storages: &[StorageId]) -> Result<Vec
 }
 
 pub async fn get(app: &App, id: &BackupId) -> Result<Backup> {
-    store::backups::get(&mut *app.store.read().await?, id).await
+    app.backup(id).await
 }
 
 /// Saves a backup, and updates the group backup that it is part of.

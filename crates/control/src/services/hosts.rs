@@ -38,7 +38,7 @@ pub(crate) type Counted = BTreeMap<String, NodeTraffic>;
 
 /// The first host comes first. It has a name.
 pub async fn all(app: &App) -> Result<Vec<Host>> {
-    let mut all = store::hosts::all(&mut *app.store.read().await?).await?;
+    let mut all = app.all_hosts().await?;
     all.sort_by_key(|host| host.member.is_some());
     if let Some(first) = all.first_mut().filter(|first| first.name.is_empty()) {
         first.name =
@@ -52,7 +52,7 @@ pub async fn first(app: &App) -> Result<Host> {
 }
 
 pub(crate) async fn ensure_first(app: &App) -> Result<()> {
-    if !store::hosts::all(&mut *app.store.read().await?).await?.is_empty() {
+    if !app.all_hosts().await?.is_empty() {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;

@@ -19,7 +19,6 @@ use mainstay_model::{
     fleet::{Host, StandbyConfig},
 };
 use mainstay_rpc::verbs::{FenceNode, SetCertificate, SetStandby};
-use mainstay_store as store;
 
 /// Of the 90 that a certificate has.
 const RENEW_DAYS_LEFT: i64 = 60;
@@ -40,7 +39,7 @@ async fn keep(app: &App, known: &HostEntry) {
         return;
     }
     let kept = async {
-        let host = store::hosts::get(&mut *app.store.read().await?, &known.host.id).await?;
+        let host = app.host(&known.host.id).await?;
         fence(app, &host).await?;
         renew(app, &host, known.last_seen.has_shared_names).await?;
         if known.last_seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }

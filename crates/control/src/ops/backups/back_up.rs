@@ -185,7 +185,7 @@ impl Operation for BackUp {
 }
 
 pub(super) async fn check_clock(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let last_good = store::backups::last_good(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let last_good = cx.app.last_good_backup(&s.cluster).await?;
     preflight::clock_is_sane(cx.app.now(), last_good.as_ref())
 }
 
@@ -298,7 +298,7 @@ async fn read_once(
     for storage in storages {
         repositories.push(repositories::repository(&cx.app, &topology.cluster, storage).await?);
     }
-    let mut made = store::backups::of_cluster(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let mut made = cx.app.cluster_backups(&s.cluster).await?;
     let expected = storages.iter().map(|storage| preflight::expected(&made, storage)).collect();
     let provenance = histories::provenance(&mut *cx.app.store.read().await?, &s.cluster).await?;
     // Two restores of one backup reach the same positions with other data.

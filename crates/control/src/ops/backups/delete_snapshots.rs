@@ -83,7 +83,7 @@ pub(crate) async fn delete_repositories(
     cluster: &ClusterId,
     refusals: &mut Refusals,
 ) -> Result<()> {
-    let row = store::clusters::get(&mut *cx.app.store.read().await?, cluster).await?;
+    let row = cx.app.cluster(cluster).await?;
     for storage in backups::storages_used(&cx.app, cluster).await? {
         let Some(repository) = repositories::repository_there(&cx.app, &row, &storage).await?
         else {

@@ -70,7 +70,7 @@ pub(crate) async fn archive_at_stop(app: &App, topology: &Topology) -> Result<()
 /// Before point-in-time recovery is turned off, which deletes the spool. A failure stops nothing.
 pub(crate) async fn archive_before_release(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
-    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
+    let archive = app.wal_archive_state(&cluster.id).await?;
     // Without archived WAL, there is no recovery window to complete.
     if archive.is_none_or(|archive| archive.stored.is_none()) {
         return Ok(());
@@ -104,7 +104,7 @@ async fn receive_all(app: &App, cluster: &Cluster) -> Result<Option<WalEnd>> {
 
 /// Gets all WAL of the primary into the spool. `None` if the cluster archives no WAL.
 async fn receive(app: &App, cluster: &Cluster, deadline: Instant) -> Result<Option<WalEnd>> {
-    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
+    let archive = app.wal_archive_state(&cluster.id).await?;
     if cluster.pitr.is_none() || archive.is_none_or(|archive| archive.chain.is_none()) {
         return Ok(None);
     }
@@ -130,7 +130,7 @@ async fn store_end(
 ) -> Result<()> {
     let cluster = &topology.cluster;
     let Some(keeping) = &cluster.pitr else { return Ok(()) };
-    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id).await?;
+    let archive = app.wal_archive_state(&cluster.id).await?;
     let archive = archive.unwrap_or_default();
     let works = |storage: &&StorageId| {
         archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
@@ -188,9 +188,7 @@ impl End<'_> {
     }
 
     async fn store(&self, storage: &StorageId) -> Result<()> {
-        let parts =
-            store::wal::parts(&mut *self.app.store.read().await?, &self.topology.cluster.id)
-                .await?;
+        let parts = self.app.wal_parts(&self.topology.cluster.id).await?;
         let last = parts
             .into_iter()
             .filter(|part| part.storage == *storage && part.chain_id == self.line.id)

@@ -119,7 +119,7 @@ impl AddressAssignment {
     /// recycle bin stay reserved, and so do those of clusters that are being created.
     pub async fn find_ports(&mut self, app: &App) -> Result<()> {
         let mut claims = app.reserved_addresses.lock().await;
-        let alive = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+        let alive = app.live_clusters().await?;
         claims.retain(|_, holder| alive.iter().any(|cluster| cluster.id == *holder));
         let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
         let mut taken: Vec<SocketAddress> = bin
@@ -127,9 +127,7 @@ impl AddressAssignment {
             .flat_map(|c| std::iter::once(c.read_write).chain(c.read_only))
             .collect();
         let cluster = match self.nodes.first() {
-            Some((node, _)) => {
-                Some(store::nodes::get(&mut *app.store.read().await?, node).await?.cluster)
-            }
+            Some((node, _)) => Some(app.node(node).await?.cluster),
             None => None,
         };
         if let Some(own) = &cluster {

@@ -393,10 +393,7 @@ async fn wait(
         name: name(&cx.operation),
     };
     for look in 0u64.. {
-        let is_asked_for =
-            store::kv::get(&mut *cx.app.store.read().await?, &cutover_key(&cx.operation))
-                .await?
-                .is_some();
+        let is_asked_for = cx.app.stored_value(&cutover_key(&cx.operation)).await?.is_some();
         let is_wanted = s.cuts_over || is_asked_for;
         if is_wanted || look.is_multiple_of(ASK_EVERY) {
             let lag = cx.app.agent.call(&verb).await;

@@ -131,7 +131,7 @@ impl Operation for MoveEndpoint {
 
 async fn find_ports(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     s.placing.find_ports(&cx.app).await?;
-    let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let cluster = cx.app.cluster(&s.cluster).await?;
     if let (Some(port), Some(read_write)) = (cluster.setup.extra_port, &s.placing.read_write) {
         s.extra_port = Some(addresses::extra_port(&cx.app, &s.cluster, read_write, port).await?);
     }

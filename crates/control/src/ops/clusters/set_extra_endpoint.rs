@@ -10,7 +10,6 @@ use crate::{
 };
 use mainstay_model::{ClusterId, Result, output};
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
-use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -93,7 +92,7 @@ impl Operation for SetExtraEndpoint {
 }
 
 async fn choose_port(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let cluster = cx.app.cluster(&s.cluster).await?;
     s.before = cluster.setup.extra_port;
     s.after = match (s.wished_port, s.before) {
         (None, _) => None,

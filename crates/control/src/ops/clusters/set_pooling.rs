@@ -13,7 +13,6 @@ use mainstay_model::{
     pooling::{PoolMode, Pooling},
 };
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
-use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -89,7 +88,7 @@ impl Operation for SetPooling {
 }
 
 async fn choose(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let cluster = cx.app.cluster(&s.cluster).await?;
     s.before = cluster.setup.pooling.clone();
     s.after = match (s.wanted, s.before.clone()) {
         (None, _) => None,

@@ -352,7 +352,7 @@ pub(crate) async fn wait_until_ready(
 
 /// An error if it has nodes.
 pub(crate) async fn remove_host(app: &App, id: &HostId) -> Result<()> {
-    let host = store::hosts::get(&mut *app.store.read().await?, id).await.optional()?;
+    let host = app.host(id).await.optional()?;
     match host {
         Some(host) => forget(app, &host, false, None).await,
         None => Ok(()),

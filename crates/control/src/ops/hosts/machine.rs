@@ -311,7 +311,7 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
     let Some(Machine { provider, host, name, .. }) = row(app, id).await.optional()? else {
         return Ok(());
     };
-    if store::hosts::get(&mut *app.store.read().await?, &host).await.optional()?.is_some() {
+    if app.host(&host).await.optional()?.is_some() {
         let remove = ActionKind::RemoveHostAndMachine.target(&name);
         let why = format!("machine {name} is a host; run {remove}");
         return Err(Error::conflict(ErrorCode::MachineInUse, why).with_action(remove));

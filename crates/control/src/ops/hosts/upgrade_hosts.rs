@@ -9,7 +9,6 @@ use crate::{
 use mainstay_drivers::ssh::{MachineInspection, RemoteMachine};
 use mainstay_model::{ActionKind, Error, ErrorCode, HostId, Result, fleet::Host};
 use mainstay_operations::{LockMode, Operation, StepContext, steps};
-use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,7 +36,7 @@ impl Operation for UpgradeHosts {
         s: &mut State,
     ) -> Result<()> {
         for id in &s.hosts {
-            let host = store::hosts::get(&mut *cx.app.store.read().await?, id).await?;
+            let host = cx.app.host(id).await?;
             upgrade(cx, &host).await.map_err(|e| {
                 e.context(format!("host {} and those after it were not upgraded", host.name))
             })?;

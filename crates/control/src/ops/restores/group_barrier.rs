@@ -30,7 +30,7 @@ fn key(group: &str) -> String {
 
 /// The group's latest decision.
 async fn decided(app: &App, group: &str) -> Result<Option<String>> {
-    store::kv::get(&mut *app.store.read().await?, &key(group)).await
+    app.stored_value(&key(group)).await
 }
 
 /// Waits until the member may leave `step`. Returns at once if it is not restored with a group.

@@ -152,7 +152,7 @@ async fn adopt(cx: &StepContext<App>, s: &mut State) -> Result<()> {
 
 async fn repository(cx: &StepContext<App>, s: &State) -> Result<RepositoryRef> {
     let app = &cx.app;
-    let row = store::storages::get(&mut *app.store.read().await?, &s.storage).await?;
+    let row = app.storage(&s.storage).await?;
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &s.cluster).await?,
         recovery: recovery_keys::recovery_keys(app, &row.project).await?,

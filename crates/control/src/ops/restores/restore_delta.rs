@@ -278,7 +278,7 @@ async fn read_backups(
             .await?;
         }
     }
-    let newest = store::backups::last_good(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let newest = cx.app.last_good_backup(&s.cluster).await?;
     if let Some(newest) = newest.filter(|newest| !skips_safety_backup && newest.id != backup.id) {
         // The storage notes what is damaged, and the safety backup stores that again.
         match read_copy(cx, &newest, None, ScrubDepth::Data).await {

@@ -371,8 +371,7 @@ pub(crate) async fn run_script(
     let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else {
         return Ok(vec![]);
     };
-    let source =
-        store::clusters::get(&mut *cx.app.store.read().await?, &copy.source).await.optional()?;
+    let source = cx.app.cluster(&copy.source).await.optional()?;
     let verb = MaskStagedData {
         source_settings: source.map_or_else(|| plan.settings.clone(), |source| source.settings),
         plan,

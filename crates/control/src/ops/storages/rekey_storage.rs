@@ -207,7 +207,7 @@ pub(crate) async fn new_spec(
     app: &App,
     s: &State,
 ) -> Result<mainstay_drivers::storage::StorageSpec> {
-    let row = store::storages::get(&mut *app.store.read().await?, &s.old).await?;
+    let row = app.storage(&s.old).await?;
     Ok(mainstay_drivers::storage::StorageSpec {
         edition: s.edition,
         holds_backups: false,

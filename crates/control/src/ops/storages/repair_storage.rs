@@ -127,7 +127,7 @@ async fn repair_all(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     wait_for_own_copy(cx).await?;
     let ids = store::clusters::ids(&mut *cx.app.store.read().await?).await?;
     for id in ids {
-        let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &id).await?;
+        let cluster = cx.app.cluster(&id).await?;
         if !damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::All).await?.is_empty() {
             let repaired = repair(cx, &cluster, s).await;
             note_failure(s, &cluster, repaired)?;
@@ -259,7 +259,7 @@ async fn acquit(app: &App, damaged: &SnapshotHealth) -> Result<()> {
 
 /// Makes the copies that were never stored here, or were lost together with the storage's content.
 async fn copy_missing(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
-    let all = store::backups::of_cluster(&mut *cx.app.store.read().await?, &cluster.id).await?;
+    let all = cx.app.cluster_backups(&cluster.id).await?;
     for backup in all {
         let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else {
             continue;
@@ -327,7 +327,7 @@ async fn copy_part(
     damaged: &SnapshotHealth,
 ) -> Result<()> {
     let app = &cx.app;
-    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let parts = app.wal_parts(&cluster.id).await?;
     let Some(part) = parts.iter().find(|part| part.id == damaged.backup && part.damage.is_some())
     else {
         return Ok(());

@@ -66,7 +66,7 @@ impl Operation for UndeleteStorage {
 }
 
 async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let row = store::storages::get(&mut *cx.app.store.read().await?, &s.storage).await?;
+    let row = cx.app.storage(&s.storage).await?;
     s.done = call_agent(
         cx,
         UndeleteObjects { storage: storages::spec(&cx.app.store, &row).await?, as_of: s.as_of },
@@ -97,7 +97,7 @@ async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
 /// Reads the backups and the WAL that were found damaged or missing, so that they count again.
 async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
     let app = &cx.app;
-    let mut clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let mut clusters = app.live_clusters().await?;
     clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
     for cluster in clusters.iter().filter(|cluster| cluster.project == row.project) {
         let which = SnapshotFilter::Damaged;

@@ -54,9 +54,7 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
         let why = format!("Mainstay runs {} itself; use {create}", entry.title);
         return Err(Error::invalid("engine", why).with_action(create));
     }
-    let found = store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str())
-        .await
-        .optional()?;
+    let found = app.cluster_by_name(&project.id, name.as_str()).await.optional()?;
     let mut topology = match &found {
         None => new_rows(app, project, name, &entry, version).await?,
         Some(cluster) if cluster.engine == entry.name => {

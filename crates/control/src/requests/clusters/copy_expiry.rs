@@ -7,7 +7,6 @@ use crate::{
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster};
 use mainstay_operations::Operation;
-use mainstay_store as store;
 
 /// The copy expires after so many seconds from now, or never.
 pub async fn set(app: &App, cluster: &Cluster, seconds: Option<i64>) -> Result<Cluster> {
@@ -42,7 +41,7 @@ async fn reload_unless_deleted(app: &App, cluster: &Cluster) -> Result<Cluster> 
         );
         return Err(Error::conflict(ErrorCode::ClusterDeleted, sentence));
     }
-    let row = store::clusters::get(&mut *app.store.read().await?, &cluster.id).await?;
+    let row = app.cluster(&cluster.id).await?;
     alive(&row)?;
     Ok(row)
 }

@@ -82,8 +82,7 @@ pub fn requester(by: &Actor) -> Actor {
 
 /// Returns the cluster that the token may copy, if the request names that one.
 pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> Result<Cluster> {
-    let source =
-        store::clusters::get(&mut *app.store.read().await?, &scope.source).await.optional()?;
+    let source = app.cluster(&scope.source).await.optional()?;
     let source = source.ok_or_else(|| Error::not_found("cluster", &scope.source_name))?;
     if id_or_name != source.id.as_str() && id_or_name != source.name.as_str() {
         return Err(scope.out_of_scope_error());
@@ -113,14 +112,14 @@ pub async fn resolve_copy(
 }
 
 pub async fn list_copies(app: &App, scope: &CopyScope) -> Result<Vec<Cluster>> {
-    let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let all = app.live_clusters().await?;
     Ok(all.into_iter().filter(|cluster| scope.owns(cluster)).collect())
 }
 
 /// Returns the names of the copies that earlier tokens with this name and source have made with
 /// another script.
 pub async fn copies_left_behind(app: &App, scope: &CopyScope) -> Result<Vec<String>> {
-    let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let all = app.live_clusters().await?;
     let is_of_namesake = |cluster: &Cluster| {
         cluster.setup.copy.as_ref().is_some_and(|copy| {
             copy.token.as_ref() == Some(&scope.token) && copy.source == scope.source

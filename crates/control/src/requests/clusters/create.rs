@@ -150,10 +150,7 @@ pub async fn plan_create(
     }
     new.locale.as_deref().map(locale::parse).transpose()?;
     let set = plan::clusters::settings::read(&entry, &new.settings)?;
-    if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str())
-        .await
-        .is_ok()
-    {
+    if app.cluster_by_name(&project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict(
             ErrorCode::NameTaken,
             format!("project {} already has a cluster named {name}", project.name),

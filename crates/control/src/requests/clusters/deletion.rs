@@ -109,8 +109,7 @@ pub async fn delete(
 
 /// A sentence for each rented machine that has no node without the cluster.
 pub async fn idle_machines(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
-    let nodes =
-        mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let nodes = app.cluster_nodes(&cluster.id).await?;
     let leaving: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
     machines::left_idle(app, &leaving).await
 }

@@ -11,7 +11,6 @@ use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result,
     cluster::{Cluster, DesiredState},
 };
-use mainstay_store as store;
 use std::net::IpAddr;
 
 /// Whether the endpoint is where a new cluster's would be.
@@ -73,7 +72,7 @@ pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// Clusters whose endpoint is elsewhere: each stays until it is moved.
 pub async fn elsewhere(app: &App) -> Result<Vec<Cluster>> {
-    let mut all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let mut all = app.live_clusters().await?;
     all.retain(|cluster| !is_in_place(app, cluster));
     Ok(all)
 }

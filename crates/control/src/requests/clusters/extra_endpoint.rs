@@ -13,7 +13,6 @@ use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result, cluster::Cluster, extra_endpoint::node_port,
 };
 use mainstay_rpc::verbs::FindPort;
-use mainstay_store as store;
 
 /// Returns the port that the endpoint should get, or `None` if it is to be off.
 pub async fn check(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
@@ -44,7 +43,7 @@ pub async fn set(app: &App, by: &Actor, cluster: &Cluster, enabled: bool) -> Res
 
 /// Nodes outlive an upgrade of Mainstay, so one may still run without the port behind the endpoint.
 async fn check_nodes_listen(app: &App, cluster: &Cluster, title: &str) -> Result<()> {
-    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let nodes = app.cluster_nodes(&cluster.id).await?;
     for node in nodes {
         if !app.observed(&node.id).is_serving() {
             continue;

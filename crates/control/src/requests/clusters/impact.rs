@@ -78,7 +78,7 @@ pub fn replicas_without(topology: &Topology, node: &NodeId) -> u64 {
 
 /// The number of backups that can be restored.
 pub async fn restorable(app: &App, cluster: &ClusterId) -> Result<u64> {
-    let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;
+    let all = app.cluster_backups(cluster).await?;
     Ok(all.iter().filter(|b| b.is_restorable() && b.status != BackupStatus::Deleting).count()
         as u64)
 }

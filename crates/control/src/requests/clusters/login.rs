@@ -110,7 +110,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     all.dedup();
     let named = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let options = facts.and_then(|f| f.multi_host_options.as_ref()).filter(|_| all.len() > 1);
-    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let nodes = app.cluster_nodes(&cluster.id).await?;
     Ok(Login {
         all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), named)),
         addresses: if all.len() > 1 { all } else { vec![] },

@@ -111,11 +111,7 @@ async fn recommended_for(app: &App, cluster: &Cluster) -> Result<Vec<Recommended
 }
 
 async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
-    Ok(store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id)
-        .await?
-        .into_iter()
-        .map(|node| node.host)
-        .collect())
+    Ok(app.cluster_nodes(&cluster.id).await?.into_iter().map(|node| node.host).collect())
 }
 
 /// An error if the smallest of the hosts does not have the resources for these settings.

@@ -7,7 +7,6 @@ use crate::{
     services::clusters::{self, topology},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
-use mainstay_store as store;
 
 /// An error unless the hosts of all nodes confirm that they have no data.
 pub async fn check(app: &App, cluster: &Cluster) -> Result<()> {
@@ -30,7 +29,7 @@ pub async fn start(
 
 /// For a usual start, by the latest probes.
 pub(super) async fn refuse_without_data(app: &App, cluster: &Cluster) -> Result<()> {
-    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let nodes = app.cluster_nodes(&cluster.id).await?;
     if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).needs_data()) {
         return Ok(());
     }

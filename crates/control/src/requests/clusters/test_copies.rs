@@ -81,7 +81,7 @@ fn next(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
 }
 
 async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
-    let good = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
+    let good = app.last_good_backup(&source.id).await?;
     let name = &source.name;
     let back_up = ActionKind::BackUp.on(name);
     let latest = ActionKind::OptionCopyLatest.on(name);
@@ -97,7 +97,7 @@ async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
 /// Chooses among the usual storages of the source and its reflink snapshots. One that has the last
 /// backup needs only what has changed since, but a snapshot reads all data again.
 async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
-    let last = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
+    let last = app.last_good_backup(&source.id).await?;
     let has_last = |row: &StorageRow| {
         last.iter()
             .flat_map(|backup| &backup.copies)
@@ -263,9 +263,7 @@ pub async fn plan(
 /// Finds the copy that the same request has made before. Only a request with an expiry can be
 /// repeated.
 pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result<Option<Cluster>> {
-    let found = store::clusters::by_name(&mut *app.store.read().await?, &source.project, &new.name)
-        .await
-        .optional()?;
+    let found = app.cluster_by_name(&source.project, &new.name).await.optional()?;
     let Some(cluster) = found.filter(|_| new.lifetime_seconds.is_some()) else { return Ok(None) };
     let has_same_data = cluster.setup.copy.as_ref().is_some_and(|copy| {
         (&copy.source, &copy.script, &copy.keep_databases, &copy.token, copy.latest)
@@ -344,7 +342,7 @@ async fn create_first(
 /// The cluster that this one is a copy of.
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
     let copy = copy_of(cluster)?;
-    store::clusters::get(&mut *app.store.read().await?, &copy.source).await
+    app.cluster(&copy.source).await
 }
 
 /// Gives the copy the newest data of its source, and the version that this data needs.

@@ -270,7 +270,7 @@ async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let name = &cluster.name;
     let back_up = ActionKind::BackUp.on(name);
     let sentence = format!("this upgrade needs a backup, and {name} has none; run {back_up} first");
-    let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
+    let good = app.last_good_backup(&cluster.id).await?;
     good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence).with_action(back_up))
 }
 

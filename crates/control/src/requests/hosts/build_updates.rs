@@ -12,13 +12,12 @@ use crate::{
 use mainstay_model::{OperationId, ProjectId, Result, build, build_search::BuildSearch};
 use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::SearchBuilds;
-use mainstay_store as store;
 
 /// The IDs of the builds to start from. `engine` is a name with an optional version; without it,
 /// all engines are meant.
 pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
     let known = builds::known(app).await?;
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let clusters = app.live_clusters().await?;
     let in_use: Vec<&str> =
         clusters.iter().flat_map(|cluster| build::build_ids(&cluster.version)).collect();
     plan::hosts::build_updates::to_search(&known, &in_use, engine)

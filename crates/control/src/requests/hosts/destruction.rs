@@ -16,10 +16,9 @@ use crate::{
     },
 };
 use mainstay_model::{Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
-use mainstay_store as store;
 
 pub async fn with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Machines> {
-    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let nodes = app.cluster_nodes(&cluster.id).await?;
     plan(app, by, &nodes, DeleteCluster::VOTES).await
 }
 

@@ -31,7 +31,6 @@ use mainstay_model::{
     text::pluralize,
 };
 use mainstay_operations::{LockMode, Operation, OperationFilter};
-use mainstay_store as store;
 
 #[derive(Debug, Clone, Default)]
 pub struct RentalRequest {
@@ -414,7 +413,7 @@ pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<Message>> {
     if machines.is_empty() {
         return Ok(vec![]);
     }
-    let nodes = store::nodes::all(&mut *app.store.read().await?).await?;
+    let nodes = app.all_nodes().await?;
     let hosts = hosts::all(app).await?;
     let sentence = |machine: &Machine| {
         let Host { name, .. } =

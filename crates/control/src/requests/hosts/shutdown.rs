@@ -128,7 +128,7 @@ impl HostShutdown<'_> {
 
     async fn replace(&self, id: &ClusterId, old: &NodeId) -> Result<String> {
         let app = self.app;
-        let stored = store::clusters::get(&mut *app.store.read().await?, id).await?;
+        let stored = app.cluster(id).await?;
         let topology = shards::load(app, id).await?;
         let old = topology.node(old)?;
         let new = self.successor(&topology, old).await?;

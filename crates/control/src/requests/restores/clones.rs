@@ -14,7 +14,6 @@ use mainstay_model::{
 };
 use mainstay_operations::{LockMode, Operation};
 use mainstay_rpc::verbs::CheckDelta;
-use mainstay_store as store;
 
 /// Returns the verification that an unmasked copy of the present data would need. With `None`, the
 /// copy is made from a new backup, which waits for the source or says what is wrong with it.
@@ -24,7 +23,7 @@ pub(crate) async fn plan(
     planned: &PlannedRestore,
 ) -> Result<Option<CopyVerification>> {
     let Some(node) = &planned.shares_with else { return Ok(None) };
-    let last = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
+    let last = app.last_good_backup(&source.id).await?;
     // The verification compares the node's files with that backup.
     let Some(backup) = last.filter(|backup| {
         let facts = backup.metadata.as_ref();
@@ -66,8 +65,7 @@ impl PreparedRestore {
         app: &App,
         verification: CopyVerification,
     ) -> Result<bool> {
-        let source =
-            store::nodes::get(&mut *app.store.read().await?, &verification.source_node).await?;
+        let source = app.node(&verification.source_node).await?;
         let Target::New { cluster, nodes, .. } = &mut self.target else { return Ok(false) };
         let is_beside = nodes.iter().all(|node| node.host == source.host);
         let Some(copy) = cluster.setup.copy.as_mut().filter(|_| is_beside) else {

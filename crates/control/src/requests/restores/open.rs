@@ -23,7 +23,6 @@ use mainstay_rpc::{
     ChunkStream,
     verbs::{ExportTable, ListContents, QueryStagedData},
 };
-use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -51,10 +50,7 @@ pub async fn open(
             ),
         )
     };
-    let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster)
-        .await
-        .optional()?
-        .ok_or_else(missing)?;
+    let cluster = app.cluster(&backup.cluster).await.optional()?.ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
     let is_partial = subset.is_some() && restores_in_part(app, &backup.engine).await?;
     if copy.kind != REFLINK_KIND && !is_partial {

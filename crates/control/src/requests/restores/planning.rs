@@ -413,8 +413,7 @@ async fn plan_new(
     request: &RestoreRequest,
 ) -> Result<PlannedRestore> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
-    if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok()
-    {
+    if app.cluster_by_name(project, name.as_str()).await.is_ok() {
         let way_out = if request.is_copy {
             "refresh it if it is a copy"
         } else {
@@ -445,9 +444,7 @@ async fn plan_new(
         base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
     plan.warn_all(source.emptied());
     plan.warn_all(restore::other_build(&source.backup.engine_version, &version));
-    let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster)
-        .await
-        .optional()?;
+    let origin = app.cluster(&source.backup.cluster).await.optional()?;
     restore::add_heritage(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes

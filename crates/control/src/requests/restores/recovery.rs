@@ -173,9 +173,7 @@ pub async fn recover(
     refuse_anothers(app, project, repository).await?;
     let name = ClusterName::parse(request.name.as_deref().unwrap_or(&repository.name))
         .map_err(|e| e.with_field("as"))?;
-    if let Ok(there) =
-        store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await
-    {
+    if let Ok(there) = app.cluster_by_name(project, name.as_str()).await {
         return repeated(app, &there, repository).await;
     }
     if !request.use_installed {

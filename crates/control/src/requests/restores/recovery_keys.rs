@@ -88,8 +88,7 @@ pub async fn note_checked(app: &App, project: &ProjectId, checked: &KeyCheckResu
 /// New repositories get the current keys when they are created. Only a change must be applied to
 /// existing ones.
 pub(crate) async fn is_in_place(app: &App, project: &ProjectId) -> Result<bool> {
-    let applied =
-        store::kv::get(&mut *app.store.read().await?, &recovery_keys::applied_key(project)).await?;
+    let applied = app.stored_value(&recovery_keys::applied_key(project)).await?;
     match applied {
         None => Ok(true),
         Some(applied) => {

@@ -97,10 +97,7 @@ pub async fn name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<
         Some(name) => ClusterName::parse(name).map_err(|e| e.with_field("as"))?,
         None => cluster.name.clone(),
     };
-    match store::clusters::by_name(&mut *app.store.read().await?, &cluster.project, name.as_str())
-        .await
-        .optional()?
-    {
+    match app.cluster_by_name(&cluster.project, name.as_str()).await.optional()? {
         Some(_) => Err(name_taken(&name)),
         None => Ok(name),
     }

@@ -168,7 +168,7 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
 
 /// The off-site restore points must not promise what the rehearsal could not find.
 async fn compare_offsite_storages(app: &App) -> Result<()> {
-    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let mut rows = app.all_storages().await?;
     rows.retain(|row| location::is_offsite(row) && contents::is_comparable(row));
     for row in &rows {
         contents::compare(app, row).await?;

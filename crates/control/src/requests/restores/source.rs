@@ -16,7 +16,6 @@ use mainstay_model::{
     wal::PitrConfig,
 };
 use mainstay_rpc::verbs::GetBackupMetadata;
-use mainstay_store as store;
 use std::time::Duration;
 
 /// How long a storage may take to say that it has a copy, before another one is preferred.
@@ -166,9 +165,7 @@ async fn from_cluster(
         }
         // A backup that was recovered from a storage may belong to a cluster that this installation
         // does not have.
-        let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster)
-            .await
-            .optional()?;
+        let cluster = app.cluster(&backup.cluster).await.optional()?;
         return Ok((backup.cluster.clone(), cluster.and_then(|c| c.pitr)));
     }
     let name = request.from_cluster.as_deref().or(request.to.as_deref());

@@ -83,7 +83,7 @@ pub(crate) async fn replace(app: &App, tx: &mut Tx) -> Result<()> {
 }
 
 pub async fn saved_at(app: &App) -> Result<Option<Time>> {
-    let kept = store::kv::get(&mut *app.store.read().await?, SAVED_AT).await?;
+    let kept = app.stored_value(SAVED_AT).await?;
     Ok(kept.as_deref().and_then(Time::parse))
 }
 

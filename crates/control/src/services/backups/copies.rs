@@ -118,7 +118,7 @@ pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<S
 
 /// All usual storages of the cluster, or `local` if it has none.
 pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
-    let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+    let row = app.cluster(cluster).await?;
     let mut rows = usual_places(&mut *app.store.read().await?, &row).await?;
     if rows.is_empty() {
         rows = first_places(app, cluster).await?;

@@ -102,7 +102,7 @@ impl Scrub {
         depth: ScrubDepth,
     ) -> Result<Scrub> {
         debug_assert!(depth != ScrubDepth::Structure || which == SnapshotFilter::Good);
-        let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+        let row = app.cluster(cluster).await?;
         let before = in_storage(app, cluster, storage, which).await?;
         let snapshots = before.iter().map(|one| one.snapshot.clone()).collect();
         Ok(Scrub {

@@ -75,7 +75,7 @@ pub(crate) fn standing_key(row: &StorageRow) -> String {
 }
 
 pub(crate) async fn standing(app: &App, row: &StorageRow) -> Result<SelfBackupStatus> {
-    let kept = store::kv::get(&mut *app.store.read().await?, &standing_key(row)).await?;
+    let kept = app.stored_value(&standing_key(row)).await?;
     Ok(kept.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
@@ -123,7 +123,7 @@ pub(crate) async fn earlier_repository(
     app: &App,
     row: &StorageRow,
 ) -> Result<Option<RepositoryRef>> {
-    let kept = store::kv::get(&mut *app.store.read().await?, EARLIER_REPOSITORY).await?;
+    let kept = app.stored_value(EARLIER_REPOSITORY).await?;
     let Some(cluster) = kept.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &cluster).await?,

@@ -9,7 +9,6 @@ use crate::{
 };
 use mainstay_model::{ClusterId, Result, StorageId, cluster::DesiredState};
 use mainstay_rpc::verbs::SpoolWal;
-use mainstay_store as store;
 
 /// A storage that fails for a shorter time, as after a boot, costs no WAL.
 const GRACE_SECONDS: f64 = 20.0;
@@ -19,7 +18,7 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
     let _turn = app.archive_locks.acquire(cluster).await;
     let topology = topology::load(app, cluster).await?;
     let Some(pitr) = &topology.cluster.pitr else { return Ok(()) };
-    let archive = store::wal::archive_state(&mut *app.store.read().await?, cluster).await?;
+    let archive = app.wal_archive_state(cluster).await?;
     let Some(archive) = archive else { return Ok(()) };
     let Some(chain) = &archive.chain else { return Ok(()) };
     let primary = topology.primary()?;
@@ -30,7 +29,7 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
     if !is_receiving {
         return Ok(());
     }
-    let parts = store::wal::parts(&mut *app.store.read().await?, cluster).await?;
+    let parts = app.wal_parts(cluster).await?;
     let now = app.now();
     let works = |storage: &&StorageId| {
         let failure = archive.storages.get(*storage).and_then(|place| place.last_error.as_ref());

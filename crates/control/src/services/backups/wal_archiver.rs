@@ -60,7 +60,7 @@ pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain,
 }
 
 async fn load_state(app: &App, cluster: &ClusterId) -> Result<WalArchiveState> {
-    Ok(store::wal::archive_state(&mut *app.store.read().await?, cluster).await?.unwrap_or_default())
+    Ok(app.wal_archive_state(cluster).await?.unwrap_or_default())
 }
 
 async fn update_state(
@@ -88,7 +88,7 @@ async fn hold_on_replicas(app: &App, topology: &Topology) {
             return Ok(());
         }
         let archive = load_state(app, &cluster.id).await?;
-        let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+        let parts = app.wal_parts(&cluster.id).await?;
         let works = |storage: &&StorageId| {
             archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
         };
@@ -171,7 +171,7 @@ async fn resume(app: &App, topology: &Topology, line: &WalChain) -> Result<Optio
             "the last WAL of the previous primary is still being stored",
         ));
     }
-    let parts = store::wal::parts(&mut *app.store.read().await?, cluster).await?;
+    let parts = app.wal_parts(cluster).await?;
     let Some(last) = parts_of_chain(&parts, Some(line)).max_by_key(|part| (part.to, &part.last))
     else {
         return Ok(Some("nothing was archived yet".into()));
@@ -199,7 +199,7 @@ async fn ensure_receiver(
     let others = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
     let line = ensure_chain(app, &cluster.id).await?;
     let mut trim_before = u64::MAX;
-    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let parts = app.wal_parts(&cluster.id).await?;
     for storage in cluster.pitr.iter().flat_map(|k| &k.storages) {
         trim_before = trim_before.min(next_part(&parts, storage, &line, app.now()).0);
     }

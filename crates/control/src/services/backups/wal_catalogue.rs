@@ -127,7 +127,7 @@ pub async fn choose_for_restore(
     let line = all.archive.as_ref().and_then(|a| a.chain.as_ref()).filter(|_| is_kept);
     let chosen = pitr::choose(&all.bases, &all.parts, named, line, until, app.now());
     if all.parts.is_empty() && chosen.is_err() {
-        let engine = store::clusters::get(&mut *app.store.read().await?, cluster).await?.engine;
+        let engine = app.cluster(cluster).await?.engine;
         require_pitr(app, &engine).await?;
     }
     if is_kept && chosen.as_ref().is_err_and(|e| e.code == ErrorCode::NoWindow) {
@@ -158,7 +158,7 @@ pub async fn choose_for_restore(
 /// The storages of these parts. Off-site ones come last, so that one that is down delays no
 /// restore.
 async fn nearest_first(app: &App, parts: &[WalPart]) -> Result<Vec<StorageId>> {
-    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let mut rows = app.all_storages().await?;
     rows.retain(|row| parts.iter().any(|part| part.storage == row.id));
     rows.sort_by_key(location::is_offsite);
     Ok(rows.into_iter().map(|row| row.id).collect())
@@ -217,9 +217,7 @@ pub(crate) async fn build_replay(app: &App, chosen: &Chosen, until: Time) -> Res
     let base = &chosen.base;
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
-    let line = store::wal::archive_state(&mut *app.store.read().await?, &base.cluster)
-        .await?
-        .and_then(|archive| archive.chain);
+    let line = app.wal_archive_state(&base.cluster).await?.and_then(|archive| archive.chain);
     let is_end = chosen.parts.last().is_some_and(|last| {
         last.until == until && line.is_none_or(|line| line.id != last.chain_id)
     });

@@ -9,7 +9,6 @@ use mainstay_rpc::{
     Verb,
     verbs::{MaskStagedData, min_protocol},
 };
-use mainstay_store as store;
 
 /// Whether the data of the cluster `from` has passed the script of this masked copy already,
 /// because `from` is another copy of the same source.
@@ -21,7 +20,7 @@ pub(crate) async fn is_masked_alike(
     let Some(own) = cluster.setup.copy.as_ref().filter(|_| cluster.is_masked()) else {
         return Ok(false);
     };
-    let other = store::clusters::get(&mut *app.store.read().await?, from).await.optional()?;
+    let other = app.cluster(from).await.optional()?;
     Ok(other.and_then(|other| other.setup.copy).is_some_and(|other| hides_as_much(&other, own)))
 }
 

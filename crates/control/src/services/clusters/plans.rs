@@ -21,7 +21,7 @@ pub struct OfferedPlans {
 /// The file is read each time: it is small, and a change of it applies at once.
 pub async fn offered(app: &App) -> Result<OfferedPlans> {
     let host = app.first_host_description().await?.host;
-    let last = store::kv::get(&mut *app.store.read().await?, IN_USE).await?;
+    let last = app.stored_value(IN_USE).await?;
     let (plans, warning) = match read(app).await {
         Ok(plans) => {
             keep(app, last, &plans).await?;

@@ -65,11 +65,11 @@ pub(crate) async fn note_return(app: &App, cluster: &ClusterId, node: &NodeId) -
 }
 
 pub(crate) async fn has_turned_back(app: &App, cluster: &ClusterId) -> Result<bool> {
-    let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+    let row = app.cluster(cluster).await?;
     Ok(row.setup.rolling_update.as_ref().is_some_and(|update| update.from.version == row.version))
 }
 
 async fn is_under_way(app: &App, cluster: &ClusterId) -> Result<bool> {
-    let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+    let row = app.cluster(cluster).await?;
     Ok(row.setup.rolling_update.is_some())
 }

@@ -29,7 +29,7 @@ pub(crate) async fn may_have(app: &App, topology: &Topology) -> Result<bool> {
 }
 
 pub(crate) async fn last_seen(app: &App, cluster: &ClusterId) -> Result<Option<SeenSlots>> {
-    let stored = store::kv::get(&mut *app.store.read().await?, &format!("{SEEN}{cluster}")).await?;
+    let stored = app.stored_value(&format!("{SEEN}{cluster}")).await?;
     stored.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
 }
 

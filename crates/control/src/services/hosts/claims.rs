@@ -57,7 +57,7 @@ pub(crate) fn enforce(app: &App, claim: &LeadershipClaim) {
 
 /// A storage whose row cannot be read cannot be used either, so it is left out.
 async fn all_storages(app: &App) -> Result<Vec<StorageSpec>> {
-    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let rows = app.all_storages().await?;
     let mut specs = vec![];
     for row in &rows {
         specs.extend(storages::spec(&app.store, row).await.ok());

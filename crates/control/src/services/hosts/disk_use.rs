@@ -5,7 +5,6 @@ use crate::{App, plan::hosts::disk_use::ClusterReaders, services::clusters::topo
 use mainstay_model::{HostId, Result, node::Node};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_rpc::verbs::NodeWalConsumers;
-use mainstay_store as store;
 use std::collections::HashSet;
 
 const MOST_OPERATIONS: usize = 1000;
@@ -44,8 +43,7 @@ pub(crate) async fn readers(
 async fn of_cluster(app: &App, topology: &Topology, has_operation: bool) -> Result<ClusterReaders> {
     let mut archive = None;
     if topology.cluster.pitr.is_some() {
-        let known =
-            store::wal::archive_state(&mut *app.store.read().await?, &topology.cluster.id).await?;
+        let known = app.wal_archive_state(&topology.cluster.id).await?;
         archive = Some(known.and_then(|known| known.stored).map_or(0, |position| position.bytes));
     }
     let position = |node: &Node| {

@@ -11,7 +11,6 @@ use crate::{
     services::nodes::leaders,
 };
 use mainstay_model::{NodeId, Result, cluster::Cluster, fleet::Host};
-use mainstay_store as store;
 use std::{net::IpAddr, time::Duration};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,8 +31,8 @@ pub(crate) async fn duties(
     leaving: &[NodeId],
     votes: Votes,
 ) -> Result<Duties> {
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    let mut nodes = store::nodes::all(&mut *app.store.read().await?).await?;
+    let clusters = app.live_clusters().await?;
+    let mut nodes = app.all_nodes().await?;
     nodes.retain(|node| {
         !leaving.contains(&node.id) && clusters.iter().any(|cluster| cluster.id == node.cluster)
     });
@@ -60,7 +59,7 @@ pub(crate) async fn duties(
 /// directories are on the first host.
 pub(crate) async fn storages_at(app: &App, addresses: &[Option<IpAddr>]) -> Result<Duties> {
     let mut duties = Duties::default();
-    let storages = store::storages::all(&mut *app.store.read().await?).await?;
+    let storages = app.all_storages().await?;
     for storage in storages {
         let Some(server) = address(&place_of(&storage)?) else { continue };
         let Ok(Ok(mut found)) =

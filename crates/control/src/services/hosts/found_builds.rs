@@ -14,7 +14,7 @@ const MAX_PER_BACKUP: usize = 3;
 
 /// Oldest first.
 pub(crate) async fn all(app: &App) -> Result<Vec<Build>> {
-    parse(store::kv::get(&mut *app.store.read().await?, KEY).await?)
+    parse(app.stored_value(KEY).await?)
 }
 
 fn parse(json: Option<String>) -> Result<Vec<Build>> {

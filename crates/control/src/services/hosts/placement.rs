@@ -178,7 +178,7 @@ async fn rooms(
     homeless: &BTreeSet<NodeId>,
 ) -> Result<(Vec<PlacementHost>, Vec<Node>)> {
     let cache = crate::services::clusters::topology::cached_clusters(app).await?;
-    let mut nodes = store::nodes::all(&mut *app.store.read().await?).await?;
+    let mut nodes = app.all_nodes().await?;
     nodes.retain(|node| !homeless.contains(&node.id));
     let is_primary = |node: &Node| {
         cache.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached)

@@ -49,9 +49,7 @@ pub(crate) async fn open_with(
     account: ProviderAccount,
     secret: Secret,
 ) -> Result<Arc<dyn Provider>> {
-    let installation = store::kv::get(&mut *app.store.read().await?, INSTALLATION)
-        .await?
-        .unwrap_or_else(new_label);
+    let installation = app.stored_value(INSTALLATION).await?.unwrap_or_else(new_label);
     let is_saved = all(app).await?.iter().any(|saved| saved.id == account.id);
     app.providers.open(&ProviderSpec {
         account,

@@ -15,7 +15,6 @@ use mainstay_model::{
     fleet::{Host, TunnelConfig, TunnelProblems},
 };
 use mainstay_rpc::verbs::SetTunnels;
-use mainstay_store as store;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What went wrong on one host, and whose nodes suffer from it.
@@ -47,8 +46,7 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
 /// it is back.
 pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     let mut confirmed = app.agent.tunnels.lock().await;
-    let (all, mut nodes) =
-        (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    let (all, mut nodes) = (hosts::all(app).await?, app.all_nodes().await?);
     // The node of an attached cluster listens nowhere.
     nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_unreachable(host.as_ref()));

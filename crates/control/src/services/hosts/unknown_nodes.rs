@@ -5,7 +5,6 @@ use crate::App;
 use futures::future::join_all;
 use mainstay_model::{HostId, NodeId, Result, Time, cluster::SocketAddress, node::Node};
 use mainstay_rpc::verbs::{HostedNode, ListHostedNodes};
-use mainstay_store as store;
 use std::{collections::HashSet, time::Duration};
 use tokio::time::timeout;
 
@@ -25,7 +24,7 @@ pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedN
     if !hosts.is_empty() {
         let answers = join_all(hosts.iter().map(|host| ask(app, host.as_ref()))).await;
         // A node that is created or removed meanwhile has a row before the question or after it.
-        let after = store::nodes::all(&mut *app.store.read().await?).await?;
+        let after = app.all_nodes().await?;
         let ids: HashSet<&NodeId> = known.iter().chain(&after).map(|node| &node.id).collect();
         for (host, hosted) in hosts.into_iter().zip(answers) {
             let unknown = hosted.map(|nodes| {

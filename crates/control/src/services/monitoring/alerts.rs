@@ -173,7 +173,7 @@ pub async fn settle_where(
     is_decided: impl Fn(&AlertCondition) -> bool + Send + Sync,
     holding: &[AlertCondition],
 ) -> Result<()> {
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let told: HashMap<_, &AlertCondition> =
         open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
     let holds: HashSet<_> = holding.iter().map(key).collect();

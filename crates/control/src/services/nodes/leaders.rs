@@ -197,7 +197,7 @@ fn overtaken(cluster: &Cluster) -> Error {
 /// Records the takeovers that a key which is not paused tells of. The caller has the cluster's
 /// turn.
 pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
-    let before = store::clusters::get(&mut *app.store.read().await?, id).await?;
+    let before = app.cluster(id).await?;
     if before.primary.as_ref() == Some(&key.last_primary) {
         return complete_timeline(app, id, key).await;
     }

@@ -8,7 +8,6 @@ use crate::{
     },
 };
 use mainstay_model::{NodeId, OptionalExtension, Result, backup::Backup, node::Node};
-use mainstay_store as store;
 
 /// The node on whose host a new copy of this backup needs the least space. There is none without
 /// reflinks.
@@ -53,9 +52,9 @@ pub(crate) async fn beside(
 async fn most_similar_first(app: &App, source: &Topology, backup: &Backup) -> Result<Vec<Node>> {
     let backed_up = match &backup.metadata {
         Some(facts) => Some(facts.node.clone()),
-        None => store::backups::last_good(&mut *app.store.read().await?, &backup.cluster)
-            .await?
-            .and_then(|last| Some(last.metadata?.node)),
+        None => {
+            app.last_good_backup(&backup.cluster).await?.and_then(|last| Some(last.metadata?.node))
+        }
     };
     let mut nodes: Vec<Node> = source.primary_first().cloned().collect();
     nodes.sort_by_key(|node| Some(&node.name) != backed_up.as_ref());

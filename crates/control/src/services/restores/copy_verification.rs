@@ -14,7 +14,6 @@ use mainstay_model::{
 };
 use mainstay_operations::StepContext;
 use mainstay_rpc::verbs::UNVERIFIED_LABEL;
-use mainstay_store as store;
 use std::time::Duration;
 
 const MAX_WAIT_SECONDS: u32 = 86_400;
@@ -37,7 +36,7 @@ pub(crate) async fn require_verified(cx: &StepContext<App>, id: &ClusterId) -> R
     let mut seconds = 0;
     let mut interrupted_seconds = 0;
     loop {
-        let cluster = store::clusters::get(&mut *cx.app.store.read().await?, id).await?;
+        let cluster = cx.app.cluster(id).await?;
         let Some(verification) = cluster.pending_verification() else { return Ok(()) };
         let name = &cluster.name;
         let is_hopeless = match verification.state {

@@ -120,7 +120,7 @@ impl ReplacedData {
         }
         // The data before a restore has the writes that came after its safety backup.
         let ReplacedData::Upgrade(cluster, old) = self else { return Ok(None) };
-        let newest = store::backups::last_good(&mut *app.store.read().await?, cluster).await?;
+        let newest = app.last_good_backup(cluster).await?;
         let sentence =
             "the data from before the upgrade was deleted, so the upgrade cannot be undone";
         Ok(newest.is_some_and(|backup| backup.created_at > old.since).then(|| sentence.into()))

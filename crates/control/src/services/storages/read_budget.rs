@@ -123,7 +123,7 @@ pub(crate) async fn reserve(
     cluster: &ClusterId,
     reader: Reader,
 ) -> Result<bool> {
-    let row = store::storages::get(&mut *app.store.read().await?, storage).await.optional()?;
+    let row = app.storage(storage).await.optional()?;
     let Some(row) = row.filter(is_counted) else { return Ok(true) };
     let bytes = estimate(&mut *app.store.read().await?, &row, cluster, reader).await?;
     let at = app.now();
@@ -144,7 +144,7 @@ pub(crate) async fn release(
     cluster: &ClusterId,
     reader: Reader,
 ) -> Result<()> {
-    if store::kv::get(&mut *app.store.read().await?, &key(storage, cluster)).await?.is_none() {
+    if app.stored_value(&key(storage, cluster)).await?.is_none() {
         return Ok(());
     }
     change(app, storage, cluster, |history| history.take_back(reader)).await

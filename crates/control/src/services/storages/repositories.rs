@@ -61,7 +61,7 @@ async fn repository_for(
         .get(engine)
         .map(|f| f.chunking)
         .ok_or_else(|| Error::internal(format!("no facts of engine {engine}")))?;
-    let row = store::storages::get(&mut *app.store.read().await?, storage).await?;
+    let row = app.storage(storage).await?;
     let mut recovery = recovery_keys::recovery_keys(app, project).await?;
     recovery.extend(only_key(app, cluster, storage).await?.filter(|key| !recovery.contains(key)));
     let keys = RepositoryKeys { own: own_key(app, cluster).await?, recovery };
@@ -91,7 +91,7 @@ pub(crate) async fn path_project(
     project: &ProjectId,
     cluster: &ClusterId,
 ) -> Result<ProjectId> {
-    let kept = store::kv::get(&mut *app.store.read().await?, &path_of(cluster)).await?;
+    let kept = app.stored_value(&path_of(cluster)).await?;
     Ok(kept.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
 

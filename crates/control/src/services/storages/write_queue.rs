@@ -6,7 +6,6 @@
 use crate::{App, plan::storages::write_queue::QueueOrder};
 use mainstay_model::{Error, ErrorCode, Result, StorageId};
 use mainstay_operations::StepContext;
-use mainstay_store as store;
 use std::{sync::Arc, time::Duration};
 
 /// How often a waiting operation reports progress.
@@ -36,7 +35,7 @@ pub(crate) async fn take(
 ) -> Result<WritePermit> {
     let turns = &cx.app.write_queue;
     for storage in storages {
-        turns.set_limit(&store::storages::get(&mut *cx.app.store.read().await?, storage).await?);
+        turns.set_limit(&cx.app.storage(storage).await?);
     }
     let order = QueueOrder { by_itself, id: since(group.unwrap_or(cx.operation.as_str())) };
     turns.enter(&order, storages);

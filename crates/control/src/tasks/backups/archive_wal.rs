@@ -96,7 +96,7 @@ pub async fn expire_parts(app: &App) -> Result<()> {
 }
 
 async fn find(app: &App, id: &ClusterId) -> Result<Option<Cluster>> {
-    store::clusters::get(&mut *app.store.read().await?, id).await.optional()
+    app.cluster(id).await.optional()
 }
 
 async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
@@ -128,7 +128,7 @@ async fn update_stopped(app: &Arc<App>, cluster: &Cluster, keeping: &PitrConfig)
     let last = LastWrites::load(&mut *app.store.read().await?, &cluster.id).await?;
     let Some(last) = last.filter(|last| !last.is_archived) else { return Ok(()) };
     let Some(end) = &last.wal else { return Ok(()) };
-    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let parts = app.wal_parts(&cluster.id).await?;
     let lacks = |storage: &&StorageId| {
         !parts.iter().any(|part| {
             part.storage == **storage && part.chain_id == end.chain.id && part.until >= end.until
@@ -179,9 +179,7 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// A replaced part is deleted with the next upload, and none follows the last.
 async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
-    let archive = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id)
-        .await?
-        .unwrap_or_default();
+    let archive = app.wal_archive_state(&cluster.id).await?.unwrap_or_default();
     if wal_catalogue::is_in_use(&mut *app.store.read().await?, &cluster.id).await? {
         return Ok(());
     }
@@ -315,7 +313,7 @@ async fn store_one(
     kept: &SpoolStatus,
     reached: &WalProgress,
 ) -> Result<()> {
-    let parts = store::wal::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let parts = app.wal_parts(&cluster.id).await?;
     let ours = |p: &&WalPart| &p.storage == storage && p.chain_id == line.id;
     let (mut from, grows) = wal_archiver::next_part(&parts, storage, line, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
@@ -359,9 +357,7 @@ async fn store_one(
         until: reached.at,
         garbage,
     };
-    let host = store::wal::archive_state(&mut *app.store.read().await?, &cluster.id)
-        .await?
-        .and_then(|archive| archive.host);
+    let host = app.wal_archive_state(&cluster.id).await?.and_then(|archive| archive.host);
     let stored = app.agent.on(host.as_ref()).call(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
     let (removed, stays) =

@@ -15,7 +15,7 @@ use std::collections::HashSet;
 pub type Behind = HashSet<StorageId>;
 
 pub async fn all(app: &App, behind: &mut Behind) -> Result<()> {
-    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let mut rows = app.all_storages().await?;
     rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
     behind.retain(|id| rows.iter().any(|row| row.id == *id));
     for row in &rows {

@@ -31,7 +31,7 @@ async fn spread(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<(
 
 /// A storage is healthy again when what was damaged is repaired, deleted or expired.
 async fn clear(app: &App) -> Result<()> {
-    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let mut rows = app.all_storages().await?;
     rows.retain(|row| {
         row.last_check.iter().flat_map(|check| &check.rows).any(|row| row.name == damage::ROW)
     });

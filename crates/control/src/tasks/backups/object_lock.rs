@@ -129,7 +129,7 @@ pub async fn lock_newest(app: &App) -> Result<()> {
 }
 
 async fn able(app: &App) -> Result<HashSet<StorageId>> {
-    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let rows = app.all_storages().await?;
     Ok(rows.iter().filter(|row| can_lock(row)).map(|row| row.id.clone()).collect())
 }
 
@@ -268,12 +268,11 @@ fn extended(made: ObjectLock, before: Option<&ObjectLock>) -> ObjectLock {
 /// Locks the parts that will not be replaced by longer ones.
 async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Result<()> {
     let now = app.now();
-    let Some(cluster) = store::clusters::get(&mut *app.store.read().await?, id).await.optional()?
-    else {
+    let Some(cluster) = app.cluster(id).await.optional()? else {
         return Ok(());
     };
     let days = cluster.pitr.as_ref().map_or(0, |k| k.keep_days);
-    let parts = store::wal::parts(&mut *app.store.read().await?, id).await?;
+    let parts = app.wal_parts(id).await?;
     let due: Vec<(WalPart, Time)> = parts
         .into_iter()
         .filter(|p| able.contains(&p.storage) && is_final(p, now))

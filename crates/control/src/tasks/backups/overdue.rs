@@ -40,11 +40,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
     add_wal_problems(app, &mut watched).await?;
-    let places = store::storages::all(&mut *app.store.read().await?)
-        .await?
-        .into_iter()
-        .map(place)
-        .collect::<Vec<_>>();
+    let places = app.all_storages().await?.into_iter().map(place).collect::<Vec<_>>();
     let mut holding = read_budget::without_postponed_tests(
         app,
         overdue::conditions(&watched, &places, app.now()),
@@ -57,7 +53,7 @@ pub async fn all(app: &App) -> Result<()> {
     holding.extend(undecided(app, &watched).await?);
     holding.extend(self_backup::late(app).await?);
     holding.extend(self_backup::unsaved_key(app).await?);
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let is_open =
         |c: &AlertCondition| open.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object));
     let is_decided =
@@ -214,7 +210,7 @@ async fn undecided(app: &App, watched: &[WatchedCluster]) -> Result<Vec<AlertCon
     if unknown.is_empty() {
         return Ok(vec![]);
     }
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let is_open = |c: &AlertCondition| match c.kind {
         AlertKind::BackupFailed
         | AlertKind::DrillFailed

@@ -74,7 +74,7 @@ async fn partial_backups(app: &App) -> Result<Vec<Backup>> {
 
 async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let ended = backup.finished_at.unwrap_or(backup.created_at);
-    let mut ready = store::storages::all(&mut *app.store.read().await?).await?;
+    let mut ready = app.all_storages().await?;
     ready.retain(|row| is_worth_trying(row, app.now()));
     let first_seconds = |copy: &StoredCopy| {
         let is_prompt = copy.tried_at.is_none() && ready.iter().any(|row| row.id == copy.storage);
@@ -85,7 +85,7 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     if due.is_empty() {
         return Ok(());
     }
-    let others = store::backups::of_cluster(&mut *app.store.read().await?, &backup.cluster).await?;
+    let others = app.cluster_backups(&backup.cluster).await?;
     let Some(copy) = due.into_iter().find(|c| !is_superseded(c, backup, &others)) else {
         return Ok(());
     };
@@ -129,7 +129,7 @@ fn is_superseded(copy: &StoredCopy, backup: &Backup, others: &[Backup]) -> bool 
 /// The attempt is counted when it starts. Even a storage with little free space may have enough for
 /// this copy.
 async fn complete(app: &Arc<App>, backup: &Backup, copy: &StoredCopy, needed: u64) -> Result<()> {
-    let row = store::storages::get(&mut *app.store.read().await?, &copy.storage).await?;
+    let row = app.storage(&copy.storage).await?;
     if !location::takes_backups(&row) {
         return Ok(());
     }

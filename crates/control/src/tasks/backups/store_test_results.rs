@@ -32,8 +32,7 @@ pub async fn all(app: &App) -> Result<()> {
             continue;
         }
         let mut is_stored = true;
-        let backups =
-            store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+        let backups = app.cluster_backups(&cluster.id).await?;
         for (storage, tests) in by_storage(&backups) {
             if let Err(e) = keep(app, cluster, &storage, &tests).await {
                 is_stored = false;
@@ -86,7 +85,7 @@ async fn keep(
 ) -> Result<()> {
     let key = format!("{KEY_PREFIX}{}/{storage}", cluster.id);
     let text = serde_json::to_string(tests).map_err(Error::internal)?;
-    let known = store::kv::get(&mut *app.store.read().await?, &key).await?;
+    let known = app.stored_value(&key).await?;
     if known.as_ref().map_or(tests.is_empty(), |known| *known == text) {
         return Ok(());
     }

@@ -9,7 +9,6 @@ use crate::{
     services::clusters::{change_copy, topology::cached_clusters},
 };
 use mainstay_model::{ErrorKind, Result, Time};
-use mainstay_store as store;
 
 /// A restored database of Mainstay may have an expiry that was extended or removed later. Users get
 /// this long to repeat that.
@@ -19,7 +18,7 @@ const DAYS_AFTER_RECOVERY: i64 = 3;
 const GRACE_SECONDS: i64 = 3600;
 
 pub async fn all(app: &App) -> Result<()> {
-    let recovered_at = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?;
+    let recovered_at = app.stored_value(RECOVERED_AT).await?;
     if recovered_at
         .as_deref()
         .and_then(Time::parse)

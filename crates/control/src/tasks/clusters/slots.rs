@@ -47,7 +47,7 @@ pub async fn all(app: &App) -> Result<()> {
         .map(|t| &**t)
         .collect();
     let found = join_all(clusters.iter().map(|topology| check(app, topology))).await;
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let mut holding = vec![];
     let mut listed = HashMap::new();
     for (topology, findings) in clusters.iter().zip(&found) {

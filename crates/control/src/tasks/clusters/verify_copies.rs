@@ -74,7 +74,7 @@ async fn reference(app: &App, id: &BackupId) -> Result<ReferenceBackup> {
         );
         Error::conflict(ErrorCode::NotRestorable, sentence)
     };
-    let backup = store::backups::get(&mut *app.store.read().await?, id).await.optional()?;
+    let backup = app.backup(id).await.optional()?;
     let backup = backup.filter(|backup| backup.is_restorable()).ok_or_else(missing)?;
     let copy = copy_verification::comparable_copy(&backup).ok_or_else(missing)?;
     let run = backup.metadata.as_ref().and_then(|facts| facts.incremental.as_ref());

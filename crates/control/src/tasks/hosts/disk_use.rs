@@ -177,7 +177,7 @@ async fn report(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanup) {
 
 pub async fn clear_alerts(app: &App) -> Result<()> {
     let now = app.now();
-    let mut old = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let mut old = app.active_alerts().await?;
     old.retain(|alert| {
         alert.condition.kind == AlertKind::SpaceReclaimed
             && alert.raised_at.plus_days(ALERT_DAYS) <= now

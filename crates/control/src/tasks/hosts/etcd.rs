@@ -127,8 +127,7 @@ async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
     }
     let mut primaries = vec![];
     for cluster in clusters {
-        if store::clusters::get(&mut *app.store.read().await?, &cluster).await.optional()?.is_none()
-        {
+        if app.cluster(&cluster).await.optional()?.is_none() {
             primaries.extend(
                 app.failover.leader_record(&cluster).map(|value| value.record.last_primary),
             );
@@ -152,7 +151,7 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &StoredFailove
         .into_iter()
         .collect::<Result<()>>()?;
     let (last_life, mut unknown) = collect_keys(app, all).await?;
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let clusters = app.live_clusters().await?;
     for cluster in &clusters {
         let _turn = app.failover.locks.acquire(&cluster.id).await;
         if let Some(value) =

@@ -14,7 +14,6 @@ use mainstay_model::{
 };
 use mainstay_operations::OperationFilter;
 use mainstay_rpc::verbs::{GetAgentRecords, MeasureNodes};
-use mainstay_store as store;
 use std::{collections::HashSet, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +22,7 @@ const CLONE_SECONDS: f64 = 45.0;
 
 pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) -> Result<()> {
     pending.forget(app.now());
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let others = app.agent.joined_hosts();
     let has_alert = open.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable);
     if others.is_empty() && !has_alert {
@@ -85,11 +84,10 @@ pub async fn check_clones(app: &App) -> Result<()> {
 
 /// Such nodes are left when Mainstay's own database was lost, or set back to an older copy.
 pub async fn check_unknown_nodes(app: &App) -> Result<()> {
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut holding = vec![];
-    let was_recovered =
-        store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?.is_some();
+    let was_recovered = app.stored_value(RECOVERED_AT).await?.is_some();
     let cause = match was_recovered {
         true => "They are newer than the backup from which Mainstay was recovered",
         false => {
@@ -139,7 +137,7 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
         .collect();
     let mut nodes = vec![];
     for id in unexpected {
-        if store::nodes::get(&mut *app.store.read().await?, &id).await.optional()?.is_none() {
+        if app.node(&id).await.optional()?.is_none() {
             nodes.push(id);
         }
     }

@@ -17,7 +17,6 @@ use mainstay_model::{
     fleet::Host,
     provider::ProviderAccount,
 };
-use mainstay_store as store;
 
 /// A new machine may wait so long for its first node.
 const UNUSED_SECONDS: f64 = 3600.0;
@@ -85,7 +84,7 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
 }
 
 pub async fn check_unknown_machines(app: &App) -> Result<()> {
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let project = project(app).await?;
     let mut holding = vec![];
     for account in providers::all(app).await? {

@@ -33,7 +33,6 @@ use mainstay_model::{
     threshold::Threshold,
 };
 use mainstay_operations::{ExecutionStatus, Operation, OperationFilter, OperationView};
-use mainstay_store as store;
 use std::{collections::HashMap, slice};
 use tokio::task::coop::consume_budget;
 
@@ -62,7 +61,7 @@ pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
 }
 
 async fn check(app: &App, memory: &mut Memory) -> Result<()> {
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let clusters = clusters(app).await?;
     note_crashes(app, &clusters, memory).await?;
     let found = disks::list(app).await?;

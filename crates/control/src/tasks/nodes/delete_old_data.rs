@@ -16,7 +16,6 @@ use mainstay_model::{
     OptionalExtension, Result,
     alert::{AlertCondition, AlertKind},
 };
-use mainstay_store as store;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
@@ -54,10 +53,9 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// Returns whether it is gone.
 async fn expire(app: &App, aside: &ReplacedNodeData) -> Result<bool> {
-    let node = store::nodes::get(&mut *app.store.read().await?, &aside.node).await.optional()?;
+    let node = app.node(&aside.node).await.optional()?;
     if let Some(node) = node {
-        let newest =
-            store::backups::last_good(&mut *app.store.read().await?, &aside.cluster).await?;
+        let newest = app.last_good_backup(&aside.cluster).await?;
         let is_busy = app.agent.is_unreachable(node.host.as_ref())
             || app.runner.lock_holder(aside.cluster.as_str()).await?.is_some();
         if is_busy || newest.is_none_or(|backup| backup.created_at < aside.since) {

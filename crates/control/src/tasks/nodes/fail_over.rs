@@ -63,7 +63,7 @@ fn serving(cluster: &Cluster) -> Option<&NodeId> {
 
 pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     let cache = cached_clusters(app).await?;
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     let primaries: HashSet<&NodeId> = cache.clusters().filter_map(serving).collect();
     outages.0.lock().retain(|node, _| primaries.contains(node));
     let mut holding = vec![];

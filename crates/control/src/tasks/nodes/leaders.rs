@@ -176,7 +176,7 @@ async fn hear(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
             continue;
         }
         // One that is unknown may be missing because Mainstay's own database is an old copy.
-        let cluster = store::clusters::get(&mut *app.store.read().await?, id).await.optional()?;
+        let cluster = app.cluster(id).await.optional()?;
         if cluster.is_some_and(|cluster| cluster.deleted_at.is_some()) {
             app.agent.on(Some(&host.id)).call(&RemoveRoute { cluster: id.clone() }).await?;
         }

@@ -14,7 +14,6 @@ use mainstay_model::{
 };
 use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::GetNodeUsage;
-use mainstay_store as store;
 
 /// After an attempt that may have failed, or found no room.
 const AGAIN_SECONDS: i64 = 600;
@@ -34,7 +33,7 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn find(app: &App, id: &NodeId) -> Result<Option<Node>> {
-    store::nodes::get(&mut *app.store.read().await?, id).await.optional()
+    app.node(id).await.optional()
 }
 
 async fn attempt(app: &App, node: &Node) -> Result<()> {

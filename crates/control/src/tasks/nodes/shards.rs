@@ -57,7 +57,7 @@ pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
         }
         holding.extend(crowded(app, &cluster, &topology.nodes, is_idle).await?);
     }
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
         let is_deleted =
             alert.condition.cluster.as_ref().is_none_or(|cluster| cache.get(cluster).is_none());
@@ -136,7 +136,7 @@ async fn crowded(
     else {
         return Ok(None);
     };
-    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = app.active_alerts().await?;
     if !is_idle
         && !open.iter().any(|alert| {
             alert.condition.is_about(AlertKind::PrimariesOnOneHost, cluster.id.as_str())

@@ -19,7 +19,7 @@ pub async fn after_restores(app: &App) -> Result<()> {
 /// Also lets the next look at the host find packages that were upgraded.
 pub async fn after_upgrades(app: &App) -> Result<()> {
     app.invalidate_description();
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let clusters = app.live_clusters().await?;
     for cluster in clusters {
         let Some(old) = cluster.setup.previous_version.filter(|old| old.until <= app.now()) else {
             continue;

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_model::{Result, StorageId, Time};
 use mainstay_rpc::verbs::CheckStorage;
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store::storages::StorageRow;
 use std::collections::HashMap;
 
 /// For each storage, the time of the newest failed upload whose cause was looked for.
@@ -16,7 +16,7 @@ pub type Examined = HashMap<StorageId, Time>;
 
 /// One after the other, as a storage that does not respond takes at most some seconds.
 pub async fn all(app: &App, examined: &mut Examined) -> Result<()> {
-    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let rows = app.all_storages().await?;
     let failed_at = storages::health::failed_backups(&mut *app.store.read().await?).await?;
     let shown = storages::health::with_uploads(app, rows.clone()).await?;
     examined.retain(|id, _| rows.iter().any(|row| row.id == *id));

@@ -7,10 +7,10 @@ use crate::{
     services::{backups::own_history, storages::comparison},
 };
 use mainstay_model::Result;
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store::storages::StorageRow;
 
 pub async fn all(app: &App) -> Result<()> {
-    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let rows = app.all_storages().await?;
     for row in &rows {
         if !contents::is_comparable(row) || !comparison::is_due(app, &row.id).await? {
             continue;

@@ -13,7 +13,7 @@ const DAY_SECONDS: f64 = 86_400.0;
 
 /// One after the other, as nobody waits for it.
 pub async fn all(app: &App) -> Result<()> {
-    let mut clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let mut clusters = app.live_clusters().await?;
     clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
     for cluster in &clusters {
         if let Err(e) = prune_if_due(app, cluster).await {
@@ -30,8 +30,7 @@ pub async fn all(app: &App) -> Result<()> {
 async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     let key = repositories::pruned_at(&cluster.id);
     let now = app.now();
-    let last =
-        store::kv::get(&mut *app.store.read().await?, &key).await?.as_deref().and_then(Time::parse);
+    let last = app.stored_value(&key).await?.as_deref().and_then(Time::parse);
     if (0.0..DAY_SECONDS).contains(&now.seconds_since(last.unwrap_or(cluster.created_at))) {
         return Ok(());
     }

@@ -32,7 +32,7 @@ enum NewestData {
 
 /// Reads everything that is due, one after the other. If Mainstay stops, it continues later.
 pub async fn all(app: &App) -> Result<()> {
-    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    let rows = app.all_storages().await?;
     let (clusters, last) = {
         let mut conn = app.store.read().await?;
         let clusters = [

@@ -39,7 +39,7 @@ async fn again(
     cluster: &ClusterId,
     left: Vec<UndeletableObject>,
 ) -> Result<()> {
-    let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+    let row = app.cluster(cluster).await?;
     let repository = repositories::repository(app, &row, storage).await?;
     let (whole, snapshots): (Vec<UndeletableObject>, Vec<UndeletableObject>) =
         left.into_iter().partition(|l| l.snapshot.is_none());

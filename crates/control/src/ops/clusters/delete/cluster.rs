@@ -79,7 +79,7 @@ impl Operation for DeleteCluster {
     const KIND: &'static str = "delete_cluster";
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &s.cluster).await?;
+        let nodes = app.cluster_nodes(&s.cluster).await?;
         preconditions::require_hosts(app, &nodes).await
     }
 
@@ -198,7 +198,7 @@ async fn reopen(cx: &StepContext<App>, s: &State) -> Result<()> {
 }
 
 async fn remove_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let cluster = cx.app.cluster(&s.cluster).await?;
     destroy::remove_cluster_nodes(cx, &cluster, &s.nodes).await
 }
 

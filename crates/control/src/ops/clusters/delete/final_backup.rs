@@ -96,7 +96,7 @@ async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> R
     let days = cx.app.options.final_backup_days;
     let description = "final backup before the cluster was deleted".to_string();
     let storages = copies::all_places(&cx.app, cluster).await?;
-    let row = store::clusters::get(&mut *cx.app.store.read().await?, cluster).await?;
+    let row = cx.app.cluster(cluster).await?;
     let optional = cluster_storages::offsite(&mut *cx.app.store.read().await?, &row).await?;
     let new = child_backup::Child {
         kind: BackupKind::Final,

@@ -136,7 +136,7 @@ async fn is_backup_due(app: &App, cluster: &Cluster, may_take_long: bool) -> Res
     if !lacks_backup(app, cluster).await? {
         return Ok(false);
     }
-    let last = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
+    let last = app.last_good_backup(&cluster.id).await?;
     let seconds = last.and_then(|last| Some(last.finished_at?.seconds_since(last.created_at)));
     Ok(may_take_long || seconds.is_none_or(|seconds| seconds <= QUICK_SECONDS))
 }

@@ -71,8 +71,7 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let is_sso_required = settings.as_ref().is_some_and(|settings| settings.required);
     let password_only = if is_sso_required { vec![] } else { password_only(app).await? };
     let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
-    let earlier_repository =
-        store::kv::get(&mut *app.store.read().await?, self_backup::EARLIER_REPOSITORY).await?;
+    let earlier_repository = app.stored_value(self_backup::EARLIER_REPOSITORY).await?;
     let is_from_first_release = store::is_from_first_release(&mut *app.store.read().await?).await?;
     Ok(InstallationFacts {
         kit: kit(app).await?,

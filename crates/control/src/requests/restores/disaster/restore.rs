@@ -112,7 +112,7 @@ pub async fn all(
             watcher.note(&format!("warning: host {} is not removed: {e}", host.name));
         }
     }
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let clusters = app.live_clusters().await?;
     for cluster in &clusters {
         unfinished::assign_addresses(app, cluster, watcher).await?;
         recovery.continue_restore(cluster).await?;
@@ -186,7 +186,7 @@ impl<'a> Recovery<'a> {
 
     /// A cluster is lost only if the hosts of all its nodes say so.
     async fn plan(&self) -> Result<Vec<ClusterPlan>> {
-        let clusters = store::clusters::all_alive(&mut *self.app.store.read().await?).await?;
+        let clusters = self.app.live_clusters().await?;
         for cluster in clusters {
             probe::probe_cluster(self.app, &topology::load(self.app, &cluster.id).await?).await?;
         }
@@ -319,7 +319,7 @@ impl<'a> Recovery<'a> {
     async fn after_restore(&self, before: &Cluster) -> Result<()> {
         let app = self.app;
         let by = Actor::mainstay();
-        let cluster = store::clusters::get(&mut *app.store.read().await?, &before.id).await?;
+        let cluster = app.cluster(&before.id).await?;
         if before.desired_state == DesiredState::Stopped {
             let stop = async {
                 finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?)

@@ -11,7 +11,6 @@ use mainstay_model::{
     cluster::{Cluster, ClusterStatus},
     node::{Node, NodeRole},
 };
-use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +29,7 @@ pub(super) async fn check(
 ) -> Result<()> {
     let began = Instant::now();
     let view = loop {
-        let row = store::clusters::get(&mut *app.store.read().await?, &plan.cluster.id).await?;
+        let row = app.cluster(&plan.cluster.id).await?;
         let view = requests::clusters::show(app, &row).await?;
         let lacks_primary = lost_nodes(app, &view)
             .any(|node| view.cluster.is_sole_primary(&node.id))

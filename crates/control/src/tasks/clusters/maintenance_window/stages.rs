@@ -216,7 +216,7 @@ async fn choose(
 /// Any good backup that ended in the window will do, so that one which takes longer than the window
 /// can begin before it.
 async fn is_backed_up(app: &App, cluster: &Cluster, span: Span) -> Result<bool> {
-    let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
+    let good = app.last_good_backup(&cluster.id).await?;
     Ok(good.is_some_and(|backup| backup.finished_at >= Some(span.begins)))
 }
 
