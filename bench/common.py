@@ -37,15 +37,15 @@ def run(*argv, env=None, stdin=None, user=None, check=True):
 
 
 class Mainstay:
-    def __init__(self, parent=None, flags=()):
-        self.parent, self.flags = parent, flags
+    def __init__(self, parent=None, flags=(), program=BIN):
+        self.parent, self.flags, self.program = parent, flags, program
 
     def __enter__(self):
         self.dir = tempfile.mkdtemp(prefix="mainstay-bench-", dir=self.parent)
         os.chmod(self.dir, 0o755)
         self.url = f"http://127.0.0.1:{free_port()}"
         self.log = open(self.dir + "/up.log", "ab")
-        self.proc = subprocess.Popen([BIN, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *self.flags], stdout=self.log, stderr=self.log)
+        self.proc = subprocess.Popen([self.program, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *self.flags], stdout=self.log, stderr=self.log)
         for _ in range(600):
             try:
                 if urllib.request.urlopen(self.url + "/readyz", timeout=1).status == 200:
@@ -56,7 +56,7 @@ class Mainstay:
         return self
 
     def cli(self, *args):
-        out = run(BIN, *args, "--output", "json", env=self.env)
+        out = run(self.program, *args, "--output", "json", env=self.env)
         return json.loads(out) if out.strip() else None
 
     def timed(self, *args):
@@ -91,7 +91,7 @@ class Mainstay:
         return f"{self.dir}/data/nodes/{node['id']}/data"
 
     def __exit__(self, *_):
-        run(BIN, "down", "--engines", "--data-dir", self.dir + "/data", env=self.env, check=False)
+        run(self.program, "down", "--engines", "--data-dir", self.dir + "/data", env=self.env, check=False)
         self.proc.wait(30)
         shutil.rmtree(self.dir, ignore_errors=True)
 

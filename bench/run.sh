@@ -3,12 +3,13 @@
 #   bench/run.sh [NAME] [--rounds N] [--scale N] [--write]      --write puts the newer tables into docs/reference/benchmarks.md
 # NAME: deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis migrate shards catalogue,
 #       mariadb- or mysql- with deploy, backup or load, queries- with postgres, mariadb or mysql, size-300mb size-3gb size-10gb, build
+#   bench/run.sh compare OTHER-PROGRAM                           this build beside another one
 set -euo pipefail
 cd "$(dirname "$0")/.."
 which=(deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis shards {mariadb,mysql}-{deploy,backup,load} migrate catalogue
   queries-{postgres,mariadb,mysql} size-{300mb,3gb,10gb} build)
 if [[ ${1:-} && $1 != --* ]]; then
-  [[ " ${which[*]} " == *" $1 "* ]] || { echo "$1 is none of: ${which[*]}" >&2; exit 2; }
+  [[ " ${which[*]} compare " == *" $1 "* ]] || { echo "$1 is none of: ${which[*]}" >&2; exit 2; }
   which=("$1")
   shift
 fi
