@@ -159,6 +159,7 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   retry_operation: { label: 'Retry step', place: operation },
   rewind: { label: 'Resync {target} with a rewind', place: dialog('resync', 'admin', '/nodes') },
   rotate_credentials: { label: 'Rotate credentials', place: dialog('rotate', 'admin') },
+  rotate_db_user_password: { label: 'Rotate password for {target}', place: users },
   rotate_recovery_key: { label: 'Rotate key', place: recovery },
   save_control_plane_kit: { label: 'Save control-plane kit', place: () => ({ to: '/p/default/recovery', search: { kit: true }, needs: 'owner' }) },
   save_recovery_kit: { label: 'Export kit', place: opened('/recovery', 'owner') },
