@@ -62,6 +62,8 @@ pub(crate) fn sanitize_error(mut error: Error, arguments: &str) -> Error {
     let mut secrets = vec![];
     collect_secrets(&arguments, false, &mut secrets);
     error.message = redact(&error.message, &secrets);
+    // A command that the text no longer quotes may have contained a secret.
+    error.actions.retain(|action| error.message.contains(&action.command));
     error.internal_detail = error.internal_detail.map(|detail| redact(&detail, &secrets));
     error
 }
@@ -126,5 +128,15 @@ mod tests {
             sanitize_error(Error::failed("x".into(), text).with_internal_detail(text), &arguments);
         assert!(!error.message.contains("secret"), "{}", error.message);
         assert!(!error.internal_detail.unwrap().contains("secret"), "{}", error.message);
+    }
+
+    #[test]
+    fn an_error_keeps_the_actions_that_its_text_still_quotes() {
+        let start = mainstay_model::ActionKind::StartCluster.on("shop");
+        let leaking = start.clone().with_args("a-long-generated-password");
+        let error = Error::forbidden(format!("run {start} or {leaking}"))
+            .with_actions([start.clone(), leaking]);
+        let sanitized = sanitize_error(error, r#"{"password": "a-long-generated-password"}"#);
+        assert_eq!(sanitized.actions, [start]);
     }
 }

@@ -4,7 +4,7 @@
 //! The messages are those of etcd's `rpc.proto`, with only the fields that are used.
 
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result,
+    ActionKind, ClusterId, Error, ErrorCode, Result,
     leader::{LeaderRecord, VersionedRecord, etcd_version_problem},
 };
 use std::{
@@ -171,9 +171,16 @@ fn rolled_back() -> Error {
 }
 
 fn unavailable(reason: impl std::fmt::Display) -> Error {
-    let message =
-        "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
-    Error::unavailable(ErrorCode::EtcdUnreachable, message).with_internal_detail(reason)
+    unusable("etcd does not answer", reason)
+}
+
+/// Users see `problem`, and only the log has `detail`.
+fn unusable(problem: &str, detail: impl std::fmt::Display) -> Error {
+    let show = ActionKind::ShowCoordination.action();
+    let message = format!("{problem}, so the primary cannot be changed; see {show}");
+    Error::unavailable(ErrorCode::EtcdUnreachable, message)
+        .with_action(show)
+        .with_internal_detail(detail)
 }
 
 fn failure(status: tonic::Status) -> Error {
@@ -181,10 +188,8 @@ fn failure(status: tonic::Status) -> Error {
     let reason = std::error::Error::source(&status).map_or(status.message().into(), root_cause);
     match status.code() {
         ResourceExhausted | PermissionDenied | Unauthenticated | DataLoss => {
-            let message = format!(
-                "etcd refuses the request ({reason}), so the primary cannot be changed; see `mainstay coordination show`"
-            );
-            Error { message, ..unavailable(reason) }
+            let problem = format!("etcd refuses the request ({reason})");
+            unusable(&problem, reason)
         }
         _ => unavailable(reason),
     }
@@ -202,8 +207,9 @@ fn alarm(errors: &[String]) -> Option<String> {
         "CORRUPT" => "has corrupt data",
         _ => "has raised an alarm",
     };
+    let rebuild = ActionKind::RebuildEtcd.action();
     Some(format!(
-        "etcd {state} and refuses writes, so no replica can take over; run `mainstay coordination rebuild`. In an etcd of your own, \
+        "etcd {state} and refuses writes, so no replica can take over; run {rebuild}. In an etcd of your own, \
          first remove the cause and run `etcdctl alarm disarm`"
     ))
 }

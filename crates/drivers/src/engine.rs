@@ -45,7 +45,7 @@ pub use crate::{
     settings::{ConfigureOutcome, Resource, ResourceNeed, ResourceShare, SettingsManager},
 };
 use async_trait::async_trait;
-use mainstay_model::{Error, ErrorCode, Time, node::NodeObservation};
+use mainstay_model::{ActionKind, Error, ErrorCode, Time, node::NodeObservation};
 use std::path::PathBuf;
 
 /// The driver for one kind of database, such as PostgreSQL. It runs inside the agent.
@@ -154,13 +154,12 @@ impl dyn Engine + '_ {
     /// The interface that initializes and runs this engine's servers, or an error if Mainstay only
     /// backs them up.
     pub fn server(&self) -> Result<&dyn ManagedServer> {
-        let sentence = || {
-            format!(
-                "Mainstay does not run {}; `mainstay restore steps` leads through a restore",
-                self.info().title
-            )
-        };
-        self.capabilities().server.ok_or_else(|| Error::conflict(ErrorCode::Attached, sentence()))
+        self.capabilities().server.ok_or_else(|| {
+            let steps = ActionKind::ShowRestoreSteps.action();
+            let title = self.info().title;
+            let message = format!("Mainstay does not run {title}; {steps} leads through a restore");
+            Error::conflict(ErrorCode::Attached, message).with_action(steps)
+        })
     }
 
     /// The interface that adds and removes replicas, or an error if the engine has no replicas.

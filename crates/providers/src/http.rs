@@ -8,7 +8,7 @@ use mainstay_drivers::{
     proxy,
 };
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    ActionKind, Error, ErrorCode, Result,
     error::{ErrorKind, sanitize},
 };
 use parking_lot::Mutex;
@@ -314,11 +314,11 @@ impl Http {
         } else {
             "--token-file FILE"
         };
-        let replace =
-            format!("replace the credentials with `mainstay provider set {name} {flags}`");
+        let change = ActionKind::ChangeProvider.target(name).with_args(flags);
+        let replace = format!("replace the credentials with {change}");
         let denied = |problem: &str, hint: String| {
             let e = Error::conflict(ErrorCode::ProviderCredentials, message(problem));
-            if self.spec.is_saved { e.with_hint(hint) } else { e }
+            if self.spec.is_saved { e.with_hint(hint).with_action(change.clone()) } else { e }
         };
         match refusal.cause {
             Cause::Credentials => denied("rejected the credentials", replace),
@@ -380,7 +380,8 @@ impl Http {
                 format!("provider {name} has no Debian image {wanted}"),
             ),
         };
-        e.with_hint(format!("choose an image with `mainstay provider set {name} --image IMAGE`"))
+        let change = ActionKind::ChangeProvider.target(name).with_args("--image IMAGE");
+        e.with_hint(format!("choose an image with {change}")).with_action(change)
     }
 
     fn unreachable(&self, e: &reqwest::Error) -> Error {
@@ -427,7 +428,7 @@ fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<u64> {
 }
 
 fn may_exist(e: Error) -> Error {
-    Error::unavailable(ErrorCode::ProviderUnreachable, e.message).with_hint("the machine may exist")
+    Error::unavailable(ErrorCode::ProviderUnreachable, e).with_hint("the machine may exist")
 }
 
 /// Marks an error of `create` after which no machine exists. A transient kind would mean that one

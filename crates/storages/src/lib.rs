@@ -43,7 +43,9 @@ use mainstay_drivers::storage::{
     RepositoryId, RepositoryRef, S3Location, STORAGE_EMPTY, SftpLocation, Storage, StorageLocation,
     StorageReport, StorageSpec, Storages,
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, ErrorKind, Result, StorageId, backup::Check};
+use mainstay_model::{
+    ActionKind, ClusterId, Error, ErrorCode, ErrorKind, Message, Result, StorageId, backup::Check,
+};
 use parking_lot::Mutex;
 use pool::{Pool, PoolLane};
 use rate_limiter::RateLimiters;
@@ -231,17 +233,21 @@ impl OpenStorages {
         let place =
             directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
         let (place, advice) = match spec.place {
-            StorageLocation::S3(_) => (
-                "the bucket".into(),
-                "If it has versioning, `mainstay storage check` shows how to get them back",
-            ),
-            _ => (place, "Mount its disk again, or restore the directory"),
+            StorageLocation::S3(_) => {
+                let check = ActionKind::CheckStorage.target(name).without_names();
+                let text = format!("If it has versioning, {check} shows how to get them back");
+                ("the bucket".into(), Message::new(text, [check]))
+            }
+            _ => (place, Message::from("Mount its disk again, or restore the directory")),
         };
+        let rekey = ActionKind::RekeyStorage.target(name);
         let message = format!(
             "{place} has none of the backups that storage {name} had. {advice}. Nothing was written \
-             there. If the backups are lost, start new ones with `mainstay storage rekey {name}`"
+             there. If the backups are lost, start new ones with {rekey}"
         );
-        Err(Error::unavailable(STORAGE_EMPTY, message))
+        Err(Error::unavailable(STORAGE_EMPTY, message)
+            .with_actions(advice.actions)
+            .with_action(rekey))
     }
 
     async fn open_with_mode(
@@ -398,7 +404,7 @@ impl Storages for OpenStorages {
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         if let Err(e) = self.ensure_on_this_host(spec) {
             return Ok(StorageReport {
-                rows: vec![Check::new("backups", false, e.message)],
+                rows: vec![Check::new("backups", false, e)],
                 free_bytes: None,
                 total_bytes: None,
             });
@@ -407,7 +413,7 @@ impl Storages for OpenStorages {
             && e.code == STORAGE_EMPTY
         {
             return Ok(StorageReport {
-                rows: vec![Check::new("backups", false, e.message)],
+                rows: vec![Check::new("backups", false, e)],
                 free_bytes: None,
                 total_bytes: None,
             });

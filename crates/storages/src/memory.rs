@@ -289,7 +289,7 @@ impl Storage for MemoryRepository {
         }
         let label = label.clone();
         let progress = progress.clone();
-        let base_lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
+        let base_lost = |e: Error| Error::failed(ErrorCode::BaseLost, e);
         let base = source.base_snapshot().map(|id| self.find(id)).transpose().map_err(base_lost)?;
         let snapshot =
             tokio::task::spawn_blocking(move || read_source(&label, source, base, &progress))

@@ -24,7 +24,7 @@ use mainstay_drivers::{
         StoredSnapshot,
     },
 };
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{ActionKind, Error, ErrorCode, Result};
 use mainstay_rpc::verbs::IncrementalBase;
 use std::{
     sync::Arc,
@@ -415,11 +415,12 @@ async fn put_single(
         stored = with_stall_timeout(progress, storage.put(label, watched, progress)) => stored,
         () = wait_for_stall(|| watchdog.idle(), storage, timeout) => {
             watchdog.close();
+            let check = ActionKind::CheckStorage.target(name).without_program();
             let message = format!(
-                "storage {name} accepted no data for {} s and was skipped; check it with `storage check {name}`, or choose another one",
+                "storage {name} accepted no data for {} s and was skipped; check it with {check}, or choose another one",
                 timeout.as_secs()
             );
-            Err(Error::failed(ErrorCode::StorageStalled, message))
+            Err(Error::failed(ErrorCode::StorageStalled, message).with_action(check))
         }
     }
 }

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     storage::{SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
-    Error, ErrorCode, Result, Time,
+    ActionKind, Error, ErrorCode, Result, Time,
     backup::BackupMetadata,
     shard::{HashSlots, ShardMetadata},
 };
@@ -171,11 +171,7 @@ impl ShardedSource {
             )
         };
         let failures = self.parts.iter_mut().filter_map(failure);
-        let join = |joined: Error, next: Error| Error {
-            message: format!("{}; {}", joined.message, next.message),
-            ..joined
-        };
-        failures.reduce(join).map_or(Ok(()), Err)
+        failures.reduce(|joined, next| joined.with_hint(next)).map_or(Ok(()), Err)
     }
 
     fn next_entry(&mut self) -> Result<Option<SourceEntry>> {
@@ -225,8 +221,11 @@ impl SnapshotSource for ShardedSource {
 fn merge_metadata(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
     let slots: Vec<HashSlots> = shards.iter().map(ShardMetadata::slots).collect();
     let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
-        let message = "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
-        return Err(Error::unavailable(ErrorCode::ShardsMissing, message));
+        let show = ActionKind::ChangeShards.action();
+        let message = format!(
+            "the shards do not have every slot exactly once, so the backup would not have all keys; see {show}"
+        );
+        return Err(Error::unavailable(ErrorCode::ShardsMissing, message).with_action(show));
     };
     let BackupMetadata { engine, engine_version, tools, role, .. } = first.metadata.clone();
     let mut facts =

@@ -7,7 +7,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::engine::WireProtocol;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ActionKind, ClusterId, Error, ErrorCode, NodeId, Result,
     connection::ConnectionReport,
     extra_endpoint::ExtraRoute,
     fleet::{TunnelConfig, TunnelProblems},
@@ -24,8 +24,15 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 pub use mainstay_drivers::endpoint::GatewayControl;
 
-const NOT_ALLOWED: &str = "your address is not in the allow-list of this cluster; an administrator can add it with `mainstay cluster allow`";
 const TLS_REQUIRED: &str = "this cluster requires TLS; turn TLS on in your client";
+
+/// Returns the text with which the gateway refuses a client that is not in the allow-list.
+fn not_allowed_text() -> String {
+    format!(
+        "your address is not in the allow-list of this cluster; an administrator can add it with {}",
+        ActionKind::ChangeAllowList.action()
+    )
+}
 
 /// The client of the gateway's control socket.
 pub struct Gateway(pub Arc<GatewayProcesses>);
@@ -95,7 +102,7 @@ impl Agent {
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
         let cancel_request_code = wire.cancel_request_code;
-        let refusal = (wire.refusal)(NOT_ALLOWED);
+        let refusal = (wire.refusal)(&not_allowed_text());
         let plain_text_refusal =
             if verb.route.require_tls { (wire.plain_text_refusal)(TLS_REQUIRED) } else { vec![] };
         let extra_wire = engine
@@ -103,7 +110,7 @@ impl Agent {
             .map_or(WireProtocol::PLAIN, |extra| extra.wire);
         let extra = verb.route.extra.as_ref().map(|extra| ExtraRoute {
             listen: extra.listen.clone(),
-            refusal: (extra_wire.refusal)(NOT_ALLOWED),
+            refusal: (extra_wire.refusal)(&not_allowed_text()),
             plain_text_refusal: (extra_wire.plain_text_refusal)(TLS_REQUIRED),
         });
         // Clients that connect to every node find the new primary themselves.
@@ -124,8 +131,11 @@ impl Agent {
             })
             .await?;
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
-            let message = "the gateway is of an older version and has no endpoints for single nodes; run `mainstay host replace-gateway`";
-            return Err(Error::conflict(ErrorCode::OldGateway, message));
+            let replace = ActionKind::ReplaceGateway.action();
+            let message = format!(
+                "the gateway is of an older version and has no endpoints for single nodes; run {replace}"
+            );
+            return Err(Error::conflict(ErrorCode::OldGateway, message).with_action(replace));
         }
         if let Some(cluster) = unpooled_cluster {
             self.remove_pooler(&cluster).await?;
@@ -173,9 +183,13 @@ impl Agent {
         if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
             return report;
         }
-        let message = "the gateway was started by an older version of Mainstay, and can neither require TLS nor list connections; replace \
-                        it with `mainstay host replace-gateway`, which closes the open connections of clients";
-        Err(Error::conflict(ErrorCode::OldGateway, message))
+        let replace = ActionKind::ReplaceGateway.action();
+        let message = format!(
+            "the gateway was started by an older version of Mainstay, and can neither require TLS \
+             nor list connections; replace it with {replace}, which closes the open connections \
+             of clients"
+        );
+        Err(Error::conflict(ErrorCode::OldGateway, message).with_action(replace))
     }
 
     pub(crate) async fn describe_gateway(

@@ -12,7 +12,7 @@ use crate::{
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_gateway::{ExternalTls, Identity, Role};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, HostId, Result,
+    ActionKind, Error, ErrorCode, ErrorKind, HostId, Result,
     fleet::{OutboundTunnel, TunnelProblems},
     leader::EtcdLogin,
 };
@@ -122,9 +122,13 @@ impl Agent {
             .as_ref()
             .map_or_else(|e| e.kind == ErrorKind::Malformed, |_| verb.tunnels.floating.is_some());
         if needs_newer_gateway && self.old_gateway().await.is_some() {
-            let message = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
-                            address; replace it with `mainstay host replace-gateway`, which closes the open connections of clients";
-            return Err(Error::conflict(ErrorCode::GatewayVersion, message));
+            let replace = ActionKind::ReplaceGateway.action();
+            let message = format!(
+                "the gateway was started by an older version of Mainstay and cannot connect hosts \
+                 or listen on a floating address; replace it with {replace}, which closes the \
+                 open connections of clients"
+            );
+            return Err(Error::conflict(ErrorCode::GatewayVersion, message).with_action(replace));
         }
         let problems = result?;
         let remote_nodes: Vec<_> = verb

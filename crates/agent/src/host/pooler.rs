@@ -15,7 +15,9 @@ use mainstay_drivers::{
     runtime::{InstanceId, InstanceSpec, InstanceState},
     wait::Wait,
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, Secret, cluster::SocketAddress};
+use mainstay_model::{
+    ActionKind, ClusterId, Error, ErrorCode, Result, Secret, cluster::SocketAddress,
+};
 use mainstay_rpc::verbs::{CheckPooler, Done, EnsurePooler, GetPoolerUsers};
 use std::{path::PathBuf, time::Duration};
 use tokio::net::TcpStream;
@@ -69,8 +71,11 @@ impl Agent {
         if !status
             .is_some_and(|status| status.listens.contains(&verb.pooling.route.pooler_upstream))
         {
-            let message = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
-            return Err(Error::conflict(ErrorCode::NoPooledRoute, message));
+            let replace = ActionKind::ReplaceGateway.action();
+            let message = format!(
+                "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run {replace}"
+            );
+            return Err(Error::conflict(ErrorCode::NoPooledRoute, message).with_action(replace));
         }
         let pooler = self.pooler(&verb.engine)?;
         let package_user =

@@ -7,7 +7,7 @@ use crate::{
 use mainstay_coordination::{DurableState, EngineAction, Etcd, FailoverMachine};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, HostId, NodeId, Result,
+    ActionKind, ClusterId, Error, ErrorCode, HostId, NodeId, Result,
     leader::{
         ClusterMembers, ElectionReply, LeaderPhase, LeaderRecord, ReplicationMode, VersionedRecord,
     },
@@ -41,8 +41,11 @@ impl Agent {
         if setup.coordination.incarnation < before.coordination.incarnation
             && setup.coordination.has_etcd()
         {
-            let message = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
-            return Err(Error::conflict(ErrorCode::StaleGeneration, message));
+            let rebuild = ActionKind::RebuildEtcd.action();
+            let message = format!(
+                "etcd was rebuilt after the time that Mainstay's own database is from; run {rebuild}"
+            );
+            return Err(Error::conflict(ErrorCode::StaleGeneration, message).with_action(rebuild));
         }
         setup.coordination.incarnation =
             setup.coordination.incarnation.max(before.coordination.incarnation);

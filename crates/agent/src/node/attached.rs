@@ -7,7 +7,7 @@ use mainstay_drivers::{
     engine::{Node, NodePlan},
     runtime::FileSpec,
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::RestoreStep};
+use mainstay_model::{ActionKind, Error, ErrorCode, Result, backup::RestoreStep};
 use mainstay_rpc::verbs::{CheckAttached, Done, GetRestoreSteps};
 
 impl Agent {
@@ -17,13 +17,12 @@ impl Agent {
 
     fn attached_backups(&self, engine: &str) -> Result<&dyn AttachedBackups> {
         let engine = self.engine(engine)?;
-        let message = || {
-            format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title)
-        };
-        engine
-            .capabilities()
-            .attached
-            .ok_or_else(|| Error::conflict(ErrorCode::NotAttached, message()))
+        engine.capabilities().attached.ok_or_else(|| {
+            let restore = ActionKind::Restore.action();
+            let message =
+                format!("Mainstay restores {} itself; use {restore}", engine.info().title);
+            Error::conflict(ErrorCode::NotAttached, message).with_action(restore)
+        })
     }
 
     pub(crate) async fn check_attached(

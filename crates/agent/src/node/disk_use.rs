@@ -14,7 +14,7 @@ use mainstay_drivers::{
     },
     engine::NodePlan,
 };
-use mainstay_model::{Error, NodeId, Result, disk::DiskUseKind};
+use mainstay_model::{ActionKind, Error, NodeId, Result, disk::DiskUseKind};
 use mainstay_rpc::verbs::{
     DiskCleanupReport, ForcedCleanup, LimitDiskUse, MeasureDiskUse, NodeDiskUse, NodeWalConsumers,
 };
@@ -204,8 +204,8 @@ impl Agent {
         trim_segments(archiver, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
         let sentence = format!(
             "the oldest WAL in the buffer of point-in-time recovery was deleted. A backup storage that had not received it has a gap; \
-             see `mainstay cluster pitr {}`",
-            plan.cluster_name
+             see {}",
+            ActionKind::ShowPitr.on(&plan.cluster_name)
         );
         Ok((oldest()? != before).then(|| ForcedCleanup {
             node: plan.id.clone(),

@@ -34,7 +34,7 @@ pub(crate) async fn probe(engine: &dyn Engine, node: &Node, now: Time) -> NodeOb
     match engine.capabilities().multi_primary.filter(|_| is_member) {
         Some(multi_primary) => match multi_primary.membership(node).await {
             Ok(membership) => with_membership(observation, membership),
-            Err(e) => NodeObservation::unknown(now, e.message),
+            Err(e) => NodeObservation::unknown(now, e),
         },
         None => observation,
     }

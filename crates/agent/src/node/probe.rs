@@ -16,7 +16,7 @@ use mainstay_drivers::{
     runtime::{InstanceState, InstanceStatus},
 };
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Result,
+    Error, ErrorCode, Message, NodeId, Result,
     backup::UnloggedTable,
     node::{EngineState, NodeObservation},
 };
@@ -58,7 +58,7 @@ impl Agent {
         let now = (self.config.clock)();
         match tokio::time::timeout(OBSERVE_TIMEOUT, self.observe(plan)).await {
             Ok(Ok(observation)) => observation,
-            Ok(Err(e)) => NodeObservation::unknown(now, clean(&e.message)),
+            Ok(Err(e)) => NodeObservation::unknown(now, Message::new(clean(&e.message), e.actions)),
             Err(_) => NodeObservation::unknown(
                 now,
                 format!(

@@ -209,6 +209,7 @@ impl Agent {
         match self.check_log(engine, instance).await {
             Ok(log) if log.failed() => {
                 Error::integrity(format!("{}; its log: {}", e.message, log.detail))
+                    .with_actions(e.actions)
             }
             _ => e,
         }

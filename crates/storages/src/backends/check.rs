@@ -2,7 +2,7 @@
 
 use super::local::{io_error, make_dir, sync_dir};
 use mainstay_drivers::storage::StorageReport;
-use mainstay_model::{Error, ErrorKind, ProjectId, Result, backup::Check};
+use mainstay_model::{ActionKind, Error, ErrorKind, Message, ProjectId, Result, backup::Check};
 use rustix::fs::StatVfs;
 use std::{
     fs::{self, OpenOptions},
@@ -42,7 +42,7 @@ pub fn check(path: &Path) -> StorageReport {
 fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
-        Err(e) => Check::new(name, false, e.message),
+        Err(e) => Check::new(name, false, e),
     }
 }
 
@@ -59,11 +59,8 @@ pub fn write_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check
 /// command that changes it. The error itself cannot give that advice, because a storage is also
 /// checked before it is added.
 pub fn wrong_setting_row(setting: &str, storage: &str, options: &str) -> Check {
-    Check::new(
-        setting,
-        false,
-        format!("to change it, run `mainstay storage set {storage} {options}`"),
-    )
+    let change = ActionKind::ChangeStorage.target(storage).with_args(options);
+    Check::new(setting, false, Message::new(format!("to change it, run {change}"), [change]))
 }
 
 pub fn is_full<T>(outcome: &Result<T>) -> bool {

@@ -31,7 +31,7 @@ pub async fn check(
     let address = match Address::parse(location) {
         Ok(address) => Arc::new(address),
         Err(e) => {
-            report.rows.push(Check::new("repository", false, e.message));
+            report.rows.push(Check::new("repository", false, e));
             return Ok(report);
         }
     };
@@ -67,7 +67,7 @@ impl Probe {
         let mut rows = Vec::new();
         match self.check_version().await {
             Ok(version) => rows.push(Check::new("borg", true, version)),
-            Err(e) => return vec![Check::new("borg", false, e.message)],
+            Err(e) => return vec![Check::new("borg", false, e)],
         }
         let created = self.0.create().await;
         if local_check::is_full(&created) {
@@ -76,7 +76,7 @@ impl Probe {
             return rows;
         }
         if let Err(e) = created {
-            rows.push(Check::new("reachable", false, e.message));
+            rows.push(Check::new("reachable", false, &e));
             rows.extend(match e.code {
                 ErrorCode::HostKeyMismatch | ErrorCode::HostKeyChanged => {
                     Some(local_check::wrong_setting_row("host_key", storage, "--host-key KEY"))
@@ -99,7 +99,7 @@ impl Probe {
                 true,
                 "a test archive was written, read back and compared",
             )),
-            Err(e) => rows.push(Check::new("writable", false, e.message)),
+            Err(e) => rows.push(Check::new("writable", false, e)),
         }
         rows.push(self.check_deletion().await);
         rows
@@ -153,7 +153,7 @@ impl Probe {
                 "append-only: backups cannot be deleted from this host, not even by an attacker; delete old backups on the Borg server \
                  with borg delete and borg compact",
             ),
-            Err(e) => Check::new("deletion", false, e.message),
+            Err(e) => Check::new("deletion", false, e),
         }
     }
 }

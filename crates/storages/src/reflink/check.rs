@@ -36,7 +36,7 @@ pub fn check(path: &Path, nodes_dir: Option<&Path>) -> StorageReport {
                 path.display()
             ),
         ),
-        Err(e) => Check::new("reflink", false, e.message),
+        Err(e) => Check::new("reflink", false, e),
     });
     report.rows.push(Check::skipped(
         "encryption",

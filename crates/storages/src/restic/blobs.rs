@@ -1,7 +1,7 @@
 //! Reads blobs through the index, and verifies each against its hash.
 
 use super::{
-    checked_read::{ADVICE, MAX_READ_BYTES},
+    checked_read::{MAX_READ_BYTES, repair_advice},
     chunk_finder::ChunkFinder,
     crypto::{BlobId, blob_id},
     index::{Index, Pack, PackHealth, Scope},
@@ -98,11 +98,13 @@ impl Blobs {
                 .map(|file| format!("{} (damaged)", objects.name(FileType::Index, file))),
         );
         let cause = if causes.is_empty() { "it is in no index".into() } else { causes.join(", ") };
-        Error::integrity(format!(
-            "{}: some data of this backup is lost: {cause}. {ADVICE} (blob {})",
+        let advice = repair_advice();
+        let text = format!(
+            "{}: some data of this backup is lost: {cause}. {advice} (blob {})",
             objects.location(),
             hex::encode(id)
-        ))
+        );
+        Error::integrity(text).with_actions(advice.actions)
     }
 
     /// Calls `open` with each copy until one succeeds. If all fail, it tries again with a newer

@@ -3,19 +3,27 @@
 use super::crypto::{HashingStream, object_id};
 use crate::backends::Objects;
 use bytes::Bytes;
-use mainstay_model::{Error, Result};
+use mainstay_model::{ActionKind, Error, Message, Result};
 use rustic_core::{FileType, Id};
 use std::io::{self, Write};
 
 /// The most that one request reads. A pack of data fits into it.
 pub const MAX_READ_BYTES: u64 = 24 << 20;
-pub const ADVICE: &str = "Check the disk and run `mainstay storage repair`, or restore another backup. A new backup stores the data again";
+
+/// Returns the advice that ends an error about damaged or lost data.
+pub fn repair_advice() -> Message {
+    let repair = ActionKind::RepairStorage.action();
+    let text = format!(
+        "Check the disk and run {repair}, or restore another backup. A new backup stores the data again"
+    );
+    Message::new(text, [repair])
+}
 
 /// Returns the error for an object with wrong content.
 pub fn damaged_error(name: &str, reason: &str) -> Error {
-    Error::integrity(format!(
-        "{name} is damaged: {reason}. Backups that use it may be damaged. {ADVICE}"
-    ))
+    let advice = repair_advice();
+    let text = format!("{name} is damaged: {reason}. Backups that use it may be damaged. {advice}");
+    Error::integrity(text).with_actions(advice.actions)
 }
 
 /// Reads an object from the storage in slices, and compares its hash with its name.

@@ -8,7 +8,7 @@ use crate::backends::{
     local::{make_dir, sync_dir},
 };
 use bytes::Bytes;
-use mainstay_model::{Error, Result};
+use mainstay_model::{ActionKind, Error, Result};
 use rustic_core::{FileType, Id};
 use std::{collections::HashSet, fs, path::PathBuf};
 
@@ -50,8 +50,9 @@ impl Repo {
         if self.objects.write_in(DAMAGED, pack, Bytes::from_static(MARKER)).is_err()
             && let Err(e) = self.write_local_marker(pack)
         {
+            let repair = ActionKind::RepairStorage.action();
             tracing::error!(
-                "that {name} is damaged could not be recorded; run `mainstay storage repair` after a restart: {e}"
+                "that {name} is damaged could not be recorded; run {repair} after a restart: {e}"
             );
         }
     }

@@ -14,7 +14,7 @@ use crate::{
 };
 use bytesize::ByteSize;
 use mainstay_drivers::{engine::Chunking, storage::RepositoryKeys};
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
+use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, Result, Secret};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository,
     RepositoryBackends, RusticError,
@@ -144,10 +144,13 @@ impl OpenParameters {
                 return Err(self.wrong_key_error());
             }
             self.state.damage.lock().is_new = true;
-            return Err(Error::integrity(format!(
-                "all key files of the repository at {location} are damaged; put them back from a copy, or move the repository away and \
-                 run `mainstay storage repair` to copy its backups from other storages"
-            )));
+            let repair = ActionKind::RepairStorage.action();
+            let message = format!(
+                "all key files of the repository at {location} are damaged; put them back from a \
+                 copy, or move the repository away and run {repair} to copy its backups from \
+                 other storages"
+            );
+            return Err(Error::integrity(message).with_action(repair));
         };
         let cipher = Cipher::new(master.clone());
         if let Ok(plain) = cipher.open_object(&objects.read(FileType::Config, &Id::default())?) {

@@ -38,7 +38,9 @@ use mainstay_drivers::{
         BaseReuse, ScrubDepth, SnapshotLabel, SnapshotSource, SourceEntryKind, StoredSnapshot,
     },
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, backup::Check, text::pluralize};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, Message, Result, Time, backup::Check, text::pluralize,
+};
 use rustic_core::{
     FileType, Id, SnapshotOptions, TreeId,
     jiff::{Timestamp, tz::TimeZone},
@@ -184,6 +186,7 @@ pub fn store(
         let mut stopwatch = Stopwatch::start();
         let base_lost = |e: Error| {
             Error::failed(BASE_LOST, format!("the previous backup is missing: {}", e.message))
+                .with_actions(e.actions)
         };
         let base = source
             .base_snapshot()
@@ -336,11 +339,12 @@ fn verify_snapshot(
         )?;
     if !is_good || stats.packs.keys().any(|id| repo.state.damage.lock().contains(id)) {
         // The error is transient: the next attempt stores that data again.
-        let reason = verifier.first_damage.map_or("a pack could not be read".into(), |e| e.message);
-        return Err(Error::unavailable(
-            BASE_LOST,
-            format!("this backup would use damaged data: {reason}"),
-        ));
+        let reason = verifier
+            .first_damage
+            .map_or_else(|| Message::from("a pack could not be read"), Message::from);
+        return Err(
+            Error::unavailable(BASE_LOST, reason).context("this backup would use damaged data")
+        );
     }
     let used = format!("; it also uses {}, checked by size", pluralize(older.len(), "older pack"));
     Ok(match (older.len(), suspect.len()) {

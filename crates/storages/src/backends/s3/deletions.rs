@@ -22,7 +22,7 @@ use mainstay_drivers::{
     object_versions::{ExpectedRepository, ForeignDeletion},
     storage::{RepositoryId, directory_name, parse_directory},
 };
-use mainstay_model::{Error, ErrorCode, ProjectId, Result, Time, text::pluralize};
+use mainstay_model::{ActionKind, Error, ErrorCode, ProjectId, Result, Time, text::pluralize};
 use reqwest::Method;
 use sha2::{Digest, Sha256};
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
@@ -212,11 +212,15 @@ impl S3 {
             {
                 let url = self.url(&self.prefix);
                 let name = &self.client.name;
+                let check = ActionKind::CheckStorage.target(name);
+                let rekey = ActionKind::RekeyStorage.target(name);
                 let message = format!(
-                    "somebody deleted the repository {url}, and the bucket still has its objects. `mainstay storage check {name}` shows \
-                     how to get them back. To start new backups instead: mainstay storage rekey {name}"
+                    "somebody deleted the repository {url}, and the bucket still has its objects. \
+                     {check} shows how to get them back. To start new backups instead: {}",
+                    rekey.command
                 );
-                Err(Error::unavailable(ErrorCode::StorageEmpty, message))
+                Err(Error::unavailable(ErrorCode::StorageEmpty, message)
+                    .with_actions([check, rekey]))
             }
             // Many servers and access keys cannot list versions.
             _ => Ok(()),

@@ -61,7 +61,7 @@ pub async fn check(s3: &S3) -> StorageReport {
 fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
-        Err(e) => Check::new(name, false, e.message),
+        Err(e) => Check::new(name, false, e),
     }
 }
 
@@ -235,7 +235,7 @@ impl Probe<'_> {
                 name,
                 format!("the server does not support If-None-Match ({}); {FALLBACK}", reply.status),
             ),
-            Err(e) => Check::new(name, false, e.message),
+            Err(e) => Check::new(name, false, e),
         }
     }
 
@@ -260,7 +260,7 @@ impl Probe<'_> {
                 )
             }
             Ok(None) => Check::new(name, true, "the server rejects damaged uploads"),
-            Err(e) => Check::new(name, false, e.message),
+            Err(e) => Check::new(name, false, e),
         }
     }
 
@@ -313,7 +313,7 @@ impl Probe<'_> {
                     self.key
                 ),
             ),
-            Err(e) => Check::new(name, false, e.message),
+            Err(e) => Check::new(name, false, e),
             Ok(()) => outcome_row(
                 name,
                 self.check_listing(false).await,

@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{PASSWORD_PREFIX, SftpLocation};
 use mainstay_logins::ssh::{self, Connection};
-use mainstay_model::{Error, ErrorCode, Result, Secret};
+use mainstay_model::{ActionKind, Error, ErrorCode, Result, Secret};
 use parking_lot::Mutex;
 use russh::keys::{PrivateKey, PublicKey};
 use russh_sftp::client::{Config, RawSftpSession, error::Error as SftpError};
@@ -87,10 +87,10 @@ impl SftpClient {
         limiter: Arc<RateLimiter>,
     ) -> Result<Self> {
         let missing = || {
-            let message = format!(
-                "storage {name} has no credentials; set an SSH key with `mainstay storage set {name} --ssh-key-file FILE`"
-            );
-            Error::invalid("ssh_key", message)
+            let change = ActionKind::ChangeStorage.target(name).with_args("--ssh-key-file FILE");
+            let message =
+                format!("storage {name} has no credentials; set an SSH key with {change}");
+            Error::invalid("ssh_key", message).with_action(change)
         };
         Ok(SftpClient {
             name: name.to_owned(),

@@ -56,7 +56,7 @@ fn wrong_setting(sftp: &Sftp, error: &Error) -> Option<Check> {
 fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
-        Err(e) => Check::new(name, false, e.message),
+        Err(e) => Check::new(name, false, e),
     }
 }
 
