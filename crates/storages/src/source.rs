@@ -7,7 +7,9 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{BaseReuse, SnapshotLabel, SourceEntry, SourceEntryKind},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::pluralize};
+use mainstay_model::{
+    Error, ErrorCode, Result, amount::approximate_size, backup::Check, text::pluralize,
+};
 use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, Read},
@@ -100,19 +102,15 @@ impl Tally {
 
     /// Returns the check that reports how much of the source was read.
     pub fn checks(&self) -> Vec<Check> {
-        let mut detail = format!(
-            "{}, {} bytes, all read completely",
-            pluralize(self.files(), "file"),
-            self.bytes()
-        );
-        if self.reused_bytes() > 0 {
-            detail = format!(
-                "{}, {} bytes: {} bytes are unchanged since the previous backup and were reused, the rest was read completely",
-                pluralize(self.files(), "file"),
-                self.bytes(),
-                self.reused_bytes()
-            );
-        }
+        let files = pluralize(self.files(), "file");
+        let size = approximate_size(self.bytes());
+        let mut detail = match self.reused_bytes() {
+            0 => format!("{files}, {size}, all read completely"),
+            reused_bytes => format!(
+                "{files}, {size}: {} are unchanged since the previous backup and were reused, the rest was read completely",
+                approximate_size(reused_bytes)
+            ),
+        };
         let vanished = self.vanished.load(Ordering::Acquire);
         if vanished > 0 {
             detail.push_str(&format!(

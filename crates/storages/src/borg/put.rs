@@ -36,7 +36,9 @@ use mainstay_drivers::{
         SourceEntryKind, StoredSnapshot,
     },
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, backup::Check, text};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, Result, Time, amount::approximate_size, backup::Check, text,
+};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::{
@@ -513,8 +515,9 @@ async fn read_back(
     )
     .await?;
     let detail = format!(
-        "{}, {bytes} bytes, read back from Borg and identical to the source",
-        text::pluralize(count, "file")
+        "{}, {}, read back from Borg and identical to the source",
+        text::pluralize(count, "file"),
+        approximate_size(bytes)
     );
     Ok(Check::new("read_back", true, detail))
 }

@@ -18,7 +18,9 @@ use mainstay_drivers::{
         SourceEntryKind, StoredSnapshot, WAL_KIND,
     },
 };
-use mainstay_model::{Error, Result, Time, backup::Check, text::pluralize};
+use mainstay_model::{
+    Error, Result, Time, amount::approximate_size, backup::Check, text::pluralize,
+};
 use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
 use std::{
@@ -265,9 +267,10 @@ fn read_back(
     let written_count = snapshot.written.len();
     let cloned_count = file_count - snapshot.written.len();
     let detail = format!(
-        "{} stored as shared disk blocks; {}, {bytes} bytes, written, read back and identical",
+        "{} stored as shared disk blocks; {}, {}, written, read back and identical",
         pluralize(cloned_count, "file"),
-        pluralize(written_count, "file")
+        pluralize(written_count, "file"),
+        approximate_size(bytes)
     );
     Ok((Check::new("read_back", true, detail), bytes))
 }

@@ -39,7 +39,8 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Message, Result, Time, backup::Check, text::pluralize,
+    Error, ErrorCode, ErrorKind, Message, Result, Time, amount::approximate_size, backup::Check,
+    text::pluralize,
 };
 use rustic_core::{
     FileType, Id, SnapshotOptions, TreeId,
@@ -363,8 +364,8 @@ pub fn read_back_check(written: &WrittenObjects, suffix: &str) -> Check {
         "read_back",
         true,
         format!(
-            "{packs} and {files}, {} bytes, read back from the storage and verified{suffix}",
-            written.bytes()
+            "{packs} and {files}, {}, read back from the storage and verified{suffix}",
+            approximate_size(written.bytes())
         ),
     )
 }
