@@ -1,10 +1,26 @@
-//! Checks that no message of the control plane spells out a command for which there is an
+//! Checks that no message that can reach the dashboard spells out a command for which there is an
 //! `ActionKind`. The dashboard could show no button for it.
 
 use crate::source::File;
 
 const KINDS: &str = "model/src/action/kind.rs";
-const CHECKED: &[&str] = &["plan", "control", "operations", "api"];
+const CHECKED: &[&str] = &[
+    "agent",
+    "api",
+    "builds",
+    "control",
+    "coordination",
+    "drivers",
+    "engines",
+    "gateway",
+    "identity",
+    "notifiers",
+    "operations",
+    "plan",
+    "providers",
+    "runtimes",
+    "storages",
+];
 
 /// Files that may spell out such commands.
 const EXCEPTIONS: &[&str] = &[
@@ -13,6 +29,8 @@ const EXCEPTIONS: &[&str] = &[
     "control/src/requests/restores/reconcile/",
     "control/src/services/backups/control_plane_key.rs",
     "plan/src/backups/recoverability.rs",
+    // Only a local command, which starts a node without the control plane, shows these.
+    "agent/src/node/unmanaged.rs",
     // A field with a command to copy, not a message.
     "control/src/requests/hosts/disk_use.rs",
     // The text of a notification.
