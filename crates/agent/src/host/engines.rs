@@ -33,12 +33,12 @@ impl Agent {
     ) -> Vec<InstalledEngine> {
         let name = engine.info().name;
         let started_at = Instant::now();
-        if let Some(found) = self.engine_cache.get(name, max_age) {
-            return found;
+        if let Some(cached) = self.engine_cache.get(name, max_age) {
+            return cached;
         }
-        let found = self.discover_versions(engine, &self.installed_builds()).await;
-        self.engine_cache.put(name, started_at, &found);
-        found
+        let versions = self.discover_versions(engine, &self.installed_builds()).await;
+        self.engine_cache.put(name, started_at, &versions);
+        versions
     }
 
     /// Searches for the versions of an engine. Among equal versions, a build comes before a
@@ -57,7 +57,7 @@ impl Agent {
             .chain(builds.iter().map(|b| self.installs.home(b)))
             .collect();
         let name = engine.info().name;
-        let mut found = vec![];
+        let mut ranked = vec![];
         let is_newest =
             |build: &Build| self.config.catalogue.recipes.replacement(build, builds).is_none();
         for installed in engine.discover(self.config.runtime.as_ref(), &dirs).await {
@@ -74,18 +74,18 @@ impl Agent {
                 .map(|engine_build| (engine_build.extensions.len(), is_newest(engine_build)));
             let version =
                 build::pin_version(&installed.version, used_builds.iter().map(|build| &build.id));
-            found.push((rank, InstalledEngine { version, ..installed }));
+            ranked.push((rank, InstalledEngine { version, ..installed }));
         }
-        for same_version in found
+        for same_version in ranked
             .chunk_by_mut(|(_, a), (_, b)| build::compare_versions(&a.version, &b.version).is_eq())
         {
             same_version.sort_by_key(|(rank, _)| Reverse(*rank));
         }
-        let mut seen = HashSet::new();
-        found
+        let mut seen_versions = HashSet::new();
+        ranked
             .into_iter()
             .map(|(_, installed)| installed)
-            .filter(|installed| seen.insert(installed.version.clone()))
+            .filter(|installed| seen_versions.insert(installed.version.clone()))
             .collect()
     }
 
@@ -98,25 +98,28 @@ impl Agent {
         version: &str,
     ) -> Result<InstalledEngine> {
         let info = engine.info();
-        let wanted =
+        let requirement =
             VersionRequirement { version: build::plain_version(version).into(), tags: vec![] };
-        let with_user = |found: InstalledEngine| InstalledEngine {
-            user: self.config.engine_user.clone().or(found.user),
-            ..found
+        let with_user = |installed: InstalledEngine| InstalledEngine {
+            user: self.config.engine_user.clone().or(installed.user),
+            ..installed
         };
         let mut candidates = vec![];
+        // Try the cache first, and search the machine only if the version is not in it.
         for max_age in [Duration::MAX, Duration::ZERO] {
             candidates = self.installed_versions(engine, max_age).await;
-            candidates
-                .retain(|found| build::build_ids(&found.version) == build::build_ids(version));
-            if let Some(index) = candidates.iter().position(|found| {
-                found.version == version || wanted.matches_version(&found.version)
+            candidates.retain(|installed| {
+                build::build_ids(&installed.version) == build::build_ids(version)
+            });
+            if let Some(index) = candidates.iter().position(|installed| {
+                installed.version == version || requirement.matches_version(&installed.version)
             }) {
                 return Ok(with_user(candidates.swap_remove(index)));
             }
         }
-        let successor =
-            candidates.into_iter().find(|found| info.is_data_compatible(version, &found.version));
+        let successor = candidates
+            .into_iter()
+            .find(|installed| info.is_data_compatible(version, &installed.version));
         successor.map(with_user).ok_or_else(|| {
             let hint = match build::build_ids(version).as_slice() {
                 [] => info.install_advice(Distribution::detect(), false).hint,

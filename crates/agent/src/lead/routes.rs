@@ -45,16 +45,11 @@ fn route_by_leader_key(
             .collect();
         // After a takeover, a replica that does not follow may have writes that were given up.
         let candidates: Vec<_> = key.candidates.iter().filter_map(address).collect();
-        read_only.target = target_for(
-            targets
-                .iter()
-                .filter(|target| {
-                    !primaries.contains(target)
-                        && (key.replaced.is_empty() || candidates.contains(target))
-                })
-                .cloned()
-                .collect(),
-        );
+        let may_serve_reads = |target: &SocketAddress| {
+            !primaries.contains(target) && (key.replaced.is_empty() || candidates.contains(target))
+        };
+        let readers = targets.iter().filter(|target| may_serve_reads(target)).cloned().collect();
+        read_only.target = target_for(readers);
     }
     route
 }
@@ -77,15 +72,13 @@ impl Agent {
             local.wake.notify_one();
         }
         let _lock = self.failover.cluster_lock.lock().await;
-        let Some(mut leadership) = self.failover.leadership(cluster).filter(|leadership| {
-            leadership.seen.as_ref().is_none_or(|known| known.revision < value.revision)
-        }) else {
+        let Some(mut leadership) = self.failover.leadership(cluster) else { return Ok(()) };
+        if leadership.seen.as_ref().is_some_and(|previous| previous.revision >= value.revision) {
             return Ok(());
-        };
-        let have_roles_changed = leadership
-            .seen
-            .as_ref()
-            .is_none_or(|known| routing_fields(&known.record) != routing_fields(&value.record));
+        }
+        let have_roles_changed = leadership.seen.as_ref().is_none_or(|previous| {
+            routing_fields(&previous.record) != routing_fields(&value.record)
+        });
         leadership.seen = Some(value.clone());
         if have_roles_changed {
             self.save_leadership(leadership).await?;
@@ -102,14 +95,9 @@ impl Agent {
     ) -> Result<RouteStatus> {
         let status = match leadership.route.clone() {
             Some(route) => {
-                self.config
-                    .endpoint
-                    .set_route(&route_by_leader_key(
-                        route,
-                        leadership.seen.as_ref().map(|known| &known.record),
-                        &leadership.members,
-                    ))
-                    .await?
+                let key = leadership.seen.as_ref().map(|versioned| &versioned.record);
+                let route = route_by_leader_key(route, key, &leadership.members);
+                self.config.endpoint.set_route(&route).await?
             }
             None => RouteStatus::default(),
         };

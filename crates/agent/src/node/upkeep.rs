@@ -25,6 +25,7 @@ struct MaintenanceState {
     pid: Option<i32>,
     /// The time of the next check, or `None` while a check runs.
     next_check: Option<Instant>,
+    /// Whether the one-time repair after a start has ended. Regular maintenance follows it.
     is_repaired: bool,
     /// The time of the last maintenance. It is tracked separately, as every probe starts a check
     /// while collations have changed.
@@ -46,30 +47,31 @@ impl MaintenanceResults {
         pid: Option<i32>,
     ) -> Option<Vec<String>> {
         engine.capabilities().maintenance?;
-        let (due, should_wait) = {
+        let (state, should_wait) = {
             let mut states = self.0.lock();
-            let known = states.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
-            let is_first = known.is_none();
-            let known = known.unwrap_or(MaintenanceState {
+            let previous = states.get(&node.plan.id).filter(|state| state.pid == pid).cloned();
+            let is_first = previous.is_none();
+            let state = previous.unwrap_or(MaintenanceState {
                 pid,
                 next_check: Some(Instant::now()),
                 ..MaintenanceState::default()
             });
             // A replica's result is out of date as soon as its primary was reindexed.
             let has_changed =
-                known.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
-            if known.next_check.is_none_or(|at| at > Instant::now() && !has_changed) {
-                return known.changed_collations;
+                state.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
+            let is_due = state.next_check.is_some_and(|time| has_changed || time <= Instant::now());
+            if !is_due {
+                return state.changed_collations;
             }
             states.insert(
                 node.plan.id.clone(),
-                MaintenanceState { next_check: None, ..known.clone() },
+                MaintenanceState { next_check: None, ..state.clone() },
             );
-            (known, is_first || has_changed)
+            (state, is_first || has_changed)
         };
-        let checking = tokio::spawn(self.clone().check(engine.clone(), node.clone(), due));
+        let check_task = tokio::spawn(self.clone().check(engine.clone(), node.clone(), state));
         if should_wait {
-            let _ = timeout(PROBE_WAIT, checking).await;
+            let _ = timeout(PROBE_WAIT, check_task).await;
         }
         self.0.lock().get(&node.plan.id)?.changed_collations.clone()
     }
@@ -105,10 +107,10 @@ impl MaintenanceResults {
         let is_good =
             state.is_repaired && state.changed_collations.as_ref().is_some_and(Vec::is_empty);
         state.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
-        if let Some(known) =
-            self.0.lock().get_mut(&node.plan.id).filter(|known| known.pid == state.pid)
+        if let Some(stored) =
+            self.0.lock().get_mut(&node.plan.id).filter(|stored| stored.pid == state.pid)
         {
-            *known = state;
+            *stored = state;
         }
     }
 }

@@ -33,7 +33,7 @@ const TAG_BYTES: u8 = 0;
 /// The first byte of a frame of bytes that is compressed with zstd.
 const TAG_COMPRESSED: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
-/// The length of the longest frame of bytes.
+/// The length of the longest frame of bytes: the tag, four bytes of file number, and a chunk.
 const MAX_FRAME: usize = 5 + CHUNK_BYTES;
 
 /// One message. Files are numbered, as a storage writes several at once. A source sends one file
@@ -109,8 +109,8 @@ pub(crate) type Sender = Arc<dyn Fn(Vec<u8>) -> io::Result<()> + Send + Sync>;
 
 /// Wraps `send` so that it compresses frames of bytes where that makes them shorter. Older hosts
 /// cannot read such frames, so the receiver has to agree.
-pub(crate) fn compressing(send: Sender, is_agreed: bool) -> Sender {
-    if !is_agreed {
+pub(crate) fn compressing(send: Sender, is_supported: bool) -> Sender {
+    if !is_supported {
         return send;
     }
     Arc::new(move |message| send(compress(message)?))
@@ -183,7 +183,7 @@ enum RelayEvent {
 /// The source that [`send_source`] reads on another host.
 pub(crate) struct RelayedSource {
     events: Receiver<RelayEvent>,
-    facts: Option<BackupMetadata>,
+    metadata: Option<BackupMetadata>,
     base: Option<String>,
     expected_bytes: Option<u64>,
 }
@@ -204,10 +204,12 @@ impl RelayedSource {
             let _ = receive_frames(next_message, &event_sender, &mut file, &progress);
             file.inspect(|pipe| pipe.end(Err(&link_broken())));
         });
-        RelayedSource { events, facts: None, base, expected_bytes }
+        RelayedSource { events, metadata: None, base, expected_bytes }
     }
 }
 
+/// Turns frames into events, and feeds the content of the current file into the pipe in `file`.
+/// Returns `None` if the frames end early or are out of order.
 fn receive_frames(
     mut next_message: impl FnMut() -> Option<Vec<u8>>,
     event_sender: &SyncSender<RelayEvent>,
@@ -241,12 +243,12 @@ fn receive_frames(
             }
             Frame::End(_) => file.take()?.end(Ok(())),
             Frame::Unreadable { is_gone, why: reason } => {
-                file.take()?.end(Err(&io::Error::new(
-                    if is_gone { io::ErrorKind::NotFound } else { io::ErrorKind::Other },
-                    reason,
-                )));
+                let kind = if is_gone { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
+                file.take()?.end(Err(&io::Error::new(kind, reason)));
             }
-            Frame::Finished(facts) => return event_sender.send(RelayEvent::Finished(facts)).ok(),
+            Frame::Finished(metadata) => {
+                return event_sender.send(RelayEvent::Finished(metadata)).ok();
+            }
             _ => return None,
         }
     }
@@ -254,20 +256,24 @@ fn receive_frames(
 
 impl SnapshotSource for RelayedSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        if self.facts.is_some() {
+        if self.metadata.is_some() {
             return None;
         }
         match self.events.recv() {
             Ok(RelayEvent::Entry(entry)) => Some(Ok(entry)),
-            Ok(RelayEvent::Finished(facts)) => {
-                facts.map(|facts| self.facts = Some(facts)).err().map(Err)
-            }
+            Ok(RelayEvent::Finished(metadata)) => match *metadata {
+                Ok(metadata) => {
+                    self.metadata = Some(metadata);
+                    None
+                }
+                Err(e) => Some(Err(e)),
+            },
             Err(_) => Some(Err(host_lost())),
         }
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.facts.clone().ok_or_else(host_lost)
+        self.metadata.clone().ok_or_else(host_lost)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -340,19 +346,19 @@ pub(crate) fn write_all(
     loop {
         match Frame::read(&next_message()?.ok_or_else(host_lost)?)? {
             Frame::Stored(number, entry) => match &entry.kind {
-                SnapshotEntryKind::File { .. } => drop(files.insert(
-                    number,
-                    sink.wants(&entry).then(|| sink.create_file(&entry)).transpose()?,
-                )),
+                SnapshotEntryKind::File { .. } => {
+                    let file = sink.wants(&entry).then(|| sink.create_file(&entry)).transpose()?;
+                    files.insert(number, file);
+                }
                 _ if !sink.wants(&entry) => {}
                 SnapshotEntryKind::Dir => sink.create_dir(&entry)?,
                 SnapshotEntryKind::Symlink { target } => sink.create_symlink(&entry, target)?,
             },
-            Frame::Bytes(number, bytes) => files
-                .get_mut(&number)
-                .ok_or_else(host_lost)?
-                .iter_mut()
-                .try_for_each(|file| file.write(&bytes))?,
+            Frame::Bytes(number, bytes) => {
+                if let Some(file) = files.get_mut(&number).ok_or_else(host_lost)? {
+                    file.write(&bytes)?;
+                }
+            }
             Frame::End(number) => {
                 files.remove(&number).ok_or_else(host_lost)?.map_or(Ok(()), FileSink::finish)?
             }

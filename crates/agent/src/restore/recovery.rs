@@ -1,8 +1,8 @@
 //! Lists the backups in a storage with nothing but a recovery key, after everything else was lost.
 //!
 //! Others may have write access to the storage, and may have had a key. So a backup is offered only
-//! if its label matches its location and contains only what Mainstay would write. Others are listed
-//! with the reason.
+//! if its label matches its location and contains only what Mainstay would write. Any other backup
+//! is listed with the reason.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -31,6 +31,7 @@ const MAX_CLOCK_SKEW_SECONDS: f64 = 86_400.0;
 /// How many repositories are listed at once. A listing mostly waits for the storage, but needs
 /// memory for the repository's index.
 const CONCURRENT_LISTINGS: usize = 3;
+const MAX_DESCRIPTION_CHARS: usize = 500;
 
 /// Lists everything that `key` can open.
 pub async fn survey(
@@ -45,12 +46,11 @@ pub async fn survey(
         let repository = reference(&spec, &project, &cluster, key);
         listings.push(async move { list_repository(storages, &repository, false, now).await });
     }
-    let mut found: Vec<_> =
+    let mut repositories: Vec<_> =
         stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS).collect().await;
-    found.sort_by(|a, backup| {
-        (&a.name, &a.cluster, a.edition).cmp(&(&backup.name, &backup.cluster, backup.edition))
-    });
-    Ok(found)
+    repositories
+        .sort_by(|a, b| (&a.name, &a.cluster, a.edition).cmp(&(&b.name, &b.cluster, b.edition)));
+    Ok(repositories)
 }
 
 /// Returns a reference that opens the repository with nothing but a recovery key.
@@ -79,7 +79,7 @@ pub async fn list_repository(
     is_thorough: bool,
     now: Time,
 ) -> DiscoveredRepository {
-    let mut found = DiscoveredRepository {
+    let mut discovered = DiscoveredRepository {
         project: repository.project.clone(),
         cluster: repository.cluster.clone(),
         edition: repository.storage.edition,
@@ -98,33 +98,33 @@ pub async fn list_repository(
     };
     match storages.open(repository, false).await {
         Ok(storage) => {
-            found.opens = true;
-            if let Err(e) = add_backups(&mut found, storage.as_ref(), is_thorough, now).await {
-                found.unchecked = !is_damage(&e);
-                found.error = Some(clean(&e.message));
+            discovered.opens = true;
+            if let Err(e) = add_backups(&mut discovered, storage.as_ref(), is_thorough, now).await {
+                discovered.unchecked = !is_damage(&e);
+                discovered.error = Some(clean(&e.message));
             }
         }
         Err(e) if e.code == ErrorCode::WrongKey => {
-            found.error = Some("this key does not open the repository".into())
+            discovered.error = Some("this key does not open the repository".into())
         }
         Err(e) => {
-            found.unchecked = true;
-            found.error = Some(clean(&e.message));
+            discovered.unchecked = true;
+            discovered.error = Some(clean(&e.message));
         }
     }
-    found
+    discovered
 }
 
-/// Adds the repository's backups to `found`. Backups whose data is missing, or known to be damaged,
-/// are listed with the reason.
+/// Adds the repository's backups to `discovered`. Backups whose data is missing, or known to be
+/// damaged, are listed with the reason.
 async fn add_backups(
-    found: &mut DiscoveredRepository,
+    discovered: &mut DiscoveredRepository,
     storage: &dyn Storage,
     is_thorough: bool,
     now: Time,
 ) -> Result<()> {
     let SnapshotListing { snapshots, damaged } = storage.list_with_damage().await?;
-    let mut backups = describe_backups(storage, snapshots, &found.cluster, now).await?;
+    let mut backups = describe_backups(storage, snapshots, &discovered.cluster, now).await?;
     let plausible: Vec<String> = backups
         .iter()
         .filter(|(_, backup)| backup.error.is_none())
@@ -138,26 +138,29 @@ async fn add_backups(
     } else {
         Default::default()
     };
-    set_name_and_content(found, &backups);
+    set_name_and_content(discovered, &backups);
     for (_, backup) in backups.iter_mut().filter(|(_, backup)| backup.error.is_none()) {
         backup.error = scrubbed.damaged.get(&backup.snapshot).map(|reason| clean(reason));
     }
-    found.backups = backups.into_iter().map(|(_, backup)| backup).collect();
-    damaged
-        .into_iter()
-        .next()
-        .map_or(Ok(()), |e| Err(e.context("a backup or a part of the WAL archive is not listed")))
+    discovered.backups = backups.into_iter().map(|(_, backup)| backup).collect();
+    match damaged.into_iter().next() {
+        Some(e) => Err(e.context("a backup or a part of the WAL archive is not listed")),
+        None => Ok(()),
+    }
 }
 
 /// Sets the repository's name and content from its latest backup, which has the cluster's current
 /// name. The label of an unchecked backup counts only if no backup is usable, so that the cluster
 /// is not reported as missing.
-fn set_name_and_content(found: &mut DiscoveredRepository, backups: &[(String, DiscoveredBackup)]) {
+fn set_name_and_content(
+    discovered: &mut DiscoveredRepository,
+    backups: &[(String, DiscoveredBackup)],
+) {
     let newest = backups.iter().rev().find(|(_, backup)| backup.error.is_none());
     let newest = newest.or_else(|| backups.iter().rev().find(|(_, backup)| backup.unchecked));
     if let Some((name, backup)) = newest {
-        found.name.clone_from(name);
-        found.holds = if backup.kind == CONTROL_PLANE_KIND {
+        discovered.name.clone_from(name);
+        discovered.holds = if backup.kind == CONTROL_PLANE_KIND {
             RepositoryContent::ControlPlane
         } else {
             RepositoryContent::Cluster
@@ -168,13 +171,13 @@ fn set_name_and_content(found: &mut DiscoveredRepository, backups: &[(String, Di
 /// Describes the backups, oldest first, each with the cluster's name at that time.
 async fn describe_backups(
     storage: &dyn Storage,
-    listed: Vec<Snapshot>,
+    snapshots: Vec<Snapshot>,
     cluster: &ClusterId,
     now: Time,
 ) -> Result<Vec<(String, DiscoveredBackup)>> {
     let mut backups = Vec::new();
-    let mut test_verdicts = test_results::load_test_results(storage, &listed, cluster).await?;
-    for snapshot in listed
+    let mut test_verdicts = test_results::load_test_results(storage, &snapshots, cluster).await?;
+    for snapshot in snapshots
         .into_iter()
         .filter(|snapshot| !matches!(snapshot.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND))
     {
@@ -202,11 +205,11 @@ pub fn backup(
     now: Time,
 ) -> DiscoveredBackup {
     let label = &snapshot.label;
-    let mut found = DiscoveredBackup {
+    let mut discovered = DiscoveredBackup {
         snapshot: snapshot.id.clone(),
         backup: label.backup.clone(),
         kind: printable(&label.kind),
-        description: clean(&label.description).chars().take(500).collect(),
+        description: clean(&label.description).chars().take(MAX_DESCRIPTION_CHARS).collect(),
         created_at: label.created_at,
         data_bytes: 0,
         facts: Default::default(),
@@ -216,15 +219,15 @@ pub fn backup(
     };
     match described.and_then(|description| check_plausible(snapshot, description, cluster, now)) {
         Ok(described) => {
-            found.data_bytes = described.data_bytes;
-            found.facts = described.facts;
+            discovered.data_bytes = described.data_bytes;
+            discovered.facts = described.facts;
         }
         Err(e) => {
-            found.unchecked = !is_damage(&e);
-            found.error = Some(clean(&e.message));
+            discovered.unchecked = !is_damage(&e);
+            discovered.error = Some(clean(&e.message));
         }
     }
-    found
+    discovered
 }
 
 fn printable(text: &str) -> String {
@@ -281,13 +284,13 @@ impl Agent {
         _: &CallContext,
     ) -> Result<DiscoveredRepository> {
         let repository = &verb.repository;
-        let by_recovery = reference(
+        let with_recovery_key = reference(
             &repository.storage,
             &repository.project,
             &repository.cluster,
             &verb.recovery,
         );
-        let storage = self.config.storages.open(&by_recovery, false).await?;
+        let storage = self.config.storages.open(&with_recovery_key, false).await?;
         let added = match storage.keys() {
             Some(keys) => keys.add_keys(&repository.keys).await,
             None => Ok(()),
@@ -302,17 +305,17 @@ impl Agent {
             }
             result => result.map(|()| true)?,
         };
-        let mut found = list_repository(
+        let mut discovered = list_repository(
             self.config.storages.as_ref(),
-            if takes_keys { repository } else { &by_recovery },
+            if takes_keys { repository } else { &with_recovery_key },
             true,
             (self.config.clock)(),
         )
         .await;
-        found.takes_keys = takes_keys;
-        found.wal_parts =
+        discovered.takes_keys = takes_keys;
+        discovered.wal_parts =
             wal_archive::list_wal_parts(storage.as_ref(), &repository.cluster).await?;
-        Ok(found)
+        Ok(discovered)
     }
 
     pub(crate) async fn check_key(&self, verb: CheckKey, _: &CallContext) -> Result<Done> {
@@ -366,8 +369,11 @@ mod tests {
     fn what_mainstay_would_not_have_written_is_shown_with_the_reason() {
         let cluster = ClusterId::new();
         let good = snapshot(&cluster);
-        let found = backup(&good, Ok(described(&good.label)), &cluster, Time(0));
-        assert_eq!((found.error, found.data_bytes, found.description.as_str()), (None, 7, "ab"));
+        let discovered = backup(&good, Ok(described(&good.label)), &cluster, Time(0));
+        assert_eq!(
+            (discovered.error, discovered.data_bytes, discovered.description.as_str()),
+            (None, 7, "ab")
+        );
         let assert_refused = |change: &dyn Fn(&mut Snapshot, &mut BackupMetadata), part: &str| {
             let mut snapshot = snapshot(&cluster);
             let mut description = described(&snapshot.label);
@@ -402,10 +408,10 @@ mod tests {
         let cluster = ClusterId::new();
         for kind in ErrorKind::ALL {
             let failure = Error::new(kind, ErrorCode::StorageIo, "no");
-            let found = backup(&snapshot(&cluster), Err(failure), &cluster, Time(0));
+            let discovered = backup(&snapshot(&cluster), Err(failure), &cluster, Time(0));
             let is_damaged = [ErrorKind::Integrity, ErrorKind::NotFound].contains(&kind);
-            assert_eq!(found.unchecked, !is_damaged, "{kind:?}");
-            assert_eq!(found.error.as_deref(), Some("no"));
+            assert_eq!(discovered.unchecked, !is_damaged, "{kind:?}");
+            assert_eq!(discovered.error.as_deref(), Some("no"));
         }
     }
 }

@@ -20,8 +20,10 @@ pub(super) const SYNC_GRACE_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub(super) struct CaughtUp {
+    /// The replicas that were caught up at the last probe.
     current: BTreeSet<NodeId>,
-    last: BTreeMap<NodeId, u64>,
+    /// When each replica was last caught up.
+    last_caught_up: BTreeMap<NodeId, u64>,
 }
 
 impl CaughtUp {
@@ -32,16 +34,16 @@ impl CaughtUp {
         before: &EngineObservation,
         observation: &EngineObservation,
         candidates: &BTreeSet<NodeId>,
-        serves: bool,
+        is_serving: bool,
         now: u64,
     ) {
-        let wanted = before.position.as_ref().map(|position| position.bytes);
+        let previous_position = before.position.as_ref().map(|position| position.bytes);
         let is_caught_up = |node: &NodeId, flushed: Option<u64>| {
             let is_progressing = candidates.contains(node)
                 && before.replicas.get(node).is_none_or(|previous| flushed > *previous);
             flushed.is_none()
                 || is_progressing
-                || wanted.is_some_and(|wanted| flushed >= Some(wanted))
+                || previous_position.is_some_and(|position| flushed >= Some(position))
         };
         self.current = observation
             .replicas
@@ -50,27 +52,30 @@ impl CaughtUp {
             .map(|(node, _)| node.clone())
             .collect();
         // No replica can fall behind a primary that does not serve.
-        let counted = if serves { &self.current } else { candidates };
-        self.last.extend(counted.iter().map(|node| (node.clone(), now)));
+        let counted = if is_serving { &self.current } else { candidates };
+        self.last_caught_up.extend(counted.iter().map(|node| (node.clone(), now)));
     }
 
-    pub fn postpone(&mut self, by: u64) {
-        self.last.values_mut().for_each(|at| *at += by);
+    /// Extends the grace period of every replica.
+    pub fn postpone(&mut self, delay_ms: u64) {
+        self.last_caught_up.values_mut().for_each(|time| *time += delay_ms);
     }
 
-    pub fn within(&mut self, node: &NodeId, time: u64, now: u64) -> bool {
-        now < *self.last.entry(node.clone()).or_insert(now) + time
+    /// Whether `node` was caught up in the last `grace_ms`. The grace period of a node that was
+    /// never caught up begins now.
+    pub fn within(&mut self, node: &NodeId, grace_ms: u64, now: u64) -> bool {
+        now < *self.last_caught_up.entry(node.clone()).or_insert(now) + grace_ms
     }
 }
 
 impl FailoverMachine {
     /// The nodes on other hosts.
     pub(super) fn remote_nodes(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
-        let own = members.nodes.get(&self.me);
+        let this_node = members.nodes.get(&self.me);
         members
             .nodes
             .iter()
-            .filter(|(_, other)| own.is_some_and(|own| other.host != own.host))
+            .filter(|(_, other)| this_node.is_some_and(|this_node| other.host != this_node.host))
             .map(|(id, _)| id.clone())
             .collect()
     }
@@ -110,19 +115,19 @@ impl FailoverMachine {
         let remote_nodes = self.eligible_nodes(members);
         let is_remote = |node: &NodeId| remote_nodes.contains(node);
         let caught_up = &mut self.primary.caught_up;
-        let mut wanted: BTreeSet<NodeId> =
+        let mut desired: BTreeSet<NodeId> =
             caught_up.current.iter().filter(|node| is_remote(node)).cloned().collect();
-        let is_alone = wanted.is_empty()
+        let is_alone = desired.is_empty()
             && !key
                 .candidates
                 .difference(&members.leaving)
                 .any(|candidate| caught_up.within(candidate, SYNC_GRACE_MS, now));
         match key.replication {
-            ReplicationMode::Sync if is_alone => return wanted,
-            ReplicationMode::Strict if wanted.is_empty() => return key.candidates.clone(),
+            ReplicationMode::Sync if is_alone => return desired,
+            ReplicationMode::Strict if desired.is_empty() => return key.candidates.clone(),
             _ => {}
         }
-        wanted.extend(
+        desired.extend(
             key.candidates
                 .iter()
                 .filter(|candidate| {
@@ -130,7 +135,7 @@ impl FailoverMachine {
                 })
                 .cloned(),
         );
-        wanted
+        desired
     }
 
     /// Takes the next step towards the desired candidates: a change of `key`, or an engine action.
@@ -155,21 +160,23 @@ impl FailoverMachine {
         };
         let configured =
             self.primary.waits_for.clone().filter(|(configured, _)| *configured == waited_for);
-        if candidates.is_empty() && !key.candidates.is_empty()
-            || key.replication == ReplicationMode::Async && key.candidates != candidates
-        {
+        let loses_last_candidate = candidates.is_empty() && !key.candidates.is_empty();
+        let is_async_change =
+            key.replication == ReplicationMode::Async && key.candidates != candidates;
+        if loses_last_candidate || is_async_change {
             key.candidates = candidates;
             key.candidate_has_all_writes = false;
         } else if key.candidate_has_all_writes && !candidates.is_subset(&key.candidates) {
             key.candidates.extend(candidates);
-        } else if let Some((_, from)) = configured {
+        } else if let Some((_, sync_start)) = configured {
+            let has_earlier_writes = |candidate: &NodeId| {
+                self.observation
+                    .replicas
+                    .get(candidate)
+                    .is_some_and(|flushed| *flushed >= Some(sync_start))
+            };
             if key.replication != ReplicationMode::Async
-                && candidates.iter().any(|candidate| {
-                    self.observation
-                        .replicas
-                        .get(candidate)
-                        .is_some_and(|flushed| *flushed >= Some(from))
-                })
+                && candidates.iter().any(has_earlier_writes)
             {
                 key.candidates = candidates;
                 key.candidate_has_all_writes = true;

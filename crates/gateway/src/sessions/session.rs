@@ -102,7 +102,7 @@ impl Session {
                     }
                     self.policy = next;
                 }
-                found = connect_to_any(&self.cluster, &self.policy, self.side, client, deadline) => return found,
+                connected = connect_to_any(&self.cluster, &self.policy, self.side, client, deadline) => return connected,
             }
         }
     }
@@ -111,11 +111,11 @@ impl Session {
         &mut self,
         mut client: TcpStream,
         mut backend: Backend,
-        at: &SocketAddress,
+        target: &SocketAddress,
     ) {
-        let _open = self.cluster.opened(self.side);
+        let _open_count = self.cluster.opened(self.side);
         let _client_count = self.cluster.count_client(self.peer);
-        if self.transfer(&mut client, &mut backend, at).await.is_err() {
+        if self.transfer(&mut client, &mut backend, target).await.is_err() {
             reset(client);
             backend::cut(backend);
         }
@@ -127,19 +127,19 @@ impl Session {
         &mut self,
         client: &mut TcpStream,
         backend: &mut Backend,
-        at: &SocketAddress,
+        target: &SocketAddress,
     ) -> Result<(), SessionReset> {
-        let other_targets = self.cancel_targets(at);
-        match self.negotiate(client, backend, at).await? {
+        let other_targets = self.cancel_targets(target);
+        match self.negotiate(client, backend, target).await? {
             Channel::Direct(client) => self
                 .run_to_end(
-                    at,
+                    target,
                     copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES),
                 )
                 .await
                 .map(drop),
             Channel::Decrypted(mut client) => self
-                .run_to_end(at, Box::pin(forward_tls(&mut client, backend, other_targets)))
+                .run_to_end(target, Box::pin(forward_tls(&mut client, backend, other_targets)))
                 .await
                 .map(drop),
             Channel::Ended => Ok(()),
@@ -151,33 +151,35 @@ impl Session {
         &mut self,
         client: &'a mut TcpStream,
         backend: &mut Backend,
-        at: &SocketAddress,
+        target: &SocketAddress,
     ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
-        let found = Box::pin(opening::detect(
+        let detection = Box::pin(opening::detect(
             &certificates,
             self.policy.route.cancel_request_code,
             client,
             backend,
         ));
-        let Ok(opening) = self.run_to_end(at, found).await? else { return Ok(Channel::Ended) };
+        let Ok(opening) = self.run_to_end(target, detection).await? else {
+            return Ok(Channel::Ended);
+        };
         let (channel, has_tls) = match opening {
             SessionOpening::NoSession => return Ok(Channel::Direct(client)),
             SessionOpening::PlainText if self.policy.refuses_plain_text(self.side) => {
-                return Box::pin(self.refuse_plain_text(client, backend, at))
+                return Box::pin(self.refuse_plain_text(client, backend, target))
                     .await
                     .map(|()| Channel::Ended);
             }
             SessionOpening::PlainText => (Channel::Direct(client), false),
             SessionOpening::TlsWithNode => (Channel::Direct(client), true),
             SessionOpening::Tls(notes) => {
-                (Box::pin(self.handshake(client, &notes, at)).await?, true)
+                (Box::pin(self.handshake(client, &notes, target)).await?, true)
             }
         };
         if !matches!(channel, Channel::Ended) {
             self.tls = Some(has_tls);
             self.cluster.record(self.side, self.peer, self.tls, ConnectionOutcome::Accepted);
-            self.register(backend, at);
+            self.register(backend, target);
         }
         Ok(channel)
     }
@@ -186,45 +188,45 @@ impl Session {
         &mut self,
         client: &'a mut TcpStream,
         notes: &TlsNotes,
-        at: &SocketAddress,
+        target: &SocketAddress,
     ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
-        let (reason, ended) =
-            match self.run_to_end(at, tls::accept(client, &certificates, notes)).await? {
+        let (reason, outcome) =
+            match self.run_to_end(target, tls::accept(client, &certificates, notes)).await? {
                 Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
                 Err(HandshakeFailure::Closed(reason)) => (reason, Ok(Channel::Ended)),
                 Err(HandshakeFailure::Silent(reason)) => (reason, Err(SessionReset)),
             };
         self.cluster.count_failed_handshake(self.side, self.peer, &reason);
-        ended
+        outcome
     }
 
     async fn refuse_plain_text(
         &mut self,
         client: &mut TcpStream,
         backend: &mut Backend,
-        at: &SocketAddress,
+        target: &SocketAddress,
     ) -> Result<(), SessionReset> {
         self.cluster.record(self.side, self.peer, Some(false), ConnectionOutcome::TlsRequired);
         let message = self.policy.plain_text_refusal(self.side).to_vec();
-        let refused = async {
+        let send_refusal = async {
             // Free the node's connection, because the client may be slow.
             let _ = backend.shutdown().await;
             refusal::send_in_plain_text(client, &message).await;
         };
-        self.run_to_end(at, refused).await
+        self.run_to_end(target, send_refusal).await
     }
 
     /// Lists an accepted session among the cluster's open connections, in place of its entry for an
     /// earlier node.
-    pub(super) fn register(&mut self, backend: &Backend, at: &SocketAddress) {
+    pub(super) fn register(&mut self, backend: &Backend, target: &SocketAddress) {
         let Some(link) = self.tls.and_then(|_| backend.link()) else { return };
         let client = (self.side != Side::FromPooler).then_some(self.peer);
         let open = OpenConnection {
             client,
             tls: client.and(self.tls),
             endpoint: self.side.kind(),
-            node: at.clone(),
+            node: target.clone(),
             link,
         };
         self.registration = Some(self.cluster.connections.register(open));
@@ -234,51 +236,51 @@ impl Session {
         self.tls == Some(false) && policy.refuses_plain_text(self.side)
     }
 
-    /// Runs `work` while the session to `at` stays allowed. Returns `None` if the route changed
+    /// Runs `work` while the session to `target` stays allowed. Returns `None` if the route changed
     /// first and still admits the session.
     pub(super) async fn run_guarded<T>(
         &mut self,
-        at: &SocketAddress,
+        target: &SocketAddress,
         work: impl Future<Output = T>,
     ) -> Result<Option<T>, SessionReset> {
         tokio::select! {
             biased;
             changed = self.changes.changed() => {
                 let next = self.changes.borrow_and_update().clone();
-                if changed.is_err() || !next.keeps(self.side, self.peer, at) || self.lacks_tls_for(&next) {
+                if changed.is_err() || !next.keeps(self.side, self.peer, target) || self.lacks_tls_for(&next) {
                     return Err(SessionReset);
                 }
                 self.policy = next;
                 Ok(None)
             }
-            () = backend::fenced(&self.cluster.network, at) => Err(SessionReset),
-            done = work => Ok(Some(done)),
+            () = backend::fenced(&self.cluster.network, target) => Err(SessionReset),
+            output = work => Ok(Some(output)),
         }
     }
 
     /// Runs `work` to its end, across changes of the route that still admit the session.
     pub(super) async fn run_to_end<T>(
         &mut self,
-        at: &SocketAddress,
+        target: &SocketAddress,
         work: impl Future<Output = T>,
     ) -> Result<T, SessionReset> {
         tokio::pin!(work);
         loop {
-            if let Some(done) = self.run_guarded(at, &mut work).await? {
-                return Ok(done);
+            if let Some(output) = self.run_guarded(target, &mut work).await? {
+                return Ok(output);
             }
         }
     }
 
     /// Returns the other targets of a cancel request that comes inside TLS, where it cannot be
     /// peeked at.
-    fn cancel_targets(&self, at: &SocketAddress) -> CancelTargets {
+    fn cancel_targets(&self, target: &SocketAddress) -> CancelTargets {
         let (Some(code), RouteTarget::To(targets)) =
             (self.policy.route.cancel_request_code, self.policy.target(self.side))
         else {
             return None;
         };
-        let others: Vec<_> = targets.iter().filter(|target| *target != at).cloned().collect();
+        let others: Vec<_> = targets.iter().filter(|other| *other != target).cloned().collect();
         (!others.is_empty()).then(|| (code, others, self.cluster.network.clone()))
     }
 }
@@ -303,16 +305,16 @@ async fn connect_to_any(
         return broadcast(&cluster.network, targets, &message).await;
     }
     let first_index = cluster.next_target_index(side);
-    let mut limit = CONNECT_TIMEOUT;
+    let mut connect_timeout = CONNECT_TIMEOUT;
     let mut delay = SHORT_DELAY;
     loop {
         let mut ordered: Vec<_> = (0..targets.len())
             .map(|n| &targets[first_index.wrapping_add(n) % targets.len()])
             .collect();
-        ordered.sort_by_cached_key(|at| cluster.network.meters.is_unresponsive(at));
-        for at in ordered {
-            if let Some(backend) = connect(&cluster.network, at, limit).await {
-                return Some((backend, at.clone()));
+        ordered.sort_by_cached_key(|target| cluster.network.meters.is_unresponsive(target));
+        for target in ordered {
+            if let Some(backend) = connect(&cluster.network, target, connect_timeout).await {
+                return Some((backend, target.clone()));
             }
         }
         if side.leads_to_primary() {
@@ -324,7 +326,7 @@ async fn connect_to_any(
         if !is_connected || remaining.is_zero() {
             return None;
         }
-        limit = CONNECT_TIMEOUT.min(remaining);
+        connect_timeout = CONNECT_TIMEOUT.min(remaining);
         delay = MAX_RETRY_DELAY.min(delay * 2);
     }
 }
@@ -332,14 +334,14 @@ async fn connect_to_any(
 /// Waits until `until`, and returns whether the client is still connected. A client that wrote and
 /// then closed its half may still want the answer, so only a reset counts as leaving then.
 async fn stays_connected_until(client: Option<&TcpStream>, until: Instant) -> bool {
-    let leaves = async {
+    let client_left = async {
         let Some(client) = client else { return std::future::pending().await };
         if let Ok(1..) = client.peek(&mut [0]).await {
             let _ = client.ready(Interest::ERROR).await;
         }
     };
     tokio::select! {
-        () = leaves => false,
+        () = client_left => false,
         () = sleep_until(until) => true,
     }
 }

@@ -19,12 +19,12 @@ pub struct ChunkFinder<'a> {
     /// How many of the last chunks were in adjacent rows. As many rows are read ahead.
     run_length: u32,
     /// The rows from `next_row` on that were read ahead.
-    ahead: std::vec::IntoIter<Row>,
+    read_ahead: std::vec::IntoIter<Row>,
 }
 
 impl<'a> ChunkFinder<'a> {
     pub fn new(index: &'a Index) -> ChunkFinder<'a> {
-        ChunkFinder { index, next_row: 0, run_length: 0, ahead: vec![].into_iter() }
+        ChunkFinder { index, next_row: 0, run_length: 0, read_ahead: vec![].into_iter() }
     }
 
     /// Finds a copy of the chunk in a sound pack.
@@ -36,17 +36,17 @@ impl<'a> ChunkFinder<'a> {
                 && row.blob.kind == BlobType::Data
                 && pack_of(row).health == PackHealth::Sound
         };
-        if self.ahead.as_slice().is_empty() {
+        if self.read_ahead.as_slice().is_empty() {
             let end = index.table.len().min(self.next_row + self.run_length);
-            self.ahead = index.table.rows(self.next_row..end)?.into_iter();
+            self.read_ahead = index.table.rows(self.next_row..end)?.into_iter();
         }
-        let mut found = self.ahead.next().filter(is_wanted);
-        if found.is_none() {
+        let mut matching_row = self.read_ahead.next().filter(is_wanted);
+        if matching_row.is_none() {
             self.run_length = 0;
-            self.ahead = vec![].into_iter();
-            found = index.table.find(BlobType::Data, id)?.into_iter().find(is_wanted);
+            self.read_ahead = vec![].into_iter();
+            matching_row = index.table.find(BlobType::Data, id)?.into_iter().find(is_wanted);
         }
-        let Some(row) = found else { return Ok(None) };
+        let Some(row) = matching_row else { return Ok(None) };
         self.next_row = row.number + 1;
         self.run_length = MAX_READ_AHEAD.min(self.run_length + 1);
         Ok(Some((&index.packs[row.pack as usize], row.blob)))

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
 use std::collections::{HashMap, HashSet};
 
-const RECENTLY: SignedDuration = SignedDuration::from_hours(1);
+const RECENT_READ_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Default)]
 pub struct Damage {
@@ -33,6 +33,7 @@ impl Damage {
         is_new
     }
 
+    /// Records files that are damaged or missing. One that was not recorded before is new damage.
     pub fn record_seen(&mut self, files: impl Iterator<Item = Id>) {
         files.for_each(|file| self.is_new |= self.seen.insert(file));
     }
@@ -63,9 +64,9 @@ impl Damage {
 
     /// Whether the pack was read so recently that verifying another snapshot can skip it.
     pub fn was_read_recently(&self, pack: &Id, now: Timestamp) -> bool {
-        self.read_at
-            .get(pack)
-            .is_some_and(|at| (SignedDuration::ZERO..RECENTLY).contains(&now.duration_since(*at)))
+        self.read_at.get(pack).is_some_and(|read_at| {
+            (SignedDuration::ZERO..RECENT_READ_WINDOW).contains(&now.duration_since(*read_at))
+        })
     }
 
     /// Forgets the packs that were deleted, to free memory.

@@ -41,18 +41,18 @@ impl NeededBlobs {
             has_lost: false,
             uncertainty: records.damaged.first().map(|(_, e)| e.clone()),
         };
-        let mut pending: Vec<TreeId> = records.sound.iter().map(|found| found.file.tree).collect();
-        let mut seen = HashSet::new();
-        while let Some(id) = pending.pop() {
+        let mut pending_trees: Vec<TreeId> =
+            records.sound.iter().map(|record| record.file.tree).collect();
+        let mut visited_trees = HashSet::new();
+        while let Some(id) = pending_trees.pop() {
             tally.ensure_running()?;
-            if seen.insert(id) {
-                needed.add_tree(blobs, &id, &mut pending, progress)?;
+            if visited_trees.insert(id) {
+                needed.add_tree(blobs, &id, &mut pending_trees, progress)?;
             }
         }
         if needed.uncertainty.is_some() {
-            for number in
-                index.packs.iter().filter(|pack| !pack.is_marked).flat_map(|pack| pack.rows.clone())
-            {
+            let unmarked_packs = index.packs.iter().filter(|pack| !pack.is_marked);
+            for number in unmarked_packs.flat_map(|pack| pack.rows.clone()) {
                 let blob = index.table.row(number)?.blob;
                 needed.add(blobs, blob.kind, &blob.id)?;
             }
@@ -61,10 +61,12 @@ impl NeededBlobs {
         Ok(needed)
     }
 
+    /// Whether the copy in this row of the index is needed.
     pub fn has(&self, row: u32) -> bool {
         self.rows[row as usize / 64] & 1 << (row % 64) != 0
     }
 
+    /// Flips the row's bit to `is_needed`. The caller knows that it has the other value now.
     fn toggle(&mut self, row: &Row, is_needed: bool) {
         let bytes = &mut self.bytes[row.pack as usize];
         let length = u64::from(row.blob.length);
@@ -76,7 +78,7 @@ impl NeededBlobs {
         &mut self,
         blobs: &Blobs,
         id: &TreeId,
-        pending: &mut Vec<TreeId>,
+        pending_trees: &mut Vec<TreeId>,
         progress: &Progress,
     ) -> Result<()> {
         self.add(blobs, BlobType::Tree, &blob_id(id))?;
@@ -89,7 +91,7 @@ impl NeededBlobs {
         };
         for (node, mut content) in tree.nodes() {
             content.try_for_each(|chunk| self.add(blobs, BlobType::Data, &chunk?))?;
-            pending.extend(node.subtree.filter(|_| node.is_dir()));
+            pending_trees.extend(node.subtree.filter(|_| node.is_dir()));
             progress.add(node.meta.size);
         }
         Ok(())
@@ -127,10 +129,10 @@ impl NeededBlobs {
             let blob = index.table.row(number)?.blob;
             let mut copies = present_copies(blobs, blob.kind, &blob.id)?;
             copies.sort_by_key(|row| (ranks[row.pack as usize], row.number));
-            if let Some(good) = first_good(blobs, &copies)? {
+            if let Some(good_row) = first_good_copy(blobs, &copies)? {
                 copies
                     .iter()
-                    .filter(|row| row.number != good)
+                    .filter(|row| row.number != good_row)
                     .for_each(|row| self.toggle(row, false));
             }
             progress.add(blob.size());
@@ -145,7 +147,8 @@ fn present_copies(blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<Vec<Row>
     Ok(copies)
 }
 
-fn first_good(blobs: &Blobs, copies: &[Row]) -> Result<Option<u32>> {
+/// Returns the row number of the first copy that can be read and matches its hash.
+fn first_good_copy(blobs: &Blobs, copies: &[Row]) -> Result<Option<u32>> {
     for row in copies {
         match blobs.read_plain(&blobs.index.packs[row.pack as usize].id, &row.blob) {
             Ok(_) => return Ok(Some(row.number)),

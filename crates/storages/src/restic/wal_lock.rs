@@ -23,11 +23,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub struct WalLock {
     /// The lock is released after this time without an upload.
     idle_timeout: Duration,
-    state: Mutex<State<Lock>>,
+    state: Mutex<LockState<Lock>>,
 }
 
-struct State<L> {
-    held: Option<HeldLock<L>>,
+struct LockState<L> {
+    held_lock: Option<HeldLock<L>>,
     paused_until: Option<Instant>,
 }
 
@@ -37,41 +37,41 @@ struct HeldLock<L> {
     used_at: Instant,
 }
 
-impl<L> Default for State<L> {
+impl<L> Default for LockState<L> {
     fn default() -> Self {
-        State { held: None, paused_until: None }
+        LockState { held_lock: None, paused_until: None }
     }
 }
 
-impl<L> State<L> {
+impl<L> LockState<L> {
     fn reuse(&mut self, now: Instant) -> Option<Arc<L>> {
-        let held = self.held.as_mut()?;
-        held.used_at = now;
-        Some(held.lock.clone())
+        let held_lock = self.held_lock.as_mut()?;
+        held_lock.used_at = now;
+        Some(held_lock.lock.clone())
     }
 
     /// Holds `lock` for later uploads. Returns `false` during a pause, or if another lock is held.
     fn hold(&mut self, lock: &Arc<L>, now: Instant) -> bool {
-        if self.held.is_some() || self.paused_until.is_some_and(|end| now < end) {
+        if self.held_lock.is_some() || self.paused_until.is_some_and(|end| now < end) {
             return false;
         }
-        self.held = Some(HeldLock { lock: lock.clone(), taken_at: now, used_at: now });
+        self.held_lock = Some(HeldLock { lock: lock.clone(), taken_at: now, used_at: now });
         true
     }
 
     /// Gives up the lock if it was idle or held for too long, and returns it. An upload that is
     /// using it still holds it until that upload ends.
     fn expire(&mut self, idle_timeout: Duration, now: Instant) -> Option<HeldLock<L>> {
-        let held = self.held.as_mut()?;
-        if Arc::strong_count(&held.lock) > 1 {
-            held.used_at = now;
+        let held_lock = self.held_lock.as_mut()?;
+        if Arc::strong_count(&held_lock.lock) > 1 {
+            held_lock.used_at = now;
         }
-        if now.duration_since(held.taken_at) >= MAX_HOLD {
+        if now.duration_since(held_lock.taken_at) >= MAX_HOLD {
             self.paused_until = Some(now + PAUSE);
-        } else if now.duration_since(held.used_at) < idle_timeout {
+        } else if now.duration_since(held_lock.used_at) < idle_timeout {
             return None;
         }
-        self.held.take()
+        self.held_lock.take()
     }
 }
 
@@ -86,8 +86,8 @@ impl WalLock {
         repo: &Repo,
         take: impl FnOnce() -> Result<Lock>,
     ) -> Result<Arc<Lock>> {
-        let held = self.state.lock().reuse(Instant::now());
-        if let Some(lock) = held.filter(|lock| !lock.has_lapsed()) {
+        let held_lock = self.state.lock().reuse(Instant::now());
+        if let Some(lock) = held_lock.filter(|lock| !lock.has_lapsed()) {
             return Ok(lock);
         }
         self.release();
@@ -107,8 +107,8 @@ impl WalLock {
 
     /// Releases the held lock. Blocks while its file is deleted.
     pub fn release(&self) {
-        let held = self.state.lock().held.take();
-        drop(held);
+        let held_lock = self.state.lock().held_lock.take();
+        drop(held_lock);
     }
 
     /// Expires the held lock when it is due. Returns once `lock` was dropped.
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn steady_uploads_take_few_locks_and_leave_pauses() {
         let start = Instant::now();
-        let mut state = State::default();
+        let mut state = LockState::default();
         let mut taken = 0;
         let mut pauses = 0;
         let mut seconds_free = 0;
@@ -142,7 +142,7 @@ mod tests {
                 state.hold(&Arc::new(()), now);
             }
             state.expire(IDLE, now);
-            seconds_free = if state.held.is_none() { seconds_free + 1 } else { 0 };
+            seconds_free = if state.held_lock.is_none() { seconds_free + 1 } else { 0 };
             pauses += usize::from(seconds_free == 61);
         }
         assert!(taken <= 40, "{taken}");
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn the_time_of_a_slow_upload_is_not_idle() {
         let start = Instant::now();
-        let mut state = State::default();
+        let mut state = LockState::default();
         let lock = Arc::new(());
         assert!(state.hold(&lock, start));
         assert!(state.expire(IDLE, start + 2 * IDLE).is_none());

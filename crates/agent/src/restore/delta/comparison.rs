@@ -27,6 +27,7 @@ pub(super) struct ComparedFile {
     /// The hash of the list of chunks that the file was compared with. A replica is restored from a
     /// newer backup, in which the file may have another list.
     pub list_hash: [u8; 32],
+    /// The byte ranges in which the file differs from the backup.
     pub differing: Vec<Range<u64>>,
     /// Whether the engine has checked the file with the differing chunks replaced.
     pub is_checked: bool,
@@ -47,7 +48,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    fn forget_changed(&mut self) {
+    fn drop_changed_files(&mut self) {
         self.files.retain(|_, file| Stamp::read(&file.path) == Some(file.stamp));
         if self.clock.was_set() {
             tracing::warn!("the clock was set during a restore, so all files are compared again");
@@ -85,20 +86,20 @@ impl Comparisons {
         plan: &NodePlan,
         is_replica: bool,
     ) -> Result<Option<Comparison>> {
-        let found = self.0.lock().remove(&plan.id);
-        let found =
-            found.filter(|found| found.version == plan.version && found.is_replica == is_replica);
-        let Some(mut comparison) = found else { return Ok(None) };
+        let stored = self.0.lock().remove(&plan.id);
+        let usable = stored
+            .filter(|stored| stored.version == plan.version && stored.is_replica == is_replica);
+        let Some(mut comparison) = usable else { return Ok(None) };
         blocking(move || {
-            comparison.forget_changed();
+            comparison.drop_changed_files();
             Ok(Some(comparison))
         })
         .await
     }
 
     pub fn discard(&self, node: &NodeId) {
-        let found = self.0.lock().remove(node);
-        if let Some(comparison) = found {
+        let removed = self.0.lock().remove(node);
+        if let Some(comparison) = removed {
             // The disk takes a while to free a large file.
             tokio::task::spawn_blocking(move || drop(comparison));
         }

@@ -67,6 +67,7 @@ impl Directory {
         self
     }
 
+    /// Returns the deleted objects, each with the time of its deletion.
     fn deleted(&self) -> impl Iterator<Item = (&ObjectHistory, Timestamp)> {
         self.objects
             .iter()
@@ -80,19 +81,20 @@ impl Directory {
 
     /// Reports when the last burst of deletions began, if no object is left.
     fn find_emptying(&self) -> Option<Finding> {
-        let written = self
+        let last_write = self
             .objects
             .iter()
             .filter_map(|history| history.original(Timestamp::MAX))
             .map(|version| version.at)
             .max()?;
         let mut times: Vec<Timestamp> =
-            self.deleted().map(|(_, at)| at).filter(|at| *at >= written).collect();
+            self.deleted().map(|(_, at)| at).filter(|at| *at >= last_write).collect();
         times.sort_by_key(|at| Reverse(*at));
-        let began = times
-            .into_iter()
-            .reduce(|began, at| if began.duration_since(at) <= BURST_GAP { at } else { began })?;
-        (!self.has_objects()).then(|| (format!("all {}s were deleted", self.noun), began))
+        // Go back from the latest deletion for as long as the gaps are short.
+        let burst_start = times.into_iter().reduce(|start, earlier| {
+            if start.duration_since(earlier) <= BURST_GAP { earlier } else { start }
+        })?;
+        (!self.has_objects()).then(|| (format!("all {}s were deleted", self.noun), burst_start))
     }
 
     fn changed_after(&self, time: Timestamp) -> bool {
@@ -109,21 +111,18 @@ impl S3 {
     /// Lists the storage's repositories, including deleted ones.
     pub fn all_repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let S3 { client, prefix, .. } = S3::new(client, "");
-        let mut found = Vec::new();
-        for project in client
-            .wait(client.all_directories(&prefix))?
-            .iter()
-            .filter_map(|name| ProjectId::parse(name))
-        {
+        let mut repositories = Vec::new();
+        let top_level = client.wait(client.all_directories(&prefix))?;
+        for project in top_level.iter().filter_map(|name| ProjectId::parse(name)) {
             let names = client.wait(client.all_directories(&format!("{prefix}{project}/")))?;
-            found.extend(
+            repositories.extend(
                 names
                     .iter()
                     .filter_map(|name| parse_directory(name))
                     .map(|(cluster, edition)| (project.clone(), cluster, edition)),
             );
         }
-        Ok(found)
+        Ok(repositories)
     }
 
     /// Searches the `expected` repositories of this edition, or all repositories. Returns `None` if
@@ -152,11 +151,11 @@ impl S3 {
                 .collect(),
         };
         let searches = stream::iter(repositories).map(|(repository, expected)| async move {
-            let found = S3::for_repository(client.clone(), &repository)
+            let findings = S3::for_repository(client.clone(), &repository)
                 .find_in_repository(expected)
                 .await?;
             Ok::<Vec<_>, Error>(
-                found
+                findings
                     .into_iter()
                     .map(|(description, at)| ForeignDeletion {
                         cluster: repository.1.clone(),
@@ -190,16 +189,17 @@ impl S3 {
             histories.iter().find(|history| history.key.strip_prefix(&self.prefix) == Some(name))
         };
         let Some(mut history) = find_by_name("config").cloned() else { return Ok(None) };
-        let removed = find_by_name(TOMBSTONE).map(|tombstone| tombstone.versions[0].at);
-        let previous_removed_at = removed.filter(|removed| {
+        let removed_at = find_by_name(TOMBSTONE).map(|tombstone| tombstone.versions[0].at);
+        // A config that was written after the tombstone belongs to a new repository.
+        let previous_removed_at = removed_at.filter(|removed_at| {
             history
                 .versions
                 .iter()
-                .any(|version| version.content.is_some() && version.at > *removed)
+                .any(|version| version.content.is_some() && version.at > *removed_at)
         });
         history.versions.retain(|version| Some(version.at) > previous_removed_at);
         let is_removed =
-            removed.is_some() && previous_removed_at.is_none() && history.current().is_none();
+            removed_at.is_some() && previous_removed_at.is_none() && history.current().is_none();
         Ok(Some(ConfigHistory { history, is_removed, previous_removed_at }))
     }
 
@@ -227,6 +227,8 @@ impl S3 {
         }
     }
 
+    /// Finds the foreign changes in this repository. `expected` is what the catalogue lists in it,
+    /// and is `None` after a disaster, when there is no catalogue.
     async fn find_in_repository(
         &self,
         expected: Option<&ExpectedRepository>,
@@ -315,16 +317,11 @@ impl S3 {
     }
 
     pub(super) async fn read_version(&self, key: &str, version: &str) -> Result<Bytes> {
-        let reply = self
-            .client
-            .send(
-                &BucketRequest {
-                    max_response_bytes: MAX_OBJECT_BYTES as usize,
-                    ..BucketRequest::new(Method::GET, key)
-                }
-                .query("versionId", version),
-            )
-            .await?;
+        let request = BucketRequest {
+            max_response_bytes: MAX_OBJECT_BYTES as usize,
+            ..BucketRequest::new(Method::GET, key)
+        };
+        let reply = self.client.send(&request.query("versionId", version)).await?;
         if reply.is_success() {
             Ok(reply.body)
         } else {
@@ -357,15 +354,18 @@ impl S3 {
             .collect();
         changed.sort_by_key(|(at, ..)| *at);
         for (at, current, key) in changed.into_iter().take(SAMPLE_SIZE) {
-            if current.size() > MAX_OBJECT_BYTES
-                || !key.ends_with(&hex::encode(Sha256::digest(
-                    self.read_version(key, &current.id).await?,
-                )))
+            if current.size() > MAX_OBJECT_BYTES || !self.matches_its_name(key, &current.id).await?
             {
                 return Ok(Some((format!("{}s were overwritten", directory.noun), at)));
             }
         }
         Ok(None)
+    }
+
+    /// Whether the object's name is the hash of this version's content, as it is in a repository.
+    async fn matches_its_name(&self, key: &str, version: &str) -> Result<bool> {
+        let content = self.read_version(key, version).await?;
+        Ok(key.ends_with(&hex::encode(Sha256::digest(content))))
     }
 
     async fn find_deleted_snapshots(
@@ -415,12 +415,14 @@ impl S3 {
                     .client
                     .send(&BucketRequest::new(Method::HEAD, key).query("versionId", &version.id))
                     .await?;
-                let until: Option<Timestamp> = reply
+                let locked_until: Option<Timestamp> = reply
                     .header("x-amz-object-lock-retain-until-date")
                     .and_then(|text| text.parse().ok());
                 Ok::<_, Error>(
-                    until
-                        .filter(|until| until.duration_since(at.max(default_lock_end)) > minute)
+                    locked_until
+                        .filter(|locked_until| {
+                            locked_until.duration_since(at.max(default_lock_end)) > minute
+                        })
                         .map(|_| at),
                 )
             });

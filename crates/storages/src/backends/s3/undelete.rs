@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The order of restoring. The config is last, as in a new repository. Snapshots are first: a prune
 /// refuses to run while they lack data, but would delete data that has no snapshots.
-const ORDER: [&str; 5] = ["snapshots/", "index/", "data/", "keys/", "config"];
+const RESTORE_ORDER: [&str; 5] = ["snapshots/", "index/", "data/", "keys/", "config"];
 const CONCURRENCY: usize = 8;
 /// Packs that were deleted up to this long before the target time are restored too. Packs deleted
 /// earlier were pruned.
@@ -41,17 +41,17 @@ impl S3 {
         if self.was_recreated(config, old_config).await? {
             return Ok(None);
         }
-        let deletes_markers = AtomicBool::new(true);
+        let can_delete_markers = AtomicBool::new(true);
         let mut count = 0;
-        for directory in ORDER {
+        for directory in RESTORE_ORDER {
             let lost = self.find_lost(directory, time, progress).await?;
             let restore =
-                |(history, wanted)| self.restore(history, wanted, &deletes_markers, progress);
-            stream::iter(lost.iter().map(|(history, wanted)| Ok((history, wanted))))
+                |(history, target)| self.restore(history, target, &can_delete_markers, progress);
+            stream::iter(lost.iter().map(|(history, target)| Ok((history, target))))
                 .try_for_each_concurrent(CONCURRENCY, restore)
                 .await?;
             if !lost.is_empty() {
-                self.confirm(directory, time, progress).await?;
+                self.confirm_restored(directory, time, progress).await?;
             }
             count += lost.len() as u64;
         }
@@ -61,14 +61,17 @@ impl S3 {
     /// Whether the config was deleted after `old_config` and replaced by another one, with new key
     /// files.
     async fn was_recreated(&self, config: &ObjectHistory, old_config: &Version) -> Result<bool> {
-        let deleted = config
+        let delete_marker = config
             .versions
             .iter()
             .find(|version| version.content.is_none() && version.at > old_config.at);
-        let Some((current, deleted)) = config.current().zip(deleted) else { return Ok(false) };
+        let Some((current, delete_marker)) = config.current().zip(delete_marker) else {
+            return Ok(false);
+        };
         let mut has_new_key = false;
         let is_new = |key: &ObjectHistory| {
-            key.current().is_some() && key.versions.iter().all(|version| version.at >= deleted.at)
+            key.current().is_some()
+                && key.versions.iter().all(|version| version.at >= delete_marker.at)
         };
         self.client
             .histories(&format!("{}keys/", self.prefix), usize::MAX, |key| {
@@ -91,19 +94,17 @@ impl S3 {
         let prefix = format!("{}{directory}", self.prefix);
         let packs_since = time.checked_sub(PACK_MARGIN).unwrap_or(time);
         let mut lost = Vec::new();
-        let mut seen = 0u64;
+        let mut compared_count = 0u64;
         let compare = |history: ObjectHistory| {
-            seen += 1;
-            progress.start_phase(&format!("{seen} objects compared in {prefix}"));
-            let wanted = history
+            compared_count += 1;
+            progress.start_phase(&format!("{compared_count} objects compared in {prefix}"));
+            let target = history
                 .as_of(time, packs_since)
-                .filter(|wanted| wanted.content != history.versions[0].content)
+                .filter(|target| target.content != history.versions[0].content)
                 .cloned();
-            lost.extend(
-                wanted
-                    .filter(|_| directory.ends_with('/') || history.key == prefix)
-                    .map(|wanted| (history, wanted)),
-            );
+            // The prefix `config` also lists other objects, such as the tombstone.
+            let is_in_scope = directory.ends_with('/') || history.key == prefix;
+            lost.extend(target.filter(|_| is_in_scope).map(|target| (history, target)));
         };
         self.client.histories(&prefix, usize::MAX, compare).await?;
         Ok(lost)
@@ -111,11 +112,16 @@ impl S3 {
 
     /// Checks that all objects in `directory` were restored. A copy may have another ETag, so only
     /// sizes are compared.
-    async fn confirm(&self, directory: &str, time: Timestamp, progress: &Progress) -> Result<()> {
+    async fn confirm_restored(
+        &self,
+        directory: &str,
+        time: Timestamp,
+        progress: &Progress,
+    ) -> Result<()> {
         let lost = self.find_lost(directory, time, progress).await?;
         let unrestored = lost
             .iter()
-            .find(|(history, wanted)| history.current().map(Version::size) != Some(wanted.size()));
+            .find(|(history, target)| history.current().map(Version::size) != Some(target.size()));
         let Some((history, _)) = unrestored else { return Ok(()) };
         let advice = "did not come back; if somebody is still deleting objects, disable that access key and try again";
         Err(Error::failed(
@@ -124,14 +130,14 @@ impl S3 {
         ))
     }
 
-    /// Makes `wanted` the current version. Deleting the delete markers is tried first, as that
+    /// Makes `target` the current version. Deleting the delete markers is tried first, as that
     /// keeps the object's lock and takes no space. Otherwise the version is copied, which needs
     /// fewer permissions.
     async fn restore(
         &self,
         history: &ObjectHistory,
-        wanted: &Version,
-        deletes_markers: &AtomicBool,
+        target: &Version,
+        can_delete_markers: &AtomicBool,
         progress: &Progress,
     ) -> Result<()> {
         if progress.is_cancelled() {
@@ -146,17 +152,15 @@ impl S3 {
         let mut is_restored = history
             .versions
             .get(markers.len())
-            .is_some_and(|previous| previous.content == wanted.content);
+            .is_some_and(|previous| previous.content == target.content);
         for marker in markers {
-            is_restored &= deletes_markers.load(Ordering::Relaxed);
-            if is_restored
-                && !self
-                    .client
-                    .send(&BucketRequest::new(Method::DELETE, key).query("versionId", &marker.id))
-                    .await?
-                    .is_success()
-            {
-                deletes_markers.store(false, Ordering::Relaxed);
+            is_restored &= can_delete_markers.load(Ordering::Relaxed);
+            if !is_restored {
+                break;
+            }
+            let delete = BucketRequest::new(Method::DELETE, key).query("versionId", &marker.id);
+            if !self.client.send(&delete).await?.is_success() {
+                can_delete_markers.store(false, Ordering::Relaxed);
                 is_restored = false;
             }
         }
@@ -165,7 +169,7 @@ impl S3 {
                 "/{}/{}?versionId={}",
                 self.client.location.bucket,
                 encoded(key, true),
-                encoded(&wanted.id, false)
+                encoded(&target.id, false)
             );
             let request = BucketRequest::new(Method::PUT, key)
                 .header(COPY_SOURCE, source)
@@ -175,7 +179,7 @@ impl S3 {
                 return Err(self.client.version_error("copying an old version of", key, &reply));
             }
         }
-        progress.add(wanted.size());
+        progress.add(target.size());
         Ok(())
     }
 }
