@@ -21,6 +21,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<ScrubReport> {
         let storage = match self.open_repository(&verb.repository).await {
+            // If the repository is too damaged to open, so are all its snapshots.
             Err(e) if e.kind == ErrorKind::Integrity => {
                 let damaged = verb
                     .snapshots
@@ -34,9 +35,10 @@ impl Agent {
         let mut report = storage.scrub(&verb.snapshots, verb.depth, &context.progress).await?;
         // Only this process may still have the master key, so damaged key files are replaced at
         // once.
-        if let Some(keys) = storage
-            .keys()
-            .filter(|_| verb.depth == ScrubDepth::Data && !report.damaged_files.is_empty())
+        let may_have_damaged_keys =
+            verb.depth == ScrubDepth::Data && !report.damaged_files.is_empty();
+        if may_have_damaged_keys
+            && let Some(keys) = storage.keys()
             && let Err(e) = keys.add_keys(&verb.repository.keys).await
         {
             tracing::warn!(
@@ -55,13 +57,9 @@ impl Agent {
     ) -> Result<Done> {
         self.open_repository(&verb.repository).await?;
         // Opening the repository for writing replaces a damaged config.
-        self.config
-            .storages
-            .open(&verb.repository, true)
-            .await?
-            .repair(&context.progress)
-            .await
-            .map(|()| Done {})
+        let storage = self.config.storages.open(&verb.repository, true).await?;
+        storage.repair(&context.progress).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn prune_repository(
@@ -69,11 +67,9 @@ impl Agent {
         verb: PruneRepository,
         _: &CallContext,
     ) -> Result<Done> {
-        if let Some(storage) = self
-            .open_repository(&verb.repository)
-            .await
-            .optional()?
-            .filter(|storage| storage.is_prune_due())
+        let storage = self.open_repository(&verb.repository).await.optional()?;
+        if let Some(storage) = storage
+            && storage.is_prune_due()
         {
             storage.prune().await?;
         }
@@ -96,11 +92,11 @@ impl Agent {
         let from = self.open_repository(&verb.from).await?;
         let to = with_storage_timeout(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true))
             .await?;
-        let (label, facts) = from.metadata(&verb.snapshot).await?;
+        let (label, metadata) = from.metadata(&verb.snapshot).await?;
         let label = SnapshotLabel { backup: verb.part, ..label };
         with_stall_timeout(
             &context.progress,
-            snapshot_copy::copy_as(&from, &verb.snapshot, &to, &label, facts, &context.progress),
+            snapshot_copy::copy_as(&from, &verb.snapshot, &to, &label, metadata, &context.progress),
         )
         .await
     }

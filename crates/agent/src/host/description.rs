@@ -34,8 +34,8 @@ const ENGINE_CACHE_MAX_AGE: Duration = Duration::from_secs(30);
 
 impl Agent {
     pub(crate) fn engine(&self, name: &str) -> Result<&Arc<dyn Engine>> {
-        let found = self.config.engines.iter().find(|e| e.info().name == name);
-        found.ok_or_else(|| Error::not_found("engine", name))
+        let engine = self.config.engines.iter().find(|engine| engine.info().name == name);
+        engine.ok_or_else(|| Error::not_found("engine", name))
     }
 
     /// Returns one capability of the node's engine, or an error that names the unsupported
@@ -102,7 +102,7 @@ impl Agent {
         let advice = info.install_advice(distribution, !builds.is_empty());
         let newest = installed
             .first()
-            .map(|found| &found.version)
+            .map(|installed| &installed.version)
             .or(VersionRequirement::default().best_match(&builds).map(|build| &build.version));
         EngineEntry {
             other_parameters: info.other_parameters.map(Into::into),
@@ -137,7 +137,7 @@ impl Agent {
             default_port: info.default_port,
             parameters: engine.parameters(newest.map_or("", String::as_str)),
             builds,
-            versions: installed.into_iter().map(|i| i.version).collect(),
+            versions: installed.into_iter().map(|installed| installed.version).collect(),
             backup_note_actions: vec![],
         }
     }
@@ -190,17 +190,16 @@ impl Agent {
             return Ok(Some(record.plan.port));
         }
         let requested = SocketAddr::new(verb.address, verb.port);
-        if self
-            .remote_nodes
-            .lock()
-            .iter()
-            .any(|tunnel| Some(&tunnel.node) == verb.node.as_ref() && tunnel.address == requested)
-        {
+        let is_own_tunnel =
+            self.remote_nodes.lock().iter().any(|tunnel| {
+                Some(&tunnel.node) == verb.node.as_ref() && tunnel.address == requested
+            });
+        if is_own_tunnel {
             return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };
         let routes = self.config.endpoint.route_statuses().await?;
-        let listeners = routes.get(cluster.as_str()).into_iter().flat_map(|r| &r.listens);
+        let listeners = routes.get(cluster.as_str()).into_iter().flat_map(|route| &route.listens);
         Ok(listeners
             .filter(|listener| listener.host == verb.address.to_string())
             .map(|listener| listener.port)
@@ -216,52 +215,54 @@ impl Agent {
         Ok(AgentRecords {
             generation: records
                 .iter()
-                .map(|r| r.generation)
+                .map(|record| record.generation)
                 .fold(self.last_backup_generation.get().await, i64::max),
-            nodes: records.into_iter().map(|r| (r.plan.id.to_string(), r.plan.name)).collect(),
+            nodes: records
+                .into_iter()
+                .map(|record| (record.plan.id.to_string(), record.plan.name))
+                .collect(),
         })
     }
 }
 
+/// Returns the names under which the API lists what the engine supports.
 fn capability_names(engine: &dyn Engine) -> Vec<String> {
+    let capabilities = engine.capabilities();
     let supported = [
-        ("failover", engine.capabilities().failover.is_some()),
-        ("synchronous", engine.capabilities().synchronous.is_some()),
-        ("sessions", engine.capabilities().sessions.is_some()),
-        ("pooling", engine.capabilities().pooler.is_some()),
-        ("backups", engine.capabilities().backups.is_some()),
+        ("failover", capabilities.failover.is_some()),
+        ("synchronous", capabilities.synchronous.is_some()),
+        ("sessions", capabilities.sessions.is_some()),
+        ("pooling", capabilities.pooler.is_some()),
+        ("backups", capabilities.backups.is_some()),
         (
             "stopped_backups",
-            engine.capabilities().backups.is_some_and(|backups| backups.cold_backups().is_some()),
+            capabilities.backups.is_some_and(|backups| backups.cold_backups().is_some()),
         ),
-        ("accounts", engine.capabilities().accounts.is_some()),
-        ("point_in_time", engine.capabilities().wal_archive.is_some()),
-        ("terminal", engine.capabilities().console.is_some()),
-        ("extract", engine.capabilities().extract.is_some()),
+        ("accounts", capabilities.accounts.is_some()),
+        ("point_in_time", capabilities.wal_archive.is_some()),
+        ("terminal", capabilities.console.is_some()),
+        ("extract", capabilities.extract.is_some()),
         (
             "partial_restore",
-            engine
-                .capabilities()
-                .extract
-                .is_some_and(|extract| extract.partial_restores().is_some()),
+            capabilities.extract.is_some_and(|extract| extract.partial_restores().is_some()),
         ),
-        ("extensions", engine.capabilities().extensions.is_some()),
-        ("users", engine.capabilities().users.is_some()),
-        ("databases", engine.capabilities().databases.is_some()),
-        ("slots", engine.capabilities().slots.is_some()),
-        ("workload", engine.capabilities().workload.is_some()),
-        ("query_plans", engine.capabilities().query_plans.is_some()),
-        ("browse", engine.capabilities().browse.is_some()),
-        ("log_filters", engine.capabilities().log_format.is_some()),
+        ("extensions", capabilities.extensions.is_some()),
+        ("users", capabilities.users.is_some()),
+        ("databases", capabilities.databases.is_some()),
+        ("slots", capabilities.slots.is_some()),
+        ("workload", capabilities.workload.is_some()),
+        ("query_plans", capabilities.query_plans.is_some()),
+        ("browse", capabilities.browse.is_some()),
+        ("log_filters", capabilities.log_format.is_some()),
         ("locale", engine.info().sorts_by_locale),
-        ("scripts", engine.capabilities().scripts.is_some()),
-        ("migration", engine.capabilities().migration.is_some()),
-        ("shards", engine.capabilities().sharding.is_some()),
+        ("scripts", capabilities.scripts.is_some()),
+        ("migration", capabilities.migration.is_some()),
+        ("shards", capabilities.sharding.is_some()),
         ("quorum", needs_quorum(engine)),
         ("auto_upgrade", engine.info().patch_numbers.is_some()),
-        ("attached", engine.capabilities().attached.is_some()),
+        ("attached", capabilities.attached.is_some()),
     ];
-    let objects = engine.capabilities().objects.map(|lister| (lister.object_kind().as_str(), true));
+    let objects = capabilities.objects.map(|lister| (lister.object_kind().as_str(), true));
     supported
         .into_iter()
         .chain(objects)
@@ -284,27 +285,28 @@ fn needs_quorum(engine: &dyn Engine) -> bool {
 }
 
 fn engine_properties(engine: &dyn Engine) -> EngineProperties {
+    let capabilities = engine.capabilities();
     let info = engine.info();
     let replication_settings =
-        engine.capabilities().slots.map_or(&[][..], |slots| slots.required_settings());
+        capabilities.slots.map_or(&[][..], |slots| slots.required_settings());
     EngineProperties {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
         unverified_tls_url: info.unverified_tls_url.into(),
-        has_node_certificates: engine.capabilities().certificates.is_some(),
+        has_node_certificates: capabilities.certificates.is_some(),
         login_note: info.login_note.map(Into::into),
         public_url_setting: info.public_url_setting.map(Into::into),
         multi_host_options: info.multi_host_options.map(Into::into),
         position_unit: info.position_unit,
         download_extension: info.download_extension.into(),
-        users_in_data: engine.capabilities().users.is_some_and(|users| users.are_in_data()),
+        users_in_data: capabilities.users.is_some_and(|users| users.are_in_data()),
         replication_settings: replication_settings
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
         shared_settings: info.shared_settings.iter().map(|name| name.to_string()).collect(),
-        has_write_barrier: engine.capabilities().write_barrier.is_some(),
+        has_write_barrier: capabilities.write_barrier.is_some(),
         needs_quorum: needs_quorum(engine),
         has_peer_ports: info.peer_ports.is_some(),
         extra_endpoint: info.extra_endpoint.as_ref().map(|extra| ExtraEndpointProperties {
@@ -315,7 +317,9 @@ fn engine_properties(engine: &dyn Engine) -> EngineProperties {
             admits_db_users: extra.admits_db_users,
         }),
         partitions_data: info.partitions_data,
-        assertion_syntax: engine.capabilities().assertion_queries.map(|q| q.syntax().to_string()),
+        assertion_syntax: capabilities
+            .assertion_queries
+            .map(|queries| queries.syntax().to_string()),
         clients: info.clients,
         needs_exact_version: info.needs_exact_version,
         oldest_version: info.oldest_version.map(Into::into),
@@ -329,10 +333,7 @@ fn engine_properties(engine: &dyn Engine) -> EngineProperties {
             .map(|(series, day)| (series.to_string(), day.to_string()))
             .collect(),
         reads_backups_of: info.reads_backups_of.iter().map(|name| name.to_string()).collect(),
-        retention_count: engine
-            .capabilities()
-            .attached
-            .and_then(|attached| attached.retention_count()),
+        retention_count: capabilities.attached.and_then(|attached| attached.retention_count()),
     }
 }
 
@@ -350,7 +351,7 @@ fn find_free_port(address: IpAddr, requested: u16) -> Result<FoundPort> {
             Err(e) => return Err(bind_error(address, port, &e)),
         }
     }
-    let held_by = holder.map(|h| format!(" ({requested} by {h})")).unwrap_or_default();
+    let held_by = holder.map(|process| format!(" ({requested} by {process})")).unwrap_or_default();
     let last = requested.saturating_add(PORTS_TRIED);
     Err(Error::conflict(
         ErrorCode::PortInUse,

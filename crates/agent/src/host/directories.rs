@@ -18,7 +18,8 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let data_dir = self.config.data_dir.clone();
-        blocking(move || check_path(&verb, &data_dir)).await.map(|()| Done {})
+        blocking(move || check_path(&verb, &data_dir)).await?;
+        Ok(Done {})
     }
 }
 

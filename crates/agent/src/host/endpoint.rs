@@ -159,11 +159,8 @@ impl Agent {
         verb: PauseSessions,
         _: &CallContext,
     ) -> Result<Done> {
-        self.config
-            .endpoint
-            .pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms)
-            .await
-            .map(|()| Done {})
+        self.config.endpoint.pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn count_moved_sessions(
@@ -214,11 +211,13 @@ impl Agent {
             nodes.extend(self.peer_addresses(&record.plan.engine, &record.plan.id, address));
             nodes.extend(self.extra_address(&record.plan.engine, &record.plan.id, address));
         }
-        self.config.endpoint.end_old_connections(&verb.cluster, &nodes).await.map(|()| Done {})
+        self.config.endpoint.end_old_connections(&verb.cluster, &nodes).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn replace_gateway(&self, _: ReplaceGateway, _: &CallContext) -> Result<Done> {
-        self.config.endpoint.replace_gateway().await.map(|()| Done {})
+        self.config.endpoint.replace_gateway().await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &CallContext) -> Result<Done> {

@@ -62,8 +62,8 @@ impl Agent {
         blocking(move || {
             sealed.map_or_else(|| remove_file(&file), |sealed| write_json(&file, &sealed))
         })
-        .await
-        .map(|()| Done {})
+        .await?;
+        Ok(Done {})
     }
 
     fn read_watch(&self) -> Result<Option<FirstHostWatch>> {

@@ -24,29 +24,28 @@ use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::D
 
 /// The file that marks a host that may run the control plane, relative to the data directory.
 pub const STANDBY: &str = "agent/standby.json";
+const EXTERNAL_ETCD_TIMEOUT: Duration = Duration::from_secs(3);
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns a dialer for the first host, at its last known address or else at `at_joining`.
-pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dialer {
+/// Reads this host's saved failover setup. A file that cannot be read counts as absent.
+fn read_setup(data_dir: &Path) -> Option<Setup> {
+    read_json::<Setup>(&data_dir.join("agent/lead/setup.json")).ok().flatten()
+}
+
+/// Returns a dialer for the first host, at its last known address or else at `joined_address`.
+pub fn dial_first(data_dir: &Path, joined_address: SocketAddr) -> Dialer {
     let data_dir = data_dir.to_owned();
     Arc::new(move || {
-        let known_address = read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
-            .ok()
-            .flatten()
-            .and_then(|setup| setup.coordination.first);
-        dial(
-            &data_dir,
-            known_address.map_or(at_joining, |address| (address, at_joining.port()).into()),
-            None,
-        )()
+        let known_address = read_setup(&data_dir).and_then(|setup| setup.coordination.first);
+        let address = known_address.map_or(joined_address, |ip| (ip, joined_address.port()).into());
+        let dialer = dial(&data_dir, address, None);
+        dialer()
     })
 }
 
 /// Whether the host of this data directory knows of other hosts.
 pub fn has_other_hosts(data_dir: &Path) -> bool {
-    read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
-        .ok()
-        .flatten()
-        .is_some_and(|setup| setup.coordination.hosts.len() > 1)
+    read_setup(data_dir).is_some_and(|setup| setup.coordination.hosts.len() > 1)
 }
 
 /// Returns a dialer for `host`, or for the control plane if `host` is `None`. It uses the
@@ -58,9 +57,9 @@ pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dialer {
         let identity = identity.clone();
         let host = host.clone();
         Box::pin(async move {
-            Ok(Box::new(
-                identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?,
-            ) as Box<dyn PeerStream>)
+            let role = host.as_ref().map_or(Role::ControlPlane, Role::Host);
+            let stream = identity.connect(to, role).await?;
+            Ok(Box::new(stream) as Box<dyn PeerStream>)
         })
     })
 }
@@ -74,7 +73,7 @@ pub(crate) fn dial_external_etcd(login: &EtcdLogin, to: &str) -> Dialer {
         let to = to.clone();
         Box::pin(async move {
             let connected = tokio::time::timeout(
-                Duration::from_secs(3),
+                EXTERNAL_ETCD_TIMEOUT,
                 tls.map_err(std::io::Error::other)?.connect(&to),
             )
             .await??;
@@ -90,7 +89,8 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let identity = Identity::of(&self.config.data_dir);
-        blocking(move || identity.install(&verb.chain)).await.map(|()| Done {})
+        blocking(move || identity.install(&verb.chain)).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn set_standby(&self, verb: SetStandby, _: &CallContext) -> Result<Done> {
@@ -98,8 +98,8 @@ impl Agent {
         blocking(move || {
             verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))
         })
-        .await
-        .map(|()| Done {})
+        .await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn set_tunnels(
@@ -146,9 +146,9 @@ impl Agent {
         let after = addresses_by_cluster(&remote_nodes);
         let before =
             addresses_by_cluster(&std::mem::replace(&mut *self.remote_nodes.lock(), remote_nodes));
-        for cluster in
-            after.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>()
-        {
+        let changed_clusters: BTreeSet<_> =
+            after.symmetric_difference(&before).map(|(cluster, _)| cluster).collect();
+        for cluster in changed_clusters {
             self.refresh_firewall(cluster).await;
         }
         Ok(problems)
@@ -158,7 +158,7 @@ impl Agent {
     /// replaced only on request, as clients are connected through it.
     pub(crate) async fn old_gateway(&self) -> Option<i32> {
         let answer =
-            tokio::time::timeout(Duration::from_secs(2), self.config.endpoint.is_outdated()).await;
+            tokio::time::timeout(GATEWAY_TIMEOUT, self.config.endpoint.is_outdated()).await;
         answer.ok()?.ok().filter(|is_outdated| *is_outdated)?;
         self.config.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }

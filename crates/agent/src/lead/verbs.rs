@@ -192,7 +192,8 @@ impl Agent {
         verb: NoteLeaderRecord,
         _: &CallContext,
     ) -> Result<Done> {
-        self.apply_leader_key(&verb.cluster, &verb.value).await.map(|()| Done {})
+        self.apply_leader_key(&verb.cluster, &verb.value).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &CallContext) -> Result<EtcdHealth> {

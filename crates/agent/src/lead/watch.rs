@@ -35,9 +35,9 @@ impl Agent {
                 sleep(RETRY_INTERVAL).await;
             }
         };
-        let reading = lease_thread.handle().spawn(self.clone().poll_leader_keys());
+        let key_poller = lease_thread.handle().spawn(self.clone().poll_leader_keys());
         tokio::join!(
-            async { resume_panic(reading.await) },
+            async { resume_panic(key_poller.await) },
             self.run_failover_machines(),
             etcd_member,
             self.serve_health()
@@ -73,16 +73,17 @@ impl Agent {
         let dial_host = |host, port| {
             Some(dial(&self.config.data_dir, (address_of(host)?, port).into(), Some(host)))
         };
-        let others = coordination.hosts.keys().filter(|host| Some(*host) != own_host.as_ref());
-        let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
+        let other_hosts = coordination.hosts.keys().filter(|host| Some(*host) != own_host.as_ref());
+        let peers =
+            other_hosts.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
         *self.failover.peers.lock() = peers;
         let external = login.iter().flat_map(|login| {
             coordination.external.iter().map(|address| dial_external_etcd(login, address))
         });
-        let dials =
+        let dialers =
             coordination.etcd.iter().filter_map(|host| dial_host(host, ETCD_PORT)).chain(external);
         let members: Vec<_> =
-            dials.map(|dial| mainstay_rpc::channel(self.guard_dialer(dial))).collect();
+            dialers.map(|dial| mainstay_rpc::channel(self.guard_dialer(dial))).collect();
         *self.failover.etcd.lock() = (!members.is_empty()).then(|| {
             Arc::new(Etcd::new(members, coordination.incarnation, coordination.lease_ms()))
         });
@@ -97,12 +98,12 @@ impl Agent {
             sleep(POLL_INTERVAL).await;
             let Some(etcd) = self.failover.etcd.lock().clone() else { continue };
             let incarnation = self.failover.setup.lock().coordination.incarnation;
-            let locals: Vec<Arc<FailoverNode>> =
+            let local_nodes: Vec<Arc<FailoverNode>> =
                 self.failover.nodes.lock().values().cloned().collect();
             let scope = (
                 incarnation,
                 self.failover.clusters.lock().keys().cloned().collect(),
-                locals.iter().map(|local| local.id.clone()).collect(),
+                local_nodes.iter().map(|local| local.id.clone()).collect(),
             );
             let Ok((latest_revision, changed)) =
                 etcd.since(if scope == last_scope { revision } else { 0 }).await
@@ -114,7 +115,7 @@ impl Agent {
                 continue;
             }
             *self.failover.etcd_answered_at.lock() = Some(boot_time());
-            locals.iter().for_each(|local| local.machine.lock().heard_etcd(boot_time()));
+            local_nodes.iter().for_each(|local| local.machine.lock().heard_etcd(boot_time()));
             let mut are_all_applied = true;
             for (cluster, value) in changed {
                 are_all_applied &= self
@@ -183,14 +184,13 @@ impl Agent {
     /// address may be given to another node.
     async fn run_and_clean_up(self: Arc<Self>, local: Arc<FailoverNode>) {
         self.run_failover_machine(&local).await;
-        while self
-            .config
-            .endpoint
-            .set_gates(&local.id, &[])
-            .await
-            .and(self.failover.save::<DurableState>(local.id.as_str(), None).await)
-            .is_err()
-        {
+        // This has no deadline, as a gate that is left behind would close the next node's address.
+        loop {
+            let gates_removed = self.config.endpoint.set_gates(&local.id, &[]).await;
+            let state_removed = self.failover.save::<DurableState>(local.id.as_str(), None).await;
+            if gates_removed.is_ok() && state_removed.is_ok() {
+                break;
+            }
             sleep(RETRY_INTERVAL).await;
         }
         self.failover.nodes.lock().remove(&local.id);

@@ -32,8 +32,8 @@ impl Agent {
     ) -> Result<Done> {
         self.attached_backups(&verb.plan.engine)?
             .check_ready(&self.node(&verb.plan).await?)
-            .await
-            .map(|()| Done {})
+            .await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn get_restore_steps(

@@ -326,7 +326,8 @@ impl Agent {
             self.registry.change(&verb.node, fence).await?;
         }
         self.config.runtime.stop(&registry::instance_id(&verb.node), StopMode::Kill).await?;
-        self.failover.mark_fenced(&verb.node, &*self.config.endpoint).await.map(|()| Done {})
+        self.failover.mark_fenced(&verb.node, &*self.config.endpoint).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn release_fence(

@@ -45,8 +45,8 @@ impl Agent {
             "preparing the primary for a rewind",
             allowing,
         )
-        .await
-        .map(|()| Done {})
+        .await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn rewind_node(

@@ -38,11 +38,8 @@ impl Agent {
 
     pub(crate) async fn limit_node(&self, verb: LimitNode, _: &CallContext) -> Result<Done> {
         self.registry.get(&verb.node)?;
-        self.config
-            .runtime
-            .set_limits(&instance_id(&verb.node), verb.limits)
-            .await
-            .map(|()| Done {})
+        self.config.runtime.set_limits(&instance_id(&verb.node), verb.limits).await?;
+        Ok(Done {})
     }
 
     /// Starts the node and waits until it is ready, with the previous settings if the new ones

@@ -41,11 +41,10 @@ impl Agent {
             observation.role == Some(NodeRole::Primary)
                 && observation.shard.as_ref().is_some_and(|shard| !shard.slots.is_empty())
         };
-        self.start_until(node, context, |observation| {
-            is_caught_up(observation) || has_slots(observation)
-        })
-        .await
-        .map(|_| Done {})
+        let has_joined =
+            |observation: &NodeObservation| is_caught_up(observation) || has_slots(observation);
+        self.start_until(node, context, has_joined).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn check_conversion(
@@ -53,10 +52,10 @@ impl Agent {
         verb: CheckConversion,
         _: &CallContext,
     ) -> Result<Done> {
-        self.sharding(&verb.plan)?
-            .check_conversion(&self.running_node(&verb.plan).await?)
-            .await
-            .map(|()| Done {})
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.check_conversion(&node).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn prepare_conversion(
@@ -74,8 +73,8 @@ impl Agent {
             "preparing the data",
             self.sharding(&verb.plan)?.prepare_conversion(&node),
         )
-        .await
-        .map(|()| Done {})
+        .await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn assign_slots(
@@ -84,18 +83,18 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        self.sharding(&verb.plan)?
-            .assign_slots(&self.running_node(&verb.plan).await?, &verb.slots)
-            .await
-            .map(|()| Done {})
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.assign_slots(&node, &verb.slots).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn meet_nodes(&self, verb: MeetNodes, context: &CallContext) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        self.sharding(&verb.plan)?
-            .meet(&self.running_node(&verb.plan).await?)
-            .await
-            .map(|()| Done {})
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.meet(&node).await?;
+        Ok(Done {})
     }
 
     /// This verb needs no generation, as a node's address is not used again while other nodes
@@ -119,8 +118,8 @@ impl Agent {
             "promoting the node",
             self.sharding(&verb.plan)?.take_over(&node, verb.force),
         )
-        .await
-        .map(|()| Done {})
+        .await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn list_incoming_slots(
@@ -128,7 +127,9 @@ impl Agent {
         verb: ListIncomingSlots,
         _: &CallContext,
     ) -> Result<HashSlots> {
-        self.sharding(&verb.plan)?.incoming_slots(&self.running_node(&verb.plan).await?).await
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.incoming_slots(&node).await
     }
 
     pub(crate) async fn move_slots(&self, verb: MoveSlots, context: &CallContext) -> Result<Done> {
@@ -136,15 +137,15 @@ impl Agent {
         let node = self.running_node(&verb.plan).await?;
         self.sharding(&verb.plan)?
             .move_slots(&node, &verb.target, &verb.slots, &context.progress)
-            .await
-            .map(|()| Done {})
+            .await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn end_move(&self, verb: EndMove, _: &CallContext) -> Result<Done> {
-        self.sharding(&verb.plan)?
-            .end_move(&self.running_node(&verb.plan).await?)
-            .await
-            .map(|()| Done {})
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.end_move(&node).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn find_large_keys(
@@ -152,9 +153,9 @@ impl Agent {
         verb: FindLargeKeys,
         _: &CallContext,
     ) -> Result<LargeKeys> {
-        self.sharding(&verb.plan)?
-            .large_keys(&self.running_node(&verb.plan).await?, &verb.slots)
-            .await
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.large_keys(&node, &verb.slots).await
     }
 
     pub(crate) async fn close_slots(
@@ -163,9 +164,9 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        self.sharding(&verb.plan)?
-            .close_slots(&self.running_node(&verb.plan).await?)
-            .await
-            .map(|()| Done {})
+        let sharding = self.sharding(&verb.plan)?;
+        let node = self.running_node(&verb.plan).await?;
+        sharding.close_slots(&node).await?;
+        Ok(Done {})
     }
 }

@@ -65,10 +65,8 @@ impl Agent {
         CheckUser { plan, user }: CheckUser,
         _: &CallContext,
     ) -> Result<Done> {
-        self.users(&plan)?
-            .check_new(&self.running_node(&plan).await?, &user)
-            .await
-            .map(|()| Done {})
+        self.users(&plan)?.check_new(&self.running_node(&plan).await?, &user).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn check_user_change(
@@ -101,10 +99,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
-        self.users(&plan)?
-            .apply(&self.initialised_node(&plan).await?, &name)
-            .await
-            .map(|()| Done {})
+        self.users(&plan)?.apply(&self.initialised_node(&plan).await?, &name).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn enforce_user(
@@ -113,10 +109,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
-        self.users(&plan)?
-            .enforce(&self.initialised_node(&plan).await?, &name)
-            .await
-            .map(|()| Done {})
+        self.users(&plan)?.enforce(&self.initialised_node(&plan).await?, &name).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn disconnect_user(
@@ -125,10 +119,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
-        self.users(&plan)?
-            .disconnect(&self.initialised_node(&plan).await?, &name)
-            .await
-            .map(|()| Done {})
+        self.users(&plan)?.disconnect(&self.initialised_node(&plan).await?, &name).await?;
+        Ok(Done {})
     }
 
     /// The lock keeps the node from becoming a replica meanwhile.
@@ -238,6 +230,7 @@ impl Agent {
         DropReplicationSlot { plan, name }: DropReplicationSlot,
         _: &CallContext,
     ) -> Result<Done> {
-        self.slots(&plan)?.remove(&self.running_node(&plan).await?, &name).await.map(|()| Done {})
+        self.slots(&plan)?.remove(&self.running_node(&plan).await?, &name).await?;
+        Ok(Done {})
     }
 }

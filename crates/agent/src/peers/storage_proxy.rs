@@ -1,5 +1,6 @@
 //! Runs the repository requests of another host on the first host, as far as that host's ticket
-//! allows.
+//! allows. A ticket is an encrypted permit that names one repository, the rights in it, and an
+//! expiry time.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -23,6 +24,8 @@ use mainstay_rpc::{
 };
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Agent {
     pub(crate) async fn use_repository(
@@ -54,13 +57,12 @@ impl Agent {
                 RepositoryCall::Open { can_compress, .. } => {
                     let has_bases = storage.bases().is_some();
                     let chunk_rule = storage.chunker_params();
-                    replies
-                        .send(&if can_compress {
-                            OpenReply::Compressed { has_bases, chunk_rule }
-                        } else {
-                            OpenReply::Plain(has_bases)
-                        })
-                        .await
+                    let reply = if can_compress {
+                        OpenReply::Compressed { has_bases, chunk_rule }
+                    } else {
+                        OpenReply::Plain(has_bases)
+                    };
+                    replies.send(&reply).await
                 }
                 RepositoryCall::List => replies.send(&storage.list().await?).await,
                 RepositoryCall::FreeBytes => replies.send(&storage.free_bytes().await?).await,
@@ -73,15 +75,9 @@ impl Agent {
                 RepositoryCall::LoadBase { snapshot, lists: manifest_paths } => {
                     let manifest_paths: Vec<&str> =
                         manifest_paths.iter().map(String::as_str).collect();
-                    replies
-                        .send(
-                            &storage
-                                .bases()
-                                .ok_or_else(not_allowed)?
-                                .load_base(&snapshot, &manifest_paths)
-                                .await?,
-                        )
-                        .await
+                    let bases = storage.bases().ok_or_else(not_allowed)?;
+                    let base = bases.load_base(&snapshot, &manifest_paths).await?;
+                    replies.send(&base).await
                 }
                 RepositoryCall::Get { snapshot, compress, skipped } => {
                     let sink =
@@ -100,41 +96,37 @@ impl Agent {
                         return Err(not_allowed());
                     }
                     // An earlier call, whose connection was lost, may not have ended yet.
-                    let _lock = self
-                        .locks
-                        .hold(
-                            format!("lent/{}/{}", label.backup, repository.storage.id),
-                            &context.progress,
-                        )
-                        .await?;
+                    let lock_name = format!("lent/{}/{}", label.backup, repository.storage.id);
+                    let _lock = self.locks.hold(lock_name, &context.progress).await?;
                     let source = receive_source(base, expected_bytes, deduplicate, context);
-                    replies
-                        .send(&put_with_heartbeat(&*storage, &label, source, context).await?)
-                        .await
+                    let stored = put_with_heartbeat(&*storage, &label, source, context).await?;
+                    replies.send(&stored).await
                 }
                 RepositoryCall::Delete { snapshots } => {
                     replies.send(&delete_permitted(&*storage, &snapshots, &rights).await?).await
                 }
             }
         };
-        let abandoned = async {
+        let cancel_on_disconnect = async {
             context.streams.closed().await;
             context.progress.cancel();
             std::future::pending().await
         };
-        let result = tokio::select! { result = work => result, never = abandoned => never };
+        let result =
+            tokio::select! { result = work => result, never = cancel_on_disconnect => never };
         // This ends the thread that reads the input.
         context.progress.cancel();
         result.map(|()| Done {})
     }
 
     fn open_ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
-        let opened = self
+        let decrypted = self
             .config
             .sealer
             .decrypt(host.as_str(), RepositoryTicket::KIND, sealed.reveal())
             .map_err(|_| not_allowed())?;
-        let ticket: RepositoryTicket = serde_json::from_slice(&opened).map_err(Error::internal)?;
+        let ticket: RepositoryTicket =
+            serde_json::from_slice(&decrypted).map_err(Error::internal)?;
         if (self.config.clock)() < ticket.until { Ok(ticket) } else { Err(not_allowed()) }
     }
 }
@@ -187,16 +179,18 @@ fn receive_source(
     deduplicate: bool,
     context: &CallContext,
 ) -> Box<dyn SnapshotSource> {
-    let next = blocking_input(&context.streams);
+    let next_message = blocking_input(&context.streams);
     match deduplicate {
         true => Box::new(ReceivedChunks::new(
-            next,
+            next_message,
             compressing(blocking_sender(&context.streams), true),
             base,
             expected_bytes,
             &context.progress,
         )),
-        false => Box::new(RelayedSource::new(next, base, expected_bytes, &context.progress)),
+        false => {
+            Box::new(RelayedSource::new(next_message, base, expected_bytes, &context.progress))
+        }
     }
 }
 
@@ -211,17 +205,12 @@ async fn get_selection(storage: &dyn Storage, snapshot: &str, context: &CallCont
         }
     }
     let selection = serde_json::from_slice(&json).map_err(Error::internal)?;
-    storage
-        .get_selection(
-            snapshot,
-            selection,
-            Arc::new(RelaySink::new(compressing(blocking_sender(&context.streams), true))),
-            &context.progress,
-        )
-        .await?;
+    let sink = RelaySink::new(compressing(blocking_sender(&context.streams), true));
+    storage.get_selection(snapshot, selection, Arc::new(sink), &context.progress).await?;
     context.streams.send_chunk(Frame::Whole.write()?).await
 }
 
+/// Stores the source, and meanwhile tells the other host how many bytes the storage has taken.
 async fn put_with_heartbeat(
     storage: &dyn Storage,
     label: &SnapshotLabel,
@@ -233,7 +222,10 @@ async fn put_with_heartbeat(
     loop {
         tokio::select! {
             stored = &mut put => return stored,
-            () = tokio::time::sleep(Duration::from_secs(1)) => drop(context.streams.send_chunk(Frame::Moved(storage.transferred_bytes()).write()?).await),
+            () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {
+                let heartbeat = Frame::Moved(storage.transferred_bytes()).write()?;
+                let _ = context.streams.send_chunk(heartbeat).await;
+            }
         }
     }
 }
@@ -245,7 +237,8 @@ async fn delete_permitted(
     rights: &RepositoryRights,
 ) -> Result<()> {
     for snapshot in snapshots.iter().filter(|snapshot| !rights.delete.contains(snapshot)) {
-        if rights.store.as_ref() != Some(&storage.metadata(snapshot).await?.0.backup) {
+        let (label, _) = storage.metadata(snapshot).await?;
+        if rights.store.as_ref() != Some(&label.backup) {
             return Err(not_allowed());
         }
     }

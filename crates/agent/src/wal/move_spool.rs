@@ -38,7 +38,8 @@ impl Agent {
         self.config.runtime.stop(&receiver_id(&verb.cluster), StopMode::Graceful).await?;
         let sink = RelaySink::new(blocking_sender(&context.streams));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
-        context.streams.send_chunk(Frame::Whole.write()?).await.map(|()| Done {})
+        context.streams.send_chunk(Frame::Whole.write()?).await?;
+        Ok(Done {})
     }
 
     /// Writes the files that [`Agent::send_spool`] sends. The record is written last, as a
@@ -64,10 +65,8 @@ impl Agent {
             relay::write_all(|| Ok(next_message()), &sink).and_then(|()| Ok(sink.sync()?))
         })
         .await?;
-        self.spools
-            .put(cluster, SpooledChain { chain: verb.chain, node: verb.plan.id })
-            .await
-            .map(|()| Done {})
+        self.spools.put(cluster, SpooledChain { chain: verb.chain, node: verb.plan.id }).await?;
+        Ok(Done {})
     }
 }
 

@@ -11,6 +11,11 @@ pub const NO_REPOSITORY: ErrorCode = ErrorCode::NoRepository;
 pub const WRONG_KEY: ErrorCode = ErrorCode::WrongKey;
 pub const LOCKED: ErrorCode = ErrorCode::RepositoryLocked;
 const BROKEN_PIPE: ErrorCode = ErrorCode::BorgPipeBroken;
+/// How much of Borg's output an error quotes.
+const MAX_EXCERPT_CHARS: usize = 600;
+/// Borg's output has one of these if a repository is damaged.
+const DAMAGE_PHRASES: [&str; 4] =
+    ["Data integrity error", "IntegrityError", "checksum mismatch", "not found in repository"];
 
 #[derive(Deserialize)]
 struct BorgLogLine {
@@ -88,15 +93,18 @@ pub fn check_exit(verb: &str, url: &str, output: &ToolOutput) -> Result<()> {
     Err(classify(verb, url, message_id, &text, output.status).with_internal_detail(text))
 }
 
+/// Chooses the error by `message_id`, which names Borg's exception class, or else by `text`.
 fn classify(verb: &str, url: &str, message_id: &str, text: &str, status: i32) -> Error {
-    let has = |word: &str| text.contains(word);
-    let excerpt: String = text.chars().take(600).collect();
-    if has("Host key verification failed") || has("REMOTE HOST IDENTIFICATION HAS CHANGED") {
+    let mentions = |word: &str| text.contains(word);
+    let excerpt: String = text.chars().take(MAX_EXCERPT_CHARS).collect();
+    if mentions("Host key verification failed")
+        || mentions("REMOTE HOST IDENTIFICATION HAS CHANGED")
+    {
         let reason = "the host key has changed, so nothing was sent. If the host was reinstalled, set its new key with --host-key; \
                    otherwise this may be a man-in-the-middle attack";
         return Error::forbidden(format!("{url}: {reason}")).with_code(ErrorCode::HostKeyMismatch);
     }
-    if has("Permission denied (") {
+    if mentions("Permission denied (") {
         return Error::forbidden(format!(
             "{url}: the host rejected this SSH key; add its public key to authorized_keys there"
         ))
@@ -124,7 +132,7 @@ fn classify(verb: &str, url: &str, message_id: &str, text: &str, status: i32) ->
         "InsufficientFreeSpaceError" | "StorageQuotaExceeded" => {
             Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, format!("{url} is full: {excerpt}; free some space there"))
         }
-        _ if has("No space left on device") => {
+        _ if mentions("No space left on device") => {
             Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, format!("{url} is full; free some space there"))
         }
         "ConnectionClosed" | "ConnectionClosedWithHint" | "UnexpectedRPCDataFormatFromServer" => Error::unavailable(
@@ -149,14 +157,7 @@ fn is_damage(class: &str, text: &str) -> bool {
                 | "NoManifestError"
                 | "FileIntegrityError"
         )
-        || [
-            "Data integrity error",
-            "IntegrityError",
-            "checksum mismatch",
-            "not found in repository",
-        ]
-        .iter()
-        .any(|w| text.contains(w))
+        || DAMAGE_PHRASES.iter().any(|phrase| text.contains(phrase))
 }
 
 #[cfg(test)]
