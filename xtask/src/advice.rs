@@ -38,6 +38,15 @@ const EXCEPTIONS: &[&str] = &[
     // The reason why a step cannot be undone is a constant of its table.
     "control/src/ops/clusters/upgrade/major.rs",
     "control/src/ops/restores/restore_in_place.rs",
+    // A terminal prints its refusals as plain text.
+    "engines/mysql/src/console/guard.rs",
+    "engines/postgres/src/console/guard.rs",
+    "engines/redis/src/console/guard.rs",
+    // PostgreSQL itself sends this hint to its client.
+    "engines/postgres/src/trusted.rs",
+    // The note about logins and the note about backups are constants of the engine.
+    "engines/src/keycloak/engine.rs",
+    "engines/src/rabbitmq/backups.rs",
 ];
 
 pub fn check(files: &[File]) -> Vec<String> {
