@@ -17,7 +17,7 @@ use mainstay_engine_support::checksummed_source::{
     CHECKSUMS_FILE, ChecksummedItem, ChecksummedSource,
 };
 use mainstay_model::{
-    Error, ErrorCode, Time,
+    ActionKind, Error, ErrorCode, Time,
     backup::{BackupMetadata, Check, RestoreStep},
     engine::Parameter,
     node::{EngineState, NodeObservation, NodeRole},
@@ -148,11 +148,10 @@ impl<E: BackupSource> SettingsManager for AttachedEngine<E> {
 
 impl<E: BackupSource> AttachedEngine<E> {
     fn manual_restore_error(&self) -> Error {
-        let message = format!(
-            "Mainstay does not run {}; `mainstay restore steps` leads through a restore",
-            E::INFO.title
-        );
-        Error::conflict(ErrorCode::Attached, message)
+        let steps = ActionKind::ShowRestoreSteps.action();
+        let message =
+            format!("Mainstay does not run {}; {steps} leads through a restore", E::INFO.title);
+        Error::conflict(ErrorCode::Attached, message).with_action(steps)
     }
 }
 

@@ -4,7 +4,7 @@
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::users::{is_mainstay_name, reserved, too_long};
 use mainstay_model::{
-    Error, Secret,
+    ActionKind, Error, Secret,
     db_user::DbUser,
     error::sanitize,
     health::{EngineWarning, EngineWarningKind},
@@ -76,18 +76,18 @@ pub(crate) fn check_user(title: &str, reserved_names: &[&str], user: &DbUser) ->
 /// Returns the warning that the server refuses the password of the user `name`.
 pub(crate) fn login_refused(node: &Node, name: &str) -> EngineWarning {
     let cluster = &node.plan.cluster_name;
-    let command = if name == node.plan.accounts.user.user {
-        format!("cluster rotate {cluster}")
+    let rotate = if name == node.plan.accounts.user.user {
+        ActionKind::RotateCredentials.on(cluster)
     } else {
-        format!("db-user rotate {cluster} {name}")
+        ActionKind::RotateDbUserPassword.on(cluster).target(name)
     };
     EngineWarning {
         kind: EngineWarningKind::LoginRefused,
         sentence: format!(
             "the server refuses the password that Mainstay shows for the user {name}; set a new \
-             one with `mainstay {command}`"
+             one with {rotate}"
         ),
-        actions: vec![],
+        actions: vec![rotate],
     }
 }
 

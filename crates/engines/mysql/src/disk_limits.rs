@@ -13,7 +13,7 @@ use mainstay_drivers::{
     disk_limits::{CleanupLevel, DiskLimits, LimitRequest, round_down_to_step, size_of_entries},
     engine::{Node, NodePaths},
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 
 /// Only whole binary logs can be deleted, so this size is lowered on a small disk.
 const MAX_BINLOG_SIZE: &str = "max_binlog_size";
@@ -48,11 +48,12 @@ impl DiskLimits for MariaDb {
     ) -> Result<Option<String>> {
         // The server would wait for space, and hold the lock of its logs meanwhile.
         if request.space.is_full() {
+            let release = ActionKind::ReleaseDiskReserve.action();
             let message = format!(
-                "{} needs 1MB of free space to delete its logs; run `mainstay disk release` first",
+                "{} needs 1MB of free space to delete its logs; run {release} first",
                 node.plan.name
             );
-            return Err(Error::failed(ErrorCode::NoSpace, message));
+            return Err(Error::failed(ErrorCode::NoSpace, message).with_action(release));
         }
         let has_log = node.plan.peers.is_none() || !dialect(node).has_galera;
         let loss = if has_log { purge(node, request).await? } else { None };

@@ -10,7 +10,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks, multi_primary::MultiPrimary};
 use mainstay_model::{
-    Time,
+    ActionKind, Time,
     health::HealthReport,
     node_limit::{LimitEffect, LimitName, NodeLimit},
     sequence_cache::SequenceCache,
@@ -30,12 +30,15 @@ pub(super) async fn connection_limit(
     let row = session.try_rows(CONNECTIONS).await?.first().map(by_name).unwrap_or_default();
     let number = |name: &str| row.get(name)?.parse::<u64>().ok();
     let cluster = &node.plan.cluster_name;
+    let activity = ActionKind::ShowActivity.on(cluster).with_args("--idle");
+    let settings = ActionKind::ChangeSettings.on(cluster);
     let advice = format!(
-        "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, or raise max_connections \
-         with `mainstay cluster settings {cluster}`"
+        "see who has them with {activity}; close some in the application, or raise \
+         max_connections with {settings}"
     );
     let limit = |(used, max)| {
         NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice)
+            .with_actions(vec![activity, settings])
     };
     Ok(number("used").zip(number("most")).map(limit))
 }

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     files,
 };
 use mainstay_engine_support::remove_file;
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{ActionKind, Error, ErrorCode, error::sanitize};
 use std::collections::BTreeSet;
 
 /// Rolls back prepared transactions, whose rows would appear when somebody commits them.
@@ -109,8 +109,10 @@ async fn drop_databases(
                 "database {shown} is empty on the copy, as the script changes no table there"
             ));
         } else {
+            let option = ActionKind::OptionKeepDatabase.action().command;
             notes.push(format!(
-                "left out: database {shown}; if the script masks it too, select it with USE, or keep it with --keep-database"
+                "left out: database {shown}; if the script masks it too, select it with USE, or \
+                 keep it with {option}"
             ));
         }
     }

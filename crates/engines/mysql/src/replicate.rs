@@ -22,7 +22,7 @@ use mainstay_engine_support::{
     arg, private_file, publish, remove_dir, remove_file, sibling, sync_file_system,
     track_written_bytes,
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 use std::path::Path;
 
 /// Creates an empty primary. The files are written without `fsync`, and are synced together before
@@ -135,11 +135,12 @@ async fn copy_primary(node: &Node, upstream: &ClusterPeer, staging: &Path) -> Re
     let source =
         peer(node, upstream).await?.scalar("looking for its data", "SELECT @@datadir").await?;
     if !files::is_dir(Path::new(&source).join("mysql")) {
+        let show = ActionKind::ShowCluster.on(&node.plan.cluster_name).without_names();
         let message = format!(
-            "the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`",
+            "the data of {} is not on this host, although Mainstay has both nodes there; see {show}",
             upstream.name
         );
-        return Err(Error::conflict(ErrorCode::OtherHost, message));
+        return Err(Error::conflict(ErrorCode::OtherHost, message).with_action(show));
     }
     let login = node.paths.run.join("join.cnf");
     let lines = [

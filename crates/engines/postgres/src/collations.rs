@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode, Message,
     backup::{COLLATIONS_CHECK, Check},
     error::sanitize,
 };
@@ -108,15 +108,16 @@ pub(super) async fn describe_changes(node: &Node) -> Result<Vec<String>> {
 /// Returns a warning if the restored data was sorted with other collation versions.
 pub(super) async fn check_restored(node: &Node) -> Result<Option<Check>> {
     let changed = describe_changes(node).await?;
-    let warning = || {
-        format!(
-            "this host sorts text by other rules than the backup's indexes were built with ({}), so queries may miss rows; run \
-             `mainstay cluster reindex {}` before clients write",
-            changed.join("; "),
-            node.plan.cluster_name
-        )
-    };
-    Ok((!changed.is_empty()).then(|| Check::skipped(COLLATIONS_CHECK, warning())))
+    if changed.is_empty() {
+        return Ok(None);
+    }
+    let rebuild = ActionKind::RebuildIndexes.on(&node.plan.cluster_name);
+    let warning = format!(
+        "this host sorts text by other rules than the backup's indexes were built with ({}), so \
+         queries may miss rows; run {rebuild} before clients write",
+        changed.join("; ")
+    );
+    Ok(Some(Check::skipped(COLLATIONS_CHECK, Message::new(warning, [rebuild]))))
 }
 
 /// Rebuilds the affected indexes, and returns their number. An index that fails does not stop the

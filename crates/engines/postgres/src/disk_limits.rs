@@ -19,7 +19,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::private_file;
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode,
     amount::{format_size, parse_size},
 };
 use std::path::PathBuf;
@@ -85,12 +85,13 @@ impl DiskLimits for Postgres {
             session.batch_execute("CHECKPOINT").await.map_err(sql("making a checkpoint"))?;
         }
         Ok((!slots.is_empty()).then(|| {
+            let resync = ActionKind::Resync.on(&node.plan.cluster_name);
             format!(
-                "these replication slots of {} need more WAL than the disk has room for, and lose it at a checkpoint: {}. A replica \
-                 then needs `mainstay cluster resync {}`, the WAL archive has a gap, and a consumer of changes needs a new snapshot",
+                "these replication slots of {} need more WAL than the disk has room for, and lose \
+                 it at a checkpoint: {}. A replica then needs {resync}, the WAL archive has a \
+                 gap, and a consumer of changes needs a new snapshot",
                 node.plan.name,
-                slots.join(", "),
-                node.plan.cluster_name
+                slots.join(", ")
             )
         }))
     }

@@ -23,7 +23,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{host_files, version_key};
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode,
     engine::{Extension, PRELOAD_SETTING},
     error::sanitize,
 };
@@ -93,10 +93,13 @@ pub(super) fn preload_libraries(node: &Node) -> String {
 fn install_hint(node: &Node, name: &str, package: &str) -> String {
     let major = version_key(&node.installed.version).first().copied().unwrap_or_default();
     if edition::is_build(&node.installed.bin_dir) {
-        return match name.starts_with("postgis") {
-            true => format!("run `mainstay cluster upgrade {} --to {major} --with postgis`", node.plan.cluster_name),
-            false => "Mainstay's builds do not have it; it needs a cluster that runs on the packages of apt.postgresql.org".into(),
-        };
+        if name.starts_with("postgis") {
+            let upgrade = ActionKind::UpgradeCluster.on(&node.plan.cluster_name).target(major);
+            return format!("run {}", upgrade.with_args("--with postgis"));
+        }
+        return "Mainstay's builds do not have it; it needs a cluster that runs on the packages of \
+                apt.postgresql.org"
+            .into();
     }
     let package = package.replace("{}", &major.to_string());
     match (Distribution::detect(), major) {

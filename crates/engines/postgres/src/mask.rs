@@ -16,7 +16,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::remove_file;
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{ActionKind, Error, ErrorCode, error::sanitize};
 
 /// Prepares the copy, and returns notes for the user. This runs before the script, so that the
 /// script can give a role a new password. `masked` are the databases in which the script has
@@ -173,9 +173,10 @@ async fn drop_databases(
         }
     }
     if !others.is_empty() {
+        let option = ActionKind::OptionKeepDatabase.action().command;
         notes.push(format!(
-            "the copy leaves out the databases in which the script does not run ({}); to copy one unmasked, use --keep-database; \
-             to mask one, select it in the script with a line \\c NAME",
+            "the copy leaves out the databases in which the script does not run ({}); to copy one \
+             unmasked, use {option}; to mask one, select it in the script with a line \\c NAME",
             join_names(&others)?
         ));
     }
@@ -198,7 +199,10 @@ async fn disable_logins(node: &Node) -> Result<Option<String>> {
             EXECUTE format('ALTER ROLE %I NOLOGIN PASSWORD NULL', role); END LOOP; END $disable$"
     );
     session.batch_execute(&disable).await.map_err(sql(action))?;
-    let hint = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use `mainstay db-user enable`";
+    let enable = ActionKind::EnableDbUser.action();
+    let hint = format!(
+        "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use {enable}"
+    );
     let role_names = join_names(&roles)?;
     Ok((!roles.is_empty()).then(|| {
         format!("the passwords of the source do not work on the copy: role {role_names}; {hint}")

@@ -10,7 +10,7 @@ use crate::{
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
 use mainstay_engine_support::{is_backlog_full, observe_by_process};
 use mainstay_model::{
-    Time,
+    ActionKind, Time,
     engine::PendingSetting,
     node::{EngineState, NodeObservation, NodeRole, WalPosition},
     node_limit::{LimitEffect, LimitName, NodeLimit},
@@ -262,10 +262,13 @@ async fn observe(
 /// session of Mainstay, such as a backup, takes one of those.
 fn connection_limit(node: &Node, used: i64, max_connections: i64, reserved: i64) -> NodeLimit {
     let cluster = &node.plan.cluster_name;
+    let activity = ActionKind::ShowActivity.on(cluster).with_args("--idle");
+    let pooling = ActionKind::ChangePooling.on(cluster).with_args("transaction");
+    let settings = ActionKind::ChangeSettings.on(cluster);
     let advice = format!(
-        "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, use a pool (`mainstay \
-         cluster pooling {cluster} transaction`), or raise max_connections with `mainstay cluster settings {cluster}`, which \
-         needs a restart. Of the {max_connections} connections of max_connections, {reserved} are reserved for Mainstay"
+        "see who has them with {activity}; close some in the application, use a pool ({pooling}), \
+         or raise max_connections with {settings}, which needs a restart. Of the \
+         {max_connections} connections of max_connections, {reserved} are reserved for Mainstay"
     );
     let unreserved = max_connections - reserved;
     NodeLimit::new(
@@ -275,6 +278,7 @@ fn connection_limit(node: &Node, used: i64, max_connections: i64, reserved: i64)
         LimitEffect::RefusesConnections,
         advice,
     )
+    .with_actions(vec![activity, pooling, settings])
 }
 
 /// Lists the settings that need a restart. An isolated instance has none, as it ignores the plan's

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode,
     db_user::{DbAccess, DbUser, ReplicationSlot},
     error::sanitize,
 };
@@ -54,8 +54,10 @@ pub(super) fn check_no_slots(name: &str, slots: &[ReplicationSlot]) -> Result<()
         "{} is the last replication user, and the cluster has replication slots: {names}",
         sanitize(name)
     );
+    let help = ActionKind::ShowSlots.action().with_args("--help");
     Err(Error::conflict(ErrorCode::UserInUse, message)
-        .with_hint("delete them first; see `mainstay cluster slots --help`"))
+        .with_hint(format!("delete them first; see {help}"))
+        .with_action(help))
 }
 
 /// Describes what deleting the user does to each row-level security policy that names it.
@@ -92,7 +94,11 @@ SELECT textsend(format('%I on %s', polname, polrelid::regclass)), cardinality(po
         format!("the same happens to further policies ({others}); the view pg_policies lists them")
     }));
     if !notes.is_empty() {
-        notes.push("a new user of this name does not get these policies; `mainstay db-user set` changes a user and keeps them".into());
+        let change = ActionKind::ChangeDbUser.action();
+        notes.push(format!(
+            "a new user of this name does not get these policies; {change} changes a user and \
+             keeps them"
+        ));
     }
     Ok(notes)
 }

@@ -8,6 +8,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
+    ActionKind, Message,
     error::sanitize,
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
@@ -46,8 +47,11 @@ pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLim
             release_advice(node, row.cell(0)?, &sanitize(&Name::new(row.cell(1)?).to_string()))
         }
         None => {
-            "run VACUUM in each database, and look for errors of autovacuum in `mainstay node logs`"
-                .into()
+            let logs = ActionKind::ShowLogs.on(&node.plan.cluster_name).target(&node.plan.name);
+            let logs = logs.without_names();
+            let text =
+                format!("run VACUUM in each database, and look for errors of autovacuum in {logs}");
+            Message::new(text, [logs])
         }
     };
     let counters = [
@@ -60,17 +64,21 @@ pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLim
         ),
     ];
     let limit = |(name, used, max): (LimitName, Option<u64>, u64)| {
-        Some(NodeLimit::new(name, used?, max, LimitEffect::RefusesWrites, advice.clone()))
+        let limit =
+            NodeLimit::new(name, used?, max, LimitEffect::RefusesWrites, advice.text.clone());
+        Some(limit.with_actions(advice.actions.clone()))
     };
     Ok(counters.into_iter().filter_map(limit).collect())
 }
 
 /// Returns the advice on how to release the IDs that this holder retains.
-fn release_advice(node: &Node, kind: &str, name: &str) -> String {
+fn release_advice(node: &Node, kind: &str, name: &str) -> Message {
     let cluster = &node.plan.cluster_name;
+    let delete = ActionKind::DeleteSlot.on(cluster).target(name);
+    let terminate = ActionKind::TerminateSession.on(cluster).target(name);
     let holder = match kind {
         "logical" => format!(
-            "the replication slot {name} holds vacuum back: start its consumer, or run `mainstay cluster slots {cluster} --delete {name}`"
+            "the replication slot {name} holds vacuum back: start its consumer, or run {delete}"
         ),
         "physical" => format!(
             "the replica with the slot {name} holds vacuum back: end its long queries, or rebuild or remove it"
@@ -81,9 +89,7 @@ fn release_advice(node: &Node, kind: &str, name: &str) -> String {
                 "the prepared transaction {name} holds vacuum back: end it with COMMIT PREPARED or ROLLBACK PREPARED"
             )
         }
-        _ => format!(
-            "session {name} holds vacuum back: end it with `mainstay cluster activity {cluster} --terminate {name}`"
-        ),
+        _ => format!("session {name} holds vacuum back: end it with {terminate}"),
     };
-    format!("{holder}. Autovacuum then frees the IDs")
+    Message::quoting(format!("{holder}. Autovacuum then frees the IDs"), &[delete, terminate])
 }

@@ -2,7 +2,7 @@
 
 use crate::info::Info;
 use mainstay_model::{
-    ClusterName,
+    ActionKind, ClusterName,
     node::NodeRole,
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
@@ -26,10 +26,11 @@ pub(super) fn all(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
 }
 
 pub(super) fn connections(used: u64, max: u64, cluster: &ClusterName) -> NodeLimit {
-    let advice = format!(
-        "close connections in the application, or raise maxclients with `mainstay cluster settings {cluster}`"
-    );
+    let settings = ActionKind::ChangeSettings.on(cluster);
+    let advice =
+        format!("close connections in the application, or raise maxclients with {settings}");
     NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice)
+        .with_actions(vec![settings])
 }
 
 /// Returns the memory limit of a primary. A replica ignores `maxmemory`.
@@ -49,21 +50,25 @@ pub(super) fn memory(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
         _ => true,
     };
     let effect = if evicts { LimitEffect::Evicts } else { LimitEffect::RefusesWrites };
+    let settings = ActionKind::ChangeSettings.on(cluster);
     let advice = format!(
-        "delete keys, or raise maxmemory with `mainstay cluster settings {cluster}`; for a cache, set maxmemory-policy=allkeys-lru"
+        "delete keys, or raise maxmemory with {settings}; for a cache, set \
+         maxmemory-policy=allkeys-lru"
     );
-    Some(NodeLimit::new(
-        LimitName::Memory,
-        if is_full { max } else { used - used % MEMORY_STEP },
-        max,
-        effect,
-        advice,
-    ))
+    let used = if is_full { max } else { used - used % MEMORY_STEP };
+    Some(NodeLimit::new(LimitName::Memory, used, max, effect, advice).with_actions(vec![settings]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_of_a_limit_carries_its_action() {
+        let limit = connections(9, 10, &ClusterName::parse("cache").unwrap());
+        assert!(limit.advice.ends_with("with `mainstay cluster settings cache`"));
+        assert_eq!(limit.advice_actions, [ActionKind::ChangeSettings.on("cache")]);
+    }
 
     #[test]
     fn a_full_server_refuses_writes_unless_it_can_evict() {

@@ -9,7 +9,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{observe_without_server, start_parameters};
 use mainstay_model::{
-    ErrorCode, Secret, Time,
+    ActionKind, ErrorCode, Message, Secret, Time,
     amount::parse_size,
     node::{EngineState, NodeObservation, NodeRole, PositionUnit, WalPosition},
 };
@@ -130,17 +130,20 @@ impl Status {
     }
 
     /// Returns the reason why the member refuses writes, if it does.
-    fn blocked(&self, node: &Node, quota: Option<u64>) -> Option<String> {
-        let cluster = &node.plan.cluster_name;
-        let full = || {
-            format!(
-                "the database has reached quota-backend-bytes; raise that setting, or delete keys, then run \
-                 `mainstay cluster restart {cluster}`"
-            )
-        };
-        let corrupt =
-            || "etcd reports that its nodes have different data; restore a backup".to_string();
-        self.has_alarm("CORRUPT").then(corrupt).or_else(|| self.is_full(quota).then(full))
+    fn blocked(&self, node: &Node, quota: Option<u64>) -> Option<Message> {
+        if self.has_alarm("CORRUPT") {
+            return Some(
+                "etcd reports that its nodes have different data; restore a backup".into(),
+            );
+        }
+        self.is_full(quota).then(|| {
+            let restart = ActionKind::RestartCluster.on(&node.plan.cluster_name);
+            let text = format!(
+                "the database has reached quota-backend-bytes; raise that setting, or delete keys, \
+                 then run {restart}"
+            );
+            Message::new(text, [restart])
+        })
     }
 }
 
@@ -155,17 +158,21 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         ..NodeObservation::unknown(now, NO_MAJORITY)
     };
     match status(&root_api(node).with_timeout(Duration::from_millis(1800))).await {
-        Ok(status) if status.has_leader => NodeObservation {
-            state: EngineState::Ready,
-            role: Some(NodeRole::Primary),
-            detail: None,
-            blocked: status.blocked(node, current_quota(node).await),
-            position: Some(status.position),
-            pending_settings: start_parameters::pending_settings(&config::parameters(), node)
-                .await
-                .unwrap_or_default(),
-            ..NodeObservation::unknown(now, "")
-        },
+        Ok(status) if status.has_leader => {
+            let blocked = status.blocked(node, current_quota(node).await);
+            NodeObservation {
+                state: EngineState::Ready,
+                role: Some(NodeRole::Primary),
+                detail: None,
+                blocked: blocked.as_ref().map(|reason| reason.text.clone()),
+                actions: blocked.map(|reason| reason.actions).unwrap_or_default(),
+                position: Some(status.position),
+                pending_settings: start_parameters::pending_settings(&config::parameters(), node)
+                    .await
+                    .unwrap_or_default(),
+                ..NodeObservation::unknown(now, "")
+            }
+        }
         Ok(_) => without_quorum,
         Err(e) if e.code == ErrorCode::NoServer => observe_without_server(node, now).await,
         Err(e) if e.code == ErrorCode::EngineSilent && lacks_leader(node).await => without_quorum,

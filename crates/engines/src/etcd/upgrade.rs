@@ -11,7 +11,7 @@ use mainstay_drivers::{
     engine::Node,
     upgrade::{MinorUpgrades, compare_versions, minor_series},
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 
 /// This version repairs the member list that 3.6 reads. Earlier versions leave promoted members in
 /// it as learners, and removed ones as members.
@@ -29,12 +29,14 @@ impl MinorUpgrades for Etcd {
 
     async fn check_upgrade(&self, node: &Node, from: &str) -> Result<Vec<String>> {
         if let Some(intermediate) = intermediate_version(from, &node.installed.version) {
+            let upgrade =
+                ActionKind::UpgradeCluster.on(&node.plan.cluster_name).with_args("--to VERSION");
             let message = format!(
-                "etcd {from} cannot go straight to {}; install {intermediate}, and run `mainstay cluster \
-                 upgrade {} --to VERSION` with that version first",
-                node.installed.version, node.plan.cluster_name
+                "etcd {from} cannot go straight to {}; install {intermediate}, and run {upgrade} \
+                 with that version first",
+                node.installed.version
             );
-            return Err(Error::conflict(ErrorCode::WrongVersion, message));
+            return Err(Error::conflict(ErrorCode::WrongVersion, message).with_action(upgrade));
         }
         if !status(&root_api(node)).await?.has_leader {
             let message = format!("{} has no leader; start the other nodes", node.plan.name);

@@ -12,7 +12,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
 use mainstay_model::{
-    Error,
+    ActionKind, Error,
     db_user::{DbAccess, DbUser},
     error::sanitize,
 };
@@ -71,12 +71,10 @@ impl UserManager for Etcd {
 }
 
 fn side_effects(node: &Node) -> Vec<String> {
+    let restart = ActionKind::RestartCluster.on(&node.plan.cluster_name);
     vec![
         "all clients of the cluster have to log in again".into(),
-        format!(
-            "the user's open watches continue until `mainstay cluster restart {}`",
-            node.plan.cluster_name
-        ),
+        format!("the user's open watches continue until {restart}"),
     ]
 }
 

@@ -10,7 +10,7 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Time,
+    ActionKind, Error, ErrorCode, NodeId, Time,
     health::{EngineWarning, EngineWarningKind, HealthReport},
     text::pluralize,
 };
@@ -76,13 +76,14 @@ async fn refused_login(node: &Node) -> Result<Option<EngineWarning>> {
         let message = format!("{} may not have the cluster's password yet", plan.name);
         return Err(Error::unavailable(ErrorCode::EngineBusy, message));
     }
+    let rotate = ActionKind::RotateCredentials.on(&plan.cluster_name);
     Ok(Some(EngineWarning {
         kind: EngineWarningKind::LoginRefused,
         sentence: format!(
-            "Kafka refuses the password of the user {}; set a new one with `mainstay cluster rotate {}`",
-            plan.accounts.user.user, plan.cluster_name
+            "Kafka refuses the password of the user {}; set a new one with {rotate}",
+            plan.accounts.user.user
         ),
-        actions: vec![],
+        actions: vec![rotate],
     }))
 }
 

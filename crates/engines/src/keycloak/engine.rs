@@ -129,8 +129,12 @@ impl Engine for Keycloak {
         {
             return NodeObservation { pending_settings: vec![], ..observation };
         }
+        let problem = server::explain_problem(node, post_start_problem).await;
+        let mut actions = observation.actions.clone();
+        actions.extend(problem.iter().flat_map(|problem| problem.actions.clone()));
         NodeObservation {
-            post_start_problem: server::explain_problem(node, post_start_problem).await,
+            post_start_problem: problem.map(|problem| problem.text),
+            actions,
             pending_settings: start_parameters::pending_settings(&server::parameters(), node)
                 .await
                 .unwrap_or_default(),

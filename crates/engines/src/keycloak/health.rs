@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_engine_support::derive_secret;
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Time,
+    ActionKind, Error, ErrorCode, NodeId, Time,
     health::{EngineWarning, EngineWarningKind, HealthReport},
 };
 use mainstay_postgres::{as_owner, sql};
@@ -46,14 +46,14 @@ impl HealthChecks for Keycloak {
         if !database::is_primary(node) {
             return Ok(HealthReport::default());
         }
+        let rotate = ActionKind::RotateCredentials.on(&node.plan.cluster_name);
         let warning = refusal_reason(node).await?.map(|reason| EngineWarning {
             kind: EngineWarningKind::LoginRefused,
             sentence: format!(
                 "Keycloak refuses the cluster's login, because the user {USER} {reason}; \
-                 `mainstay cluster rotate {}` resets that user and removes its second factors",
-                node.plan.cluster_name
+                 {rotate} resets that user and removes its second factors"
             ),
-            actions: vec![],
+            actions: vec![rotate],
         });
         Ok(HealthReport { warnings: Vec::from_iter(warning), ..HealthReport::default() })
     }

@@ -10,7 +10,7 @@ use super::{
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::version_key;
 use mainstay_model::{
-    Error, ErrorCode, error::sanitize, migration::MigrationCheck, text::pluralize,
+    ActionKind, Error, ErrorCode, error::sanitize, migration::MigrationCheck, text::pluralize,
 };
 use mainstay_postgres::{as_owner, ask_source, sql};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -121,7 +121,7 @@ pub(super) fn administrator_warning() -> MigrationCheck {
             "the user {USER} of the master realm gets the cluster's password and the role admin, \
              and loses its second factors; it is created if it is missing, and no other user changes"
         ),
-        "`mainstay cluster credentials` shows the password",
+        &format!("{} shows the password", ActionKind::ShowCredentials.action()),
     )
 }
 

@@ -21,7 +21,7 @@ use mainstay_engine_support::{
     start_parameters::{self, parameter},
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode, Message,
     engine::{Parameter, ParameterKind, TextForm},
 };
 use reqwest::Method;
@@ -104,7 +104,7 @@ pub(super) async fn stop(node: &Node) -> Result<()> {
 
 /// Returns a problem unless the server answers. The server responds with 503 until its schema is
 /// ready.
-pub(super) async fn find_problem(node: &Node) -> Option<String> {
+pub(super) async fn find_problem(node: &Node) -> Option<Message> {
     let api = Api::new(
         &node.plan.name,
         HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
@@ -116,22 +116,27 @@ pub(super) async fn find_problem(node: &Node) -> Option<String> {
         .await
     {
         Ok(response) if !response.status.is_server_error() => None,
-        _ => Some(format!(
-            "Keycloak's server at {} does not answer; if it is not starting, check `node logs`",
-            node.plan.name
-        )),
+        _ => {
+            let name = &node.plan.name;
+            let logs = ActionKind::ShowLogs.on(&node.plan.cluster_name).target(name).short();
+            let text = format!(
+                "Keycloak's server at {name} does not answer; if it is not starting, check {logs}"
+            );
+            Some(Message::new(text, [logs]))
+        }
     }
 }
 
 /// Replaces a result of [`find_problem`] with its cause, if a migration keeps the server stopped.
-pub(super) async fn explain_problem(node: &Node, problem: Option<String>) -> Option<String> {
+pub(super) async fn explain_problem(node: &Node, problem: Option<Message>) -> Option<Message> {
     let problem = problem?;
     Some(match ImportState::read(node).await {
         Ok(ImportState::Replacing) => format!(
             "Keycloak's server at {} stays stopped until a migration has finished; if none is \
              running, repeat the migration or restore a backup",
             node.plan.name
-        ),
+        )
+        .into(),
         _ => problem,
     })
 }

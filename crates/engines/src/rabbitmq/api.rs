@@ -14,7 +14,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{observe_without_server, served_instance, start_parameters};
 use mainstay_model::{
-    Error, ErrorCode, Time,
+    ActionKind, Error, ErrorCode, Message, Time,
     node::{EngineState, NodeObservation, NodeRole},
 };
 use reqwest::Method;
@@ -209,14 +209,10 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
             starting("it is loading its users")
         }
         _ if response.refuses_login() => {
-            let cluster = &node.plan.cluster_name;
-            let name = &node.plan.name;
-            NodeObservation::unknown(
-                now,
-                format!(
-                    "the user {OWN_USER} was changed or deleted; `mainstay node restart {cluster} {name}` restores it"
-                ),
-            )
+            let restart =
+                ActionKind::RestartNode.on(&node.plan.cluster_name).target(&node.plan.name);
+            let text = format!("the user {OWN_USER} was changed or deleted; {restart} restores it");
+            NodeObservation::unknown(now, Message::new(text, [restart]))
         }
         _ => NodeObservation::unknown(now, response.reason()),
     }

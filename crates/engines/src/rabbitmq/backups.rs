@@ -28,7 +28,7 @@ use mainstay_engine_support::{
     chown_to_node_user, remove_file, served_instance,
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode,
     backup::{BackupMetadata, Check, DEFINITIONS_ONLY, WITH_MESSAGES},
     node::NodeRole,
     text::pluralize,
@@ -64,13 +64,10 @@ fn new_metadata(node: &Node, contents: &str) -> BackupMetadata {
 impl ColdBackups for RabbitMq {
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         if !is_first_and_alone(node).await? {
-            let cluster = &node.plan.cluster_name;
-            let message = format!(
-                "the files of {} work only under its name; run \
-                 `mainstay backup create {cluster} --stop-nodes`",
-                node.plan.name
-            );
-            return Err(Error::conflict(ErrorCode::SeveralNodes, message));
+            let backup = ActionKind::BackUpWithStop.on(&node.plan.cluster_name);
+            let message =
+                format!("the files of {} work only under its name; run {backup}", node.plan.name);
+            return Err(Error::conflict(ErrorCode::SeveralNodes, message).with_action(backup));
         }
         read_files(node, None, None).await
     }

@@ -12,7 +12,7 @@ use crate::http::elements;
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
-    Error, ErrorCode, Secret, Time,
+    Action, ActionKind, Error, ErrorCode, Message, Secret, Time,
     credentials::Accounts,
     error::sanitize,
     health::{EngineWarning, EngineWarningKind, HealthReport},
@@ -47,20 +47,21 @@ impl HealthChecks for RabbitMq {
             (EngineWarningKind::LoginRefused, refused),
             (
                 EngineWarningKind::KnownPassword,
-                guest::has_stock_password(&users).then(|| STOCK_PASSWORD_WARNING.to_string()),
+                guest::has_stock_password(&users).then(|| Message::from(STOCK_PASSWORD_WARNING)),
             ),
         ];
         let warnings = findings
             .into_iter()
-            .filter_map(|(kind, sentence)| {
-                sentence.map(|sentence| EngineWarning { kind, sentence, actions: vec![] })
+            .filter_map(|(kind, message)| {
+                let Message { text: sentence, actions, .. } = message?;
+                Some(EngineWarning { kind, sentence, actions })
             })
             .collect();
         Ok(HealthReport { warnings, ..HealthReport::default() })
     }
 }
 
-fn too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<String> {
+fn too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<Message> {
     let lacking: Vec<_> =
         queues.iter().filter(|queue| copies::missing_members(queue, nodes) > 0).collect();
     if lacking.is_empty() {
@@ -68,17 +69,18 @@ fn too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<S
     }
     let expected = copies::expected_members(nodes);
     let remedy = match nodes.len() {
-        2 => format!("mainstay node add {cluster}"),
-        _ => format!("mainstay cluster restart {cluster}"),
+        2 => ActionKind::AddNode.on(cluster),
+        _ => ActionKind::RestartCluster.on(cluster),
     };
-    Some(format!(
-        "these queues or streams have fewer than {expected} members: {}; `{remedy}` adds members",
+    let text = format!(
+        "these queues or streams have fewer than {expected} members: {}; {remedy} adds members",
         format_names(lacking)
-    ))
+    );
+    Some(Message::new(text, [remedy]))
 }
 
 /// Describes the logins of the plan that the server refuses, if there are any.
-async fn check_logins(node: &Node) -> Result<Option<String>> {
+async fn check_logins(node: &Node) -> Result<Option<Message>> {
     let api = api(node);
     let accounts = &node.plan.accounts;
     let is_empty = permissions::virtual_hosts(&api).await?.is_empty();
@@ -97,57 +99,63 @@ fn refused_logins(
     accounts: &Accounts,
     users: &Value,
     granted: &Value,
-) -> Option<String> {
+) -> Option<Message> {
     let cluster_user = &accounts.user;
     let mut faults = vec![];
-    if let Some(reason) = refusal_reason(
-        users,
-        &cluster_user.user,
-        &cluster_user.password,
-        &format!("cluster rotate {cluster}"),
-    ) {
+    let rotate = ActionKind::RotateCredentials.on(cluster);
+    if let Some(reason) = refusal_reason(users, &cluster_user.user, &cluster_user.password, rotate)
+    {
         faults.push((cluster_user.user.as_str(), reason));
     } else if !permissions::is_granted(granted, &cluster_user.user, virtual_hosts::DEFAULT) {
         let reason = "it has no permission on the virtual host /; set one in the management page";
-        faults.push((cluster_user.user.as_str(), reason.to_string()));
+        faults.push((cluster_user.user.as_str(), Message::from(reason)));
     }
     for account in accounts.users.iter().filter(|account| !account.user.disabled) {
         let login = account.user.login_name();
         let name = sanitize(&account.user.name);
-        let rotate = format!("db-user rotate {cluster} {name}");
-        if let Some(reason) = refusal_reason(users, login, &account.password, &rotate) {
+        let rotate = ActionKind::RotateDbUserPassword.on(cluster).target(&name);
+        if let Some(reason) = refusal_reason(users, login, &account.password, rotate) {
             faults.push((login, reason));
         } else if !elements(granted).any(|permission| permission["user"] == login) {
-            let reason = format!(
-                "it has no virtual host; give it one with `mainstay db-user set {cluster} {name} --database NAME`"
-            );
-            faults.push((login, reason));
+            let change =
+                ActionKind::ChangeDbUser.on(cluster).target(&name).with_args("--database NAME");
+            let reason = format!("it has no virtual host; give it one with {change}");
+            faults.push((login, Message::new(reason, [change])));
         }
     }
     let mut sentences: Vec<_> = faults
         .iter()
         .take(MAX_NAMED_LOGINS)
-        .map(|(login, reason)| format!("RabbitMQ refuses the user {}: {reason}", sanitize(login)))
+        .map(|(login, reason)| {
+            let text = format!("RabbitMQ refuses the user {}: {reason}", sanitize(login));
+            Message::new(text, reason.actions.clone())
+        })
         .collect();
     if faults.len() > MAX_NAMED_LOGINS {
-        sentences.push(format!("It refuses {} more", faults.len() - MAX_NAMED_LOGINS));
+        sentences.push(format!("It refuses {} more", faults.len() - MAX_NAMED_LOGINS).into());
     }
-    (!sentences.is_empty()).then(|| sentences.join(". "))
+    (!sentences.is_empty()).then(|| Message::join(&sentences, ". "))
 }
 
 /// Returns why the server refuses this login on all virtual hosts, and what to do. `rotate` is the
 /// command that sets the user up again.
-fn refusal_reason(users: &Value, login: &str, password: &Secret, rotate: &str) -> Option<String> {
-    match logins::find(users, login) {
-        None => Some(format!("it was deleted; `mainstay {rotate}` creates it with a new password")),
-        Some(user) if !logins::has_password(user, password.reveal()) => Some(format!(
-            "its password was changed, perhaps by an import; `mainstay {rotate}` sets a new one"
-        )),
-        Some(user) if user["limits"][MAX_CONNECTIONS] == 0 => {
-            Some(format!("its limit {MAX_CONNECTIONS} is 0; remove that in the management page"))
+fn refusal_reason(
+    users: &Value,
+    login: &str,
+    password: &Secret,
+    rotate: Action,
+) -> Option<Message> {
+    let reason = match logins::find(users, login) {
+        None => format!("it was deleted; {rotate} creates it with a new password"),
+        Some(user) if !logins::has_password(user, password.reveal()) => {
+            format!("its password was changed, perhaps by an import; {rotate} sets a new one")
         }
-        Some(_) => None,
-    }
+        Some(user) if user["limits"][MAX_CONNECTIONS] == 0 => {
+            format!("its limit {MAX_CONNECTIONS} is 0; remove that in the management page")
+        }
+        Some(_) => return None,
+    };
+    Some(Message::quoting(reason, &[rotate]))
 }
 
 #[cfg(test)]
@@ -165,6 +173,7 @@ mod tests {
         let nodes: Members = ["a", "b", "c", "d"].map(|name| (name.to_string(), true)).into();
         let message = too_few_members("jobs", &queues, &nodes).unwrap();
         assert!(message.contains("fewer than 3 members: orders, events in shop;"), "{message}");
+        assert_eq!(message.actions, [ActionKind::RestartCluster.on("jobs")]);
         assert_eq!(too_few_members("jobs", &queues[..1], &nodes), None);
     }
 }

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     progress::Progress,
     wait::Wait,
 };
-use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
+use mainstay_model::{ActionKind, Error, ErrorCode, Time, node::EngineState};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{
@@ -252,14 +252,14 @@ fn refuse_two_member_queues(node: &Node, queues: &[Value], name: &str) -> Result
     if two_member_queues.is_empty() {
         return Ok(());
     }
+    let restart = ActionKind::RestartCluster.on(&node.plan.cluster_name);
     let message = format!(
         "these queues have two members, and would lose their quorum with the data of {}: {}. Run \
-         `mainstay cluster restart {}` first, which gives them a third",
+         {restart} first, which gives them a third",
         node.plan.name,
-        format_names(two_member_queues),
-        node.plan.cluster_name
+        format_names(two_member_queues)
     );
-    Err(Error::conflict(ErrorCode::MajorityLost, message))
+    Err(Error::conflict(ErrorCode::MajorityLost, message).with_action(restart))
 }
 
 /// Whether the queue loses its quorum if the node `name` stops. `reported` lists the queues that

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     engine::Node,
     upgrade::{MinorUpgrades, minor_series},
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 use serde_json::Value;
 
 #[async_trait]
@@ -31,12 +31,13 @@ impl MinorUpgrades for RabbitMq {
         refuse_skip(cluster, from, &node.installed.version)?;
         let disabled = disabled_flags(node).await?;
         if !disabled.is_empty() {
+            let finalize = ActionKind::FinalizeUpgrade.on(cluster);
             let message = format!(
                 "RabbitMQ needs all stable feature flags before an upgrade, and these are \
-                 disabled: {}; run `mainstay cluster upgrade {cluster} --finalize` first",
+                 disabled: {}; run {finalize} first",
                 disabled.join(", ")
             );
-            return Err(Error::conflict(ErrorCode::WrongVersion, message));
+            return Err(Error::conflict(ErrorCode::WrongVersion, message).with_action(finalize));
         }
         Ok(vec![
             "RabbitMQ does not support downgrades, also while the new feature flags are disabled"
@@ -86,11 +87,12 @@ fn refuse_skip(cluster: &str, from: &str, to: &str) -> Result<()> {
         return Ok(());
     }
     let next = format!("{}.{}", furthest.0, furthest.1);
+    let upgrade = ActionKind::UpgradeCluster.on(cluster).target(&next);
     let message = format!(
-        "RabbitMQ {major}.{minor} cannot skip version {next}; run `mainstay cluster upgrade \
-         {cluster} --to {next}` and finalize that upgrade first"
+        "RabbitMQ {major}.{minor} cannot skip version {next}; run {upgrade} and finalize that \
+         upgrade first"
     );
-    Err(Error::conflict(ErrorCode::WrongVersion, message))
+    Err(Error::conflict(ErrorCode::WrongVersion, message).with_action(upgrade))
 }
 
 async fn disabled_flags(node: &Node) -> Result<Vec<String>> {

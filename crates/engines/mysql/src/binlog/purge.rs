@@ -11,7 +11,7 @@ use mainstay_drivers::{
     engine::Node,
     files,
 };
-use mainstay_model::{Error, ErrorCode, node::TRANSACTION_BYTES};
+use mainstay_model::{ActionKind, Error, ErrorCode, node::TRANSACTION_BYTES};
 use std::{path::Path, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -157,12 +157,13 @@ async fn describe_loss(node: &Node, oldest: &BinaryLog, readers: &[WalConsumer])
         .map(|reader| reader.name.as_str())
         .collect();
     (!names.is_empty()).then(|| {
+        let resync = ActionKind::Resync.on(&node.plan.cluster_name);
         format!(
-            "binary logs of {} were deleted that these may still need: {}. A replica that lacks them needs `mainstay cluster resync {}`, \
-             the WAL archive has a gap, and a consumer of changes needs a new snapshot",
+            "binary logs of {} were deleted that these may still need: {}. A replica that lacks \
+             them needs {resync}, the WAL archive has a gap, and a consumer of changes needs a \
+             new snapshot",
             node.plan.name,
-            names.join(", "),
-            node.plan.cluster_name
+            names.join(", ")
         )
     })
 }

@@ -17,7 +17,7 @@ use mainstay_engine_support::{
     },
     version_key,
 };
-use mainstay_model::{error::sanitize, migration::MigrationCheck, text::pluralize};
+use mainstay_model::{ActionKind, error::sanitize, migration::MigrationCheck, text::pluralize};
 
 const ACTION: &str = "checking the database";
 const LIVE_CHECK: &str = "live replication";
@@ -326,10 +326,8 @@ async fn check_events(node: &Node, session: &mut Session) -> Result<Vec<Migratio
     };
     let mut checks = vec![MigrationCheck::warning("events at the source", found, fix)];
     if admin(node).await?.scalar(ACTION, "SELECT @@event_scheduler").await? != "ON" {
-        let fix = format!(
-            "run: mainstay cluster settings {} --set event_scheduler=on",
-            node.plan.cluster_name
-        );
+        let settings = ActionKind::ChangeSettings.on(&node.plan.cluster_name);
+        let fix = format!("run: {}", settings.with_args("--set event_scheduler=on").command);
         checks.push(MigrationCheck::warning(
             "events in the cluster",
             "the cluster does not run scheduled events",

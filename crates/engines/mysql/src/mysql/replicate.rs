@@ -23,7 +23,7 @@ use mainstay_drivers::{
 use mainstay_engine_support::{
     arg, private_file, publish, remove_dir, remove_file, sibling, sync_file_system,
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 use std::path::{Path, PathBuf};
 
 /// Creates an empty primary. Its role file creates the accounts at the first start, before anybody
@@ -152,9 +152,10 @@ async fn require_same_host(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     if files::is_file(file(Path::new(&source))) {
         return Ok(());
     }
+    let show = ActionKind::ShowCluster.on(&node.plan.cluster_name).without_names();
     let message = format!(
-        "the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`",
+        "the data of {} is not on this host, although Mainstay has both nodes there; see {show}",
         upstream.name
     );
-    Err(Error::conflict(ErrorCode::OtherHost, message))
+    Err(Error::conflict(ErrorCode::OtherHost, message).with_action(show))
 }

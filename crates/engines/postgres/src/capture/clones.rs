@@ -28,7 +28,7 @@ use mainstay_drivers::{
     storage::{SnapshotEntry, SnapshotEntryKind, SnapshotSink, SourceEntryKind},
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode,
     backup::{BackupMetadata, Check},
 };
 use std::{
@@ -190,11 +190,14 @@ fn reflink_all(
         let entry = SnapshotEntry { mode: 0o600, kind, ..entry };
         let mut out = sink.create_file(&entry)?;
         let Some(clone) = out.reflink_from(&original)? else {
+            let latest = ActionKind::OptionCopyLatest.action();
             let message = format!(
-                "the copy cannot share the disk blocks of {}; back the cluster up, and copy it without --latest",
-                full_path.display()
+                "the copy cannot share the disk blocks of {}; back the cluster up, and copy it \
+                 without {}",
+                full_path.display(),
+                latest.command
             );
-            return Err(Error::failed(ErrorCode::NotShared, message));
+            return Err(Error::failed(ErrorCode::NotShared, message).with_action(latest));
         };
         out.finish()?;
         // The file may have changed between the listing and the reflink.

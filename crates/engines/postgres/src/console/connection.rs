@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
 use mainstay_drivers::{Result, console::Interrupter};
-use mainstay_model::{Error, ErrorCode, Secret};
+use mainstay_model::{ActionKind, Error, ErrorCode, Secret};
 use postgres_protocol::{
     authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256},
     message::{
@@ -244,10 +244,11 @@ fn login_error(node_name: &str, error: &mainstay_model::console::ConsoleError) -
     match error.code.as_deref() {
         // The server is starting, is stopping, or has no free connection.
         Some("57P03" | "57P01" | "53300") => Error::unavailable(ErrorCode::EngineBusy, text),
-        _ => Error::failed(
-            ErrorCode::EngineLogin,
-            format!("{text}; set a new password with `mainstay cluster rotate`"),
-        ),
+        _ => {
+            let rotate = ActionKind::RotateCredentials.action();
+            let message = format!("{text}; set a new password with {rotate}");
+            Error::failed(ErrorCode::EngineLogin, message).with_action(rotate)
+        }
     }
 }
 

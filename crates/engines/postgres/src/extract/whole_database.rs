@@ -24,7 +24,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_engine_support::tables::{database_exists, database_replaced};
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 use tokio_postgres::error::SqlState;
 
 /// Lists what a copy lacks. The database's comment is lost, as it marks the copy while that is
@@ -171,7 +171,8 @@ async fn drop_uncreatable_extensions(backup: &Session, cluster: &Session) -> Res
             );
             return Err(Error::conflict(ErrorCode::NoExtract, reason));
         }
-        left_out.push(format!("extension {name}: create it with `mainstay cluster extensions`"));
+        let extensions = ActionKind::ShowExtensions.action();
+        left_out.push(format!("extension {name}: create it with {extensions}"));
     }
     Ok(left_out)
 }

@@ -26,7 +26,8 @@ use mainstay_engine_support::{
     version_key,
 };
 use mainstay_model::{
-    Error, ErrorCode, build::is_pinned, error::sanitize, migration::MigrationCheck, text::pluralize,
+    ActionKind, Error, ErrorCode, build::is_pinned, error::sanitize, migration::MigrationCheck,
+    text::pluralize,
 };
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -241,8 +242,10 @@ fn check_tools(version: &str, is_build: bool, has_source: bool) -> MigrationChec
         .map_or(0, |(_, safe_minor)| *safe_minor);
     let update = match is_build {
         true => format!(
-            "run `mainstay engine update postgres`, and then `mainstay cluster upgrade NAME` if it finds {major}.{safe_minor} or later. If it \
-             finds none, create the cluster on the packages of apt.postgresql.org"
+            "run {}, and then {} if it finds {major}.{safe_minor} or later. If it finds none, \
+             create the cluster on the packages of apt.postgresql.org",
+            ActionKind::UpdateEngines.target("postgres"),
+            ActionKind::UpgradeCluster.action().with_args("NAME")
         ),
         false => format!("update the packages to {major}.{safe_minor} or later"),
     };
@@ -371,10 +374,8 @@ async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<M
                         .iter()
                         .any(|offered| offered.name == extension.name && offered.preload) =>
                 {
-                    let fix = format!(
-                        "after the migration, run `mainstay cluster extensions {} --create {name}`",
-                        node.plan.cluster_name
-                    );
+                    let create = ActionKind::AddExtension.on(&node.plan.cluster_name).target(&name);
+                    let fix = format!("after the migration, run {create}");
                     return MigrationCheck::warning(
                         "extension",
                         format!("{name} is created, but works only if the server loads it"),

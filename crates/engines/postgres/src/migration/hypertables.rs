@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::migrating::SOURCE;
-use mainstay_model::{error::sanitize, migration::MigrationCheck};
+use mainstay_model::{ActionKind, error::sanitize, migration::MigrationCheck};
 use serde::Deserialize;
 
 const EXTENSION: &str = "timescaledb";
@@ -101,10 +101,10 @@ impl Hypertables {
         let Some(all_names) = self.names_where(|_| true) else { return vec![] };
         let stop = |found: String, fix: &str| vec![MigrationCheck::stop(NAME, found, fix)];
         if edition::for_node(node).is_none_or(|edition| edition.extension != EXTENSION) {
-            let fix = "migrate into a TimescaleDB cluster: mainstay cluster create NAME --engine timescaledb";
+            let create = ActionKind::CreateCluster.action().with_args("NAME --engine timescaledb");
             return stop(
                 format!("the source has hypertables, which need TimescaleDB: {all_names}"),
-                fix,
+                &format!("migrate into a TimescaleDB cluster: {}", create.command),
             );
         }
         if !self.aggregates.is_empty() {

@@ -24,7 +24,7 @@ use mainstay_drivers::{
     Result, engine::Node, migration::SourceDatabase, progress::Progress, wait::Wait,
 };
 use mainstay_engine_support::{arg, migrating::SOURCE, private_file, remove_file, version_key};
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Action, ActionKind, Error, ErrorCode};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -204,11 +204,9 @@ async fn wait_for_initial_copy(
             session.query_one_scalar(ERRORS, &[&name]).await.map_err(sql("looking at the copy"))?;
         let errors = errors - *initial_errors.get_or_insert(errors);
         if errors >= MAX_ERRORS {
-            let reason = format!(
-                "copying the tables failed {errors} times; `mainstay node logs {} {}` shows why",
-                node.plan.cluster_name, node.plan.name
-            );
-            return Err(Error::failed(ErrorCode::CopyFailed, reason));
+            let logs = show_logs(node);
+            let reason = format!("copying the tables failed {errors} times; {logs} shows why");
+            return Err(Error::failed(ErrorCode::CopyFailed, reason).with_action(logs));
         }
         if (poll + 1).is_multiple_of(POLLS_PER_WAL_CHECK) {
             // A transient error is ignored, as the server reconnects by itself.
@@ -278,16 +276,19 @@ pub(super) async fn lag(node: &Node, source: &SourceDatabase, name: &str) -> Res
     let mut wait = Wait::new(Duration::from_secs(7), POLL_INTERVAL);
     while !is_worker_running(&connect_target(node).await?, name).await? {
         if !wait.tick().await {
-            let logs = format!("mainstay node logs {} {}", node.plan.cluster_name, node.plan.name);
-            return Err(Error::unavailable(
-                ErrorCode::ReplicationStopped,
-                format!(
-                    "blocked: the cluster cannot apply the source's changes; `{logs}` shows why"
-                ),
-            ));
+            let logs = show_logs(node);
+            let message =
+                format!("blocked: the cluster cannot apply the source's changes; {logs} shows why");
+            return Err(
+                Error::unavailable(ErrorCode::ReplicationStopped, message).with_action(logs)
+            );
         }
     }
     Ok(bytes)
+}
+
+fn show_logs(node: &Node) -> Action {
+    ActionKind::ShowLogs.on(&node.plan.cluster_name).target(&node.plan.name)
 }
 
 async fn is_worker_running(session: &Session, name: &str) -> Result<bool> {

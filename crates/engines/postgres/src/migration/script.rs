@@ -23,7 +23,7 @@ use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
     migrating::sanitize_server_message,
 };
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{ActionKind, Error, ErrorCode, Message, error::sanitize};
 use notes::Notes;
 use statement::{DATABASE_REASON, DumpAction, Statement, ToleratedError};
 use std::pin::pin;
@@ -372,6 +372,7 @@ impl Loader<'_> {
 
     /// Converts the server's error, and adds a hint.
     fn statement_error(&self, statement: &Statement, e: tokio_postgres::Error) -> Error {
+        let extensions = ActionKind::ShowExtensions.action();
         let hint = match e.code() {
             None => return sql(&statement.heading())(e),
             Some(&SqlState::INSUFFICIENT_PRIVILEGE) => "a dump is loaded without superuser rights, so remove this from it".into(),
@@ -379,7 +380,7 @@ impl Loader<'_> {
             Some(&SqlState::DISK_FULL) => "free disk space".into(),
             Some(code) if code.code().starts_with("23") => "correct the rows at the source or in the dump".into(),
             _ if !self.missing_extensions.is_empty() => format!(
-                "it may need an extension that was left out ({}): see `mainstay cluster extensions`, or exclude the object from the dump",
+                "it may need an extension that was left out ({}): see {extensions}, or exclude the object from the dump",
                 self.missing_extensions.join(", ")
             ),
             Some(code) if ToleratedError::Missing.covers(code) && e.as_db_error().is_some_and(|db| db.where_().is_some()) => {
@@ -395,7 +396,7 @@ impl Loader<'_> {
             }
             _ => "correct the dump, or, if a newer PostgreSQL wrote it, load it into a cluster of that version".to_string(),
         };
-        sql(&statement.heading())(e).with_hint(hint)
+        sql(&statement.heading())(e).with_hint(Message::quoting(hint, &[extensions]))
     }
 
     /// Runs a `COPY … FROM STDIN`, whose rows are the lines up to `\.`.

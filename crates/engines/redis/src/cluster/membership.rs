@@ -13,7 +13,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{data_lost, remove_file};
-use mainstay_model::{Error, ErrorCode, node::NodeRole, shard::HashSlots};
+use mainstay_model::{ActionKind, Error, ErrorCode, node::NodeRole, shard::HashSlots};
 use redis::cmd;
 use std::{path::PathBuf, time::Duration};
 
@@ -151,11 +151,12 @@ pub(super) async fn follow(node: &Node, primary: &ClusterPeer) -> Result<()> {
                 .await;
         }
     }
+    let logs = ActionKind::ShowLogs.on(&node.plan.cluster_name).short();
     let message = format!(
-        "{} does not reach {} as a primary on the cluster bus; check `node logs` of both",
+        "{} does not reach {} as a primary on the cluster bus; check {logs} of both",
         node.plan.name, primary.name
     );
-    Err(Error::unavailable(ErrorCode::NotJoined, message))
+    Err(Error::unavailable(ErrorCode::NotJoined, message).with_action(logs))
 }
 
 /// Promotes the node with `CLUSTER FAILOVER`. The last resort is `TAKEOVER`, which needs no votes,
@@ -186,11 +187,12 @@ pub(super) async fn take_over(node: &Node, force: bool) -> Result<()> {
             return Ok(());
         }
     }
+    let logs = ActionKind::ShowLogs.on(&node.plan.cluster_name).target(&node.plan.name).short();
     let message = format!(
-        "{} was not elected: it must catch up within 5 s, and most primaries must run; check `node logs`",
+        "{} was not elected: it must catch up within 5 s, and most primaries must run; check {logs}",
         node.plan.name
     );
-    Err(Error::failed(ErrorCode::NotPrimary, message))
+    Err(Error::failed(ErrorCode::NotPrimary, message).with_action(logs))
 }
 
 /// Sends `CLUSTER FORGET` for the `leaving` nodes, and for nodes that were removed or rebuilt

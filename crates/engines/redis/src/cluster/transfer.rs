@@ -20,7 +20,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Node},
     progress::Progress,
 };
-use mainstay_model::{Error, ErrorCode, amount::approximate_size, text::pluralize};
+use mainstay_model::{ActionKind, Error, ErrorCode, amount::approximate_size, text::pluralize};
 use redis::{Value, cmd, pipe};
 use std::time::Duration;
 
@@ -170,15 +170,16 @@ impl Transfer<'_> {
             .collect();
         let Some(first) = moved.first() else { return Ok(()) };
         let in_doubt = |e: Error| {
+            let extract = ActionKind::RestorePart.action();
             let message = format!(
-                "{} had just moved to {} when that node failed, and may be missing, for example {} ({}). The backup from before the \
-                 change has the keys; see `mainstay restore extract`",
+                "{} had just moved to {} when that node failed, and may be missing, for example {} \
+                 ({}). The backup from before the change has the keys; see {extract}",
                 pluralize(moved.len(), "key"),
                 self.target_peer.name,
                 shown_key(&first.key),
                 e.message
             );
-            Error::failed(ErrorCode::KeysInDoubt, message)
+            Error::failed(ErrorCode::KeysInDoubt, message).with_action(extract)
         };
         let Some(mut successor) =
             self.target.successor(self.node, self.target_peer).await.map_err(in_doubt)?

@@ -20,7 +20,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Node},
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    ActionKind, Error, ErrorCode,
     console::{
         ConsoleDone, ConsoleError, ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt,
         ConsoleValue,
@@ -137,11 +137,13 @@ impl Connection {
         match connection.query(&["AUTH", &user.user, user.password.reveal()]).await? {
             ConsoleValue::Status(_) => {}
             _ => {
+                let rotate =
+                    ActionKind::RotateCredentials.on(&node.plan.cluster_name).without_names();
                 let message = format!(
-                    "node {} rejected the login of its user; set a new password with `mainstay cluster rotate`",
+                    "node {} rejected the login of its user; set a new password with {rotate}",
                     node.plan.name
                 );
-                return Err(Error::failed(ErrorCode::EngineLogin, message));
+                return Err(Error::failed(ErrorCode::EngineLogin, message).with_action(rotate));
             }
         }
         connection.query(&["CLIENT", "SETNAME", "mainstay-terminal"]).await?;

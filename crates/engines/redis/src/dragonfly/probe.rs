@@ -5,7 +5,7 @@ use crate::{connect::admin_session, info::Info, limits};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{migrating::sanitize_server_message, start_parameters};
 use mainstay_model::{
-    ClusterName, Time,
+    ActionKind, ClusterName, Time,
     health::HealthFindings,
     node::{EngineState, NodeObservation, NodeRole},
     node_limit::{LimitEffect, NodeLimit},
@@ -98,8 +98,9 @@ fn all_limits(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
 fn memory_limit(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
     let limit = limits::memory(info, cluster)?;
     let resident = info.number::<u64>("used_memory_rss").unwrap_or(0);
-    let advice =
-        format!("delete keys, or raise maxmemory with `mainstay cluster settings {cluster}`");
+    // `limit` already has this action.
+    let settings = ActionKind::ChangeSettings.on(cluster);
+    let advice = format!("delete keys, or raise maxmemory with {settings}");
     Some(if resident > limit.max / 4 * 5 {
         let advice = format!("its process takes over 1.25 times maxmemory; {advice}");
         NodeLimit { used: limit.max, effect: LimitEffect::RefusesWrites, advice, ..limit }

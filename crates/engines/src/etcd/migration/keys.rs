@@ -7,7 +7,7 @@ use crate::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{ActionKind, Error, ErrorCode, error::sanitize};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -137,9 +137,9 @@ impl<'a> Store<'a> {
             }
             Err(_) => "this login cannot list them".into(),
         };
+        let create = ActionKind::CreateDbUser.action();
         Some(format!(
-            "the source's users and roles are not copied ({user_list}); create users with `mainstay \
-             db-user create`"
+            "the source's users and roles are not copied ({user_list}); create users with {create}"
         ))
     }
 }

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
 use mainstay_drivers::Result;
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{ActionKind, Error, ErrorCode, error::sanitize};
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -252,8 +252,10 @@ impl TopicInventory {
 
     /// Returns one sentence for each kind of thing that a migration does not copy from this side.
     pub fn left_out(&self) -> Vec<String> {
-        const ACCOUNTS_NOTE: &str = "users, ACLs, quotas and the settings of groups are not copied; \
-             create users with `mainstay db-user create`";
+        let accounts_note = format!(
+            "users, ACLs, quotas and the settings of groups are not copied; create users with {}",
+            ActionKind::CreateDbUser.action()
+        );
         let kinds = [
             (
                 "topics are not copied, as MirrorMaker takes them for internal",
@@ -264,7 +266,7 @@ impl TopicInventory {
         let present = kinds.into_iter().filter(|(_, names)| !names.is_empty());
         let notes = present
             .map(|(description, names)| format!("these {description}: {}", format_names(names)));
-        notes.chain([ACCOUNTS_NOTE.to_string()]).collect()
+        notes.chain([accounts_note]).collect()
     }
 }
 

@@ -20,7 +20,7 @@ use mainstay_drivers::{
     migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::{migrating::preflight_with_checks, version_key};
-use mainstay_model::{error::sanitize, migration::MigrationCheck};
+use mainstay_model::{ActionKind, error::sanitize, migration::MigrationCheck};
 use std::collections::BTreeSet;
 
 pub(super) const NO_DUMPS: &str = "OpenSearch cannot load a file";
@@ -80,7 +80,7 @@ async fn check_allowlist(node: &Node) -> Result<Option<MigrationCheck>> {
         MigrationCheck::stop(
             "restart",
             "the cluster was started without the setting that a migration needs",
-            &format!("run `mainstay cluster restart {}`", node.plan.cluster_name),
+            &format!("run {}", ActionKind::RestartCluster.on(&node.plan.cluster_name)),
         )
     }))
 }

@@ -21,7 +21,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_engine_support::migrating::{open_decompressed, unreadable};
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode};
 use serde_json::Value;
 use std::{io::Read, path::Path};
 use tokio::time::sleep;
@@ -144,8 +144,8 @@ impl Migrator for RabbitMq {
         if !after.is_empty() {
             notes.push(format!(
                 "the source's queues were emptied, and no backup has their messages yet; to make \
-                 one, run `mainstay backup create {} --stop-nodes`",
-                node.plan.cluster_name
+                 one, run {}",
+                ActionKind::BackUpWithStop.on(&node.plan.cluster_name)
             ));
         }
         Ok(MigratedData {

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{Error, ErrorCode, db_user::DbAccess};
+use mainstay_model::{ActionKind, Error, ErrorCode, db_user::DbAccess};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -174,8 +174,9 @@ pub(super) fn users_note(definitions: &Value) -> Option<String> {
         }
     };
     let users = join_descriptions(elements(&definitions["users"]).map(describe))?;
+    let list = ActionKind::ShowDbUsers.action().short();
     Some(format!(
-        "imported these users with their passwords and permissions: {users}. `db-user list` does \
+        "imported these users with their passwords and permissions: {users}. {list} does \
          not show them; manage them in RabbitMQ's management page"
     ))
 }
