@@ -43,8 +43,15 @@ impl DataBrowser for MariaDb {
         let mut session = statistics_session(node).await?;
         let (databases, database) = resolve_database(&mut session, request).await?;
         let query = format!(
-            "SELECT TABLE_NAME, IF(TABLE_TYPE = 'VIEW', 'view', 'table'), TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES
-              WHERE TABLE_SCHEMA = {} AND LOCATE(LOWER({}), LOWER(CONVERT(TABLE_NAME USING utf8mb4))) > 0 ORDER BY TABLE_NAME LIMIT {} OFFSET {offset}",
+            "SELECT
+                 TABLE_NAME,
+                 IF(TABLE_TYPE = 'VIEW', 'view', 'table'),
+                 TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH
+             FROM information_schema.TABLES
+             WHERE TABLE_SCHEMA = {}
+                 AND LOCATE(LOWER({}), LOWER(CONVERT(TABLE_NAME USING utf8mb4))) > 0
+             ORDER BY TABLE_NAME
+             LIMIT {} OFFSET {offset}",
             literal(&database),
             literal(&request.name),
             ITEMS_PER_PAGE + 1
@@ -82,8 +89,10 @@ impl DataBrowser for MariaDb {
             )));
         }
         let key_query = format!(
-            "SELECT COLUMN_NAME FROM information_schema.STATISTICS
-              WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
+            "SELECT COLUMN_NAME
+             FROM information_schema.STATISTICS
+             WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND INDEX_NAME = 'PRIMARY'
+             ORDER BY SEQ_IN_INDEX",
             literal(&database),
             literal(table)
         );

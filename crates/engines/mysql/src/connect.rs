@@ -37,8 +37,12 @@ const SESSION_SETTINGS: &str = "SET SESSION sql_mode = '', time_zone = 'SYSTEM',
                    /*M! , max_statement_time = 0, slow_query_log = 0 */ /*!80000 , max_execution_time = 0, long_query_time = 31536000 */";
 
 /// Selects the IDs of all client sessions. More conditions may follow.
-pub(super) const CLIENT_IDS: &str = "SELECT ID FROM information_schema.PROCESSLIST
- WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
+pub(super) const CLIENT_IDS: &str = "
+SELECT ID
+FROM information_schema.PROCESSLIST
+WHERE USER NOT IN (
+    'mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user'
+)";
 
 /// A result set with all values as text, and `None` for NULL.
 pub(super) type Rows = Vec<Vec<Option<String>>>;

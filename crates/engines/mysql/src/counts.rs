@@ -6,9 +6,11 @@ use mainstay_drivers::Result;
 use std::collections::BTreeMap;
 
 const TABLE_COUNTS: &str = "
-SELECT CONCAT('tables.', TABLE_SCHEMA), COUNT(*) FROM information_schema.TABLES
- WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
- GROUP BY TABLE_SCHEMA";
+SELECT CONCAT('tables.', TABLE_SCHEMA), COUNT(*)
+FROM information_schema.TABLES
+WHERE TABLE_TYPE = 'BASE TABLE'
+    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+GROUP BY TABLE_SCHEMA";
 
 /// Selects the server's row estimates, without reading the tables.
 const ROW_ESTIMATES: &str = "
@@ -16,8 +18,10 @@ SELECT CONCAT('live_rows.', database_name, '.', table_name), n_rows FROM mysql.i
  WHERE database_name NOT IN ('mysql', 'sys')";
 
 const MEMORY_TABLES: &str = "
-SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES
- WHERE TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema') AND ENGINE = 'MEMORY' ORDER BY 1";
+SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME)
+FROM information_schema.TABLES
+WHERE TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema') AND ENGINE = 'MEMORY'
+ORDER BY 1";
 
 pub(super) type Counts = BTreeMap<String, u64>;
 

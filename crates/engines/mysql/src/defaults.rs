@@ -89,8 +89,15 @@ async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
     const ACTION: &str = "allowing XA RECOVER";
     let user = literal(&node.plan.accounts.user.user);
     let lacks_privilege_query = format!(
-        "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
-            (SELECT 1 FROM mysql.global_grants g WHERE g.USER = {user} AND g.HOST = '%' AND g.PRIV = 'XA_RECOVER_ADMIN')"
+        "SELECT COUNT(*)
+         FROM mysql.user u
+         WHERE u.User = {user}
+             AND u.Host = '%'
+             AND NOT EXISTS (
+                 SELECT 1
+                 FROM mysql.global_grants g
+                 WHERE g.USER = {user} AND g.HOST = '%' AND g.PRIV = 'XA_RECOVER_ADMIN'
+             )"
     );
     if session.scalar(ACTION, &lacks_privilege_query).await? == "1" {
         session.run(ACTION, &format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await?;
@@ -127,8 +134,13 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
 async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
     const ACTION: &str = "setting up monitoring";
     // This is true until Mainstay is excluded or a client has run a statement in a database.
-    const JUST_STARTED: &str = "SELECT NOT EXISTS (SELECT 1 FROM performance_schema.setup_actors WHERE USER = 'mainstay')
-        AND NOT EXISTS (SELECT 1 FROM performance_schema.events_statements_summary_by_digest WHERE SCHEMA_NAME <> 'mysql')";
+    const JUST_STARTED: &str = "
+        SELECT NOT EXISTS (SELECT 1 FROM performance_schema.setup_actors WHERE USER = 'mainstay')
+            AND NOT EXISTS (
+                SELECT 1
+                FROM performance_schema.events_statements_summary_by_digest
+                WHERE SCHEMA_NAME <> 'mysql'
+            )";
     const EXCLUDE_MAINSTAY: [&str; 3] = [
         "UPDATE performance_schema.threads SET INSTRUMENTED = 'NO' WHERE PROCESSLIST_USER IN ('mainstay', 'mainstay_replication')",
         "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay', 'NO', 'NO')",

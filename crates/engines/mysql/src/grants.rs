@@ -90,8 +90,17 @@ pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result
     let action = format!("updating the rights of user {}", sanitize(name));
     let user = literal(name);
     let outdated = format!(
-        "SELECT COUNT(*) FROM mysql.user u WHERE User = {user} AND Host = '%' AND Repl_slave_priv = 'Y' AND NOT @@read_only
-            AND NOT EXISTS (SELECT 1 FROM mysql.global_grants g WHERE g.USER = u.User AND g.HOST = u.Host AND g.PRIV = 'FLUSH_TABLES')"
+        "SELECT COUNT(*)
+         FROM mysql.user u
+         WHERE User = {user}
+             AND Host = '%'
+             AND Repl_slave_priv = 'Y'
+             AND NOT @@read_only
+             AND NOT EXISTS (
+                 SELECT 1
+                 FROM mysql.global_grants g
+                 WHERE g.USER = u.User AND g.HOST = u.Host AND g.PRIV = 'FLUSH_TABLES'
+             )"
     );
     let mut session = admin(node).await?;
     if session.scalar(&action, &outdated).await? == "0" {

@@ -12,10 +12,16 @@ pub(super) const SELECT_TIME: &str = "SELECT UNIX_TIMESTAMP()";
 /// Selects the MyISAM and Aria tables with the names of their files, which are encoded differently.
 /// System tables are left out, because nobody renames them.
 const TABLES: &str = "
-SELECT TABLE_SCHEMA, TABLE_NAME,
-       CONCAT(CAST(CONVERT(TABLE_SCHEMA USING filename) AS BINARY), '/', CAST(CONVERT(TABLE_NAME USING filename) AS BINARY))
-  FROM information_schema.TABLES
- WHERE ENGINE IN ('MyISAM', 'Aria') AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+SELECT
+    TABLE_SCHEMA, TABLE_NAME,
+    CONCAT(
+        CAST(CONVERT(TABLE_SCHEMA USING filename) AS BINARY),
+        '/',
+        CAST(CONVERT(TABLE_NAME USING filename) AS BINARY)
+    )
+FROM information_schema.TABLES
+WHERE ENGINE IN ('MyISAM', 'Aria')
+    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// Fails if a table from before `started_at`, by the server's clock, is not in `captured`. Call it
 /// right after the tool has ended, because a table that is renamed later would seem lost.

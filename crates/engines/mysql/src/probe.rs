@@ -14,9 +14,14 @@ use mainstay_engine_support::{is_backlog_full, observe_by_process};
 use mainstay_model::{Time, node::NodeObservation};
 
 const SERVER_STATUS: &str = "
-SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied,
-       (SELECT COUNT(*) FROM information_schema.PROCESSLIST
-         WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')) AS clients";
+SELECT
+    @@gtid_binlog_pos AS written,
+    @@gtid_slave_pos AS applied,
+    (
+        SELECT COUNT(*)
+        FROM information_schema.PROCESSLIST
+        WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')
+    ) AS clients";
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match tokio::time::timeout(PROBE_TIMEOUT, connect_and_observe(node, now)).await {

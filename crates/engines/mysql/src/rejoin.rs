@@ -20,8 +20,10 @@ use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
 use std::{cmp::Ordering, path::Path};
 
 const USER_TABLES: &str = "
-SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
- WHERE TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE') AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE
+FROM information_schema.TABLES
+WHERE TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE')
+    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 #[async_trait]
 impl Rewinder for MariaDb {

@@ -6,9 +6,11 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::Check;
 
 const TABLES: &str = "
-SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
- WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
- ORDER BY TABLE_SCHEMA, TABLE_NAME";
+SELECT TABLE_SCHEMA, TABLE_NAME
+FROM information_schema.TABLES
+WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
+    AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
+ORDER BY TABLE_SCHEMA, TABLE_NAME";
 
 /// Runs `CHECK TABLE` on each table and counts its rows, which reads them.
 pub(super) async fn check_all_tables(node: &Node) -> Result<Vec<Check>> {

@@ -87,8 +87,12 @@ pub(super) async fn longest_lock_wait(session: &mut Session) -> Result<Option<Sl
 /// counts as slow.
 async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSession>> {
     let query = format!(
-        "SELECT ID, {seconds} FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID
-          WHERE {IS_CLIENT} AND {seconds} >= {SLOW_SESSION_SECONDS} ORDER BY 2 DESC, 1 LIMIT 1"
+        "SELECT ID, {seconds}
+         FROM information_schema.PROCESSLIST
+         LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID
+         WHERE {IS_CLIENT} AND {seconds} >= {SLOW_SESSION_SECONDS}
+         ORDER BY 2 DESC, 1
+         LIMIT 1"
     );
     let cells = session.rows(ACTION, &query).await?.concat();
     let numbers: Vec<u64> =

@@ -30,14 +30,20 @@ pub(super) const IS_CLIENT: &str = "USER NOT IN ('mainstay', 'mainstay_replicati
 /// of plain reads and writes do not conflict.
 const TABLE_WAITS: &str = "
 SELECT DISTINCT tw.PROCESSLIST_ID, tb.PROCESSLIST_ID
-  FROM performance_schema.metadata_locks w
-  JOIN performance_schema.metadata_locks b ON b.OBJECT_TYPE = w.OBJECT_TYPE AND b.OBJECT_SCHEMA <=> w.OBJECT_SCHEMA
-   AND b.OBJECT_NAME <=> w.OBJECT_NAME AND b.OWNER_THREAD_ID <> w.OWNER_THREAD_ID
-  JOIN performance_schema.threads tw ON tw.THREAD_ID = w.OWNER_THREAD_ID
-  JOIN performance_schema.threads tb ON tb.THREAD_ID = b.OWNER_THREAD_ID
- WHERE w.LOCK_STATUS = 'PENDING' AND b.LOCK_STATUS = 'GRANTED'
-   AND NOT (w.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE')
-        AND b.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE'))";
+FROM performance_schema.metadata_locks w
+JOIN performance_schema.metadata_locks b
+    ON b.OBJECT_TYPE = w.OBJECT_TYPE
+    AND b.OBJECT_SCHEMA <=> w.OBJECT_SCHEMA
+    AND b.OBJECT_NAME <=> w.OBJECT_NAME
+    AND b.OWNER_THREAD_ID <> w.OWNER_THREAD_ID
+JOIN performance_schema.threads tw ON tw.THREAD_ID = w.OWNER_THREAD_ID
+JOIN performance_schema.threads tb ON tb.THREAD_ID = b.OWNER_THREAD_ID
+WHERE w.LOCK_STATUS = 'PENDING'
+    AND b.LOCK_STATUS = 'GRANTED'
+    AND NOT (
+        w.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE')
+        AND b.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE')
+    )";
 
 fn parse_cell<T: FromStr>(cell: &Option<String>) -> Option<T> {
     cell.as_ref()?.parse().ok()
@@ -57,8 +63,10 @@ pub(super) async fn lock_waits(node: &Node, session: &mut Session) -> Result<Vec
         ),
     };
     let row_waits = format!(
-        "SELECT DISTINCT w.trx_mysql_thread_id, b.trx_mysql_thread_id FROM {table}
-           JOIN information_schema.INNODB_TRX w ON w.trx_id = {waiting} JOIN information_schema.INNODB_TRX b ON b.trx_id = {blocking}"
+        "SELECT DISTINCT w.trx_mysql_thread_id, b.trx_mysql_thread_id
+         FROM {table}
+         JOIN information_schema.INNODB_TRX w ON w.trx_id = {waiting}
+         JOIN information_schema.INNODB_TRX b ON b.trx_id = {blocking}"
     );
     let rows =
         session.rows("reading the locks", &format!("{row_waits} UNION {TABLE_WAITS}")).await?;
@@ -72,8 +80,14 @@ pub(super) async fn lock_waits(node: &Node, session: &mut Session) -> Result<Vec
 impl WorkloadInspector for MariaDb {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
         let query_sessions = format!(
-            "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {MAX_QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP()), HOST
-               FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {IS_CLIENT}"
+            "SELECT
+                 ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''),
+                 LEFT(INFO, {MAX_QUERY_CHARS} + 1),
+                 TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP()),
+                 HOST
+             FROM information_schema.PROCESSLIST
+             LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID
+             WHERE {IS_CLIENT}"
         );
         let mut admin = admin(node).await?;
         let rows = admin.rows("listing the sessions", &query_sessions).await?;
@@ -147,9 +161,12 @@ impl WorkloadInspector for MariaDb {
         }
         // The row without a digest has all queries that did not fit into the table.
         let digests_query = format!(
-            "SELECT CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)), COALESCE(LEFT(DIGEST_TEXT, {MAX_QUERY_CHARS} + 1), '(other queries)'),
-                    SCHEMA_NAME, COUNT_STAR, SUM_TIMER_WAIT / 1e12, SUM_ROWS_SENT + SUM_ROWS_AFFECTED
-               FROM performance_schema.events_statements_summary_by_digest"
+            "SELECT
+                 CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)),
+                 COALESCE(LEFT(DIGEST_TEXT, {MAX_QUERY_CHARS} + 1), '(other queries)'),
+                 SCHEMA_NAME, COUNT_STAR, SUM_TIMER_WAIT / 1e12,
+                 SUM_ROWS_SENT + SUM_ROWS_AFFECTED
+             FROM performance_schema.events_statements_summary_by_digest"
         );
         let stats = |row: Vec<Option<String>>| {
             let [id, query, database, calls, seconds, rows] = <[_; 6]>::try_from(row).ok()?;
@@ -176,8 +193,11 @@ impl WorkloadInspector for MariaDb {
 
     async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let tables = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, DATA_LENGTH + INDEX_LENGTH AS bytes, TABLE_ROWS FROM information_schema.TABLES
-              WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND TABLE_TYPE <> 'VIEW' ORDER BY bytes DESC LIMIT {MAX_LARGEST_ITEMS}"
+            "SELECT TABLE_SCHEMA, TABLE_NAME, DATA_LENGTH + INDEX_LENGTH AS bytes, TABLE_ROWS
+             FROM information_schema.TABLES
+             WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND TABLE_TYPE <> 'VIEW'
+             ORDER BY bytes DESC
+             LIMIT {MAX_LARGEST_ITEMS}"
         );
         let item = |row: Vec<Option<String>>| {
             let [database, name, bytes, rows] = <[_; 4]>::try_from(row).ok()?;

@@ -157,8 +157,13 @@ async fn ensure_roles_and_database(session: &Session, node: &Node) -> Result<()>
 /// Mainstay's roles is given to `owner`; any other keeps its owner.
 async fn ensure_database(session: &Session, name: &str, owner: &str) -> Result<()> {
     const DATABASE_STATE: &str = "
-SELECT (SELECT datdba IN (SELECT oid FROM pg_roles WHERE rolname IN ($2, $3)) FROM pg_database WHERE datname = $1),
-       EXISTS (SELECT FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres')";
+        SELECT
+            (
+                SELECT datdba IN (SELECT oid FROM pg_roles WHERE rolname IN ($2, $3))
+                FROM pg_database
+                WHERE datname = $1
+            ),
+            EXISTS (SELECT FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres')";
     let action = format!("setting up database {name}");
     let row = session
         .query_one(DATABASE_STATE, &[&name, &ADMIN, &REPLICATION])

@@ -39,9 +39,14 @@ SELECT c.oid, textsend(n.nspname::text || '.' || c.relname::text) AS name, c.rel
  ORDER BY is_index, name"#;
 
 /// Turns off the timeouts and the read-only mode that an owner may have set for a database or role.
-const DISABLE_LIMITS: &str = "SELECT set_config(name, CASE vartype WHEN 'bool' THEN 'off' ELSE '0' END, false) FROM pg_settings
- WHERE name IN ('default_transaction_read_only', 'statement_timeout', 'lock_timeout', 'transaction_timeout', 'idle_session_timeout',
-                'idle_in_transaction_session_timeout')";
+const DISABLE_LIMITS: &str = "
+SELECT set_config(name, CASE vartype WHEN 'bool' THEN 'off' ELSE '0' END, false)
+FROM pg_settings
+WHERE name IN (
+    'default_transaction_read_only',
+    'statement_timeout', 'lock_timeout', 'transaction_timeout', 'idle_session_timeout',
+    'idle_in_transaction_session_timeout'
+)";
 
 #[derive(Default)]
 struct AmcheckReport {
@@ -154,8 +159,14 @@ async fn read_all_rows(
     name: &str,
     report: &mut AmcheckReport,
 ) -> Result<()> {
-    const READ: &str = "SELECT pg_catalog.query_to_xml(
-        pg_catalog.format('SELECT pg_catalog.count(t.*) FROM ONLY %s t', $1::pg_catalog.oid::pg_catalog.regclass), false, false, '') IS NULL";
+    const READ: &str = "
+        SELECT pg_catalog.query_to_xml(
+            pg_catalog.format(
+                'SELECT pg_catalog.count(t.*) FROM ONLY %s t',
+                $1::pg_catalog.oid::pg_catalog.regclass
+            ),
+            false, false, ''
+        ) IS NULL";
     match reader.session.query(READ, &[&oid]).await {
         Ok(_) => report.intact += 1,
         Err(e) => report.record_error(name, e, false)?,

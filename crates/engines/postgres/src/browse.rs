@@ -40,8 +40,10 @@ impl DataBrowser for Postgres {
         let database = requested_database(node, request);
         let offset = request.offset()?;
         let query = format!(
-            "SELECT {QUALIFIED_NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES} {FROM_USER_TABLES}
-                AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0 ORDER BY n.nspname, c.relname LIMIT {ITEMS_PER_PAGE} + 1 OFFSET {offset}"
+            "SELECT {QUALIFIED_NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES}
+             {FROM_USER_TABLES} AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0
+             ORDER BY n.nspname, c.relname
+             LIMIT {ITEMS_PER_PAGE} + 1 OFFSET {offset}"
         );
         let rows = connect_admin_by_name(node, database)
             .await?
@@ -81,8 +83,11 @@ impl DataBrowser for Postgres {
         let action = "reading the table";
         let catalogue = connect_admin_by_name(node, database).await?;
         let find_table = format!(
-            "SELECT c.oid, {QUALIFIED_NAME} {FROM_USER_TABLES} AND $1::text IN ({QUALIFIED_NAME}, n.nspname || '.' || c.relname, c.relname::text)
-              ORDER BY {QUALIFIED_NAME} = $1 DESC, n.nspname = 'public' DESC LIMIT 1"
+            "SELECT c.oid, {QUALIFIED_NAME}
+             {FROM_USER_TABLES}
+             AND $1::text IN ({QUALIFIED_NAME}, n.nspname || '.' || c.relname, c.relname::text)
+             ORDER BY {QUALIFIED_NAME} = $1 DESC, n.nspname = 'public' DESC
+             LIMIT 1"
         );
         let table =
             catalogue.query_opt(&find_table, &[&request.name]).await.map_err(sql(action))?;
@@ -90,10 +95,18 @@ impl DataBrowser for Postgres {
         let table =
             table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
         const COLUMNS: &str = "
-SELECT attname::text, atttypid = 'bytea'::regtype,
-       (SELECT array_position(conkey, attnum) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p'),
-       (SELECT typcategory IN ('N', 'B', 'D', 'T', 'I') FROM pg_type WHERE oid = atttypid)
-  FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+            SELECT
+                attname::text,
+                atttypid = 'bytea'::regtype,
+                (
+                    SELECT array_position(conkey, attnum)
+                    FROM pg_constraint
+                    WHERE conrelid = attrelid AND contype = 'p'
+                ),
+                (SELECT typcategory IN ('N', 'B', 'D', 'T', 'I') FROM pg_type WHERE oid = atttypid)
+            FROM pg_attribute
+            WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
+            ORDER BY attnum";
         let columns =
             catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(action))?;
         let columns = columns.iter().map(PageColumn::from_row).collect::<Result<Vec<_>>>()?;

@@ -22,24 +22,47 @@ use tokio_postgres::error::SqlState;
 /// is the default collation. Of the many named ones, only those that an index uses are checked.
 const WITH_CHANGED: &str = "
 WITH used AS MATERIALIZED (
-    SELECT c.oid, c.collname::text AS name, c.collversion AS recorded FROM pg_collation c WHERE c.collversion IS NOT NULL AND c.oid <> 100
-       AND c.oid IN (SELECT unnest(indcollation) FROM pg_index
-                     UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND classid = 'pg_class'::regclass)
-), changed AS (
-    SELECT * FROM (SELECT oid, name, recorded, pg_collation_actual_version(oid) AS actual FROM used
-                   UNION ALL SELECT 100, 'default', datcollversion, pg_database_collation_actual_version(oid)
-                               FROM pg_database WHERE datname = current_database()) versions
-     WHERE recorded <> actual
+    SELECT c.oid, c.collname::text AS name, c.collversion AS recorded
+    FROM pg_collation c
+    WHERE c.collversion IS NOT NULL
+        AND c.oid <> 100
+        AND c.oid IN (
+            SELECT unnest(indcollation) FROM pg_index
+            UNION
+            SELECT refobjid
+            FROM pg_depend
+            WHERE refclassid = 'pg_collation'::regclass AND classid = 'pg_class'::regclass
+        )
+),
+changed AS (
+    SELECT *
+    FROM (
+        SELECT oid, name, recorded, pg_collation_actual_version(oid) AS actual FROM used
+        UNION ALL
+        SELECT 100, 'default', datcollversion, pg_database_collation_actual_version(oid)
+        FROM pg_database
+        WHERE datname = current_database()
+    ) versions
+    WHERE recorded <> actual
 )";
 
 /// Lists the indexes to rebuild. Expressions and predicates may compare text even if no key is
 /// text. If `$1` is true, all named collations but `C` and `POSIX` count as changed.
 const AFFECTED_INDEXES: &str = "
-SELECT c.oid, textsend(c.oid::regclass::text) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
- WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND i.indisready
-   AND (EXISTS (SELECT FROM unnest(i.indcollation) o WHERE o IN (SELECT oid FROM changed) OR $1 AND o NOT IN (0, 100, 950, 951))
-        OR (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL) AND EXISTS (SELECT FROM changed))
- ORDER BY i.indisunique DESC, c.oid";
+SELECT c.oid, textsend(c.oid::regclass::text)
+FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+WHERE c.relkind = 'i'
+    AND c.relpersistence <> 't'
+    AND i.indisready
+    AND (
+        EXISTS (
+            SELECT
+            FROM unnest(i.indcollation) o
+            WHERE o IN (SELECT oid FROM changed) OR $1 AND o NOT IN (0, 100, 950, 951)
+        )
+        OR (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL) AND EXISTS (SELECT FROM changed)
+    )
+ORDER BY i.indisunique DESC, c.oid";
 
 const RECORD_VERSIONS: &str = "
 DO $$ DECLARE name text; BEGIN

@@ -378,8 +378,11 @@ pub(super) fn literal(text: &str) -> String {
 
 /// Lists the OID and name of each database that can have user data, sorted by name.
 pub(super) async fn list_databases(session: &Session) -> Result<Vec<(u32, Name)>> {
-    const DATABASES: &str = "SELECT oid, textsend(datname::text) FROM pg_database
-                              WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY datname";
+    const DATABASES: &str = "
+        SELECT oid, textsend(datname::text)
+        FROM pg_database
+        WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate
+        ORDER BY datname";
     let rows = session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))?;
     rows.iter().map(|row| Ok((row.cell(0)?, Name::new(row.cell(1)?)))).collect()
 }

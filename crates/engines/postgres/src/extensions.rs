@@ -121,9 +121,13 @@ struct AvailableExtension {
 
 async fn available_extensions(session: &Session) -> Result<BTreeMap<String, AvailableExtension>> {
     const AVAILABLE: &str = "
-SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment, '') AS about, coalesce(v.trusted OR NOT v.superuser, false) AS trusted
-  FROM pg_available_extensions e
-  LEFT JOIN pg_available_extension_versions v ON v.name = e.name AND v.version = e.default_version";
+        SELECT
+            e.name::text, e.default_version, e.installed_version,
+            coalesce(e.comment, '') AS about,
+            coalesce(v.trusted OR NOT v.superuser, false) AS trusted
+        FROM pg_available_extensions e
+        LEFT JOIN pg_available_extension_versions v
+            ON v.name = e.name AND v.version = e.default_version";
     let rows =
         session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
     let parse_row = |row: tokio_postgres::Row| {
@@ -240,7 +244,9 @@ pub(super) fn is_offered(name: &str) -> bool {
 /// extension in another schema is moved. No client is connected meanwhile, so nobody can add
 /// objects to the schema after it was checked.
 pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
-    const CURRENT_SCHEMA: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
+    const CURRENT_SCHEMA: &str = "
+        SELECT n.nspname = $2::text, e.extrelocatable
+        FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
         WHERE e.extname = $1::text";
     let session = connect_database(node, None).await?;
     let action = format!("creating extension {}", sanitize(name));
@@ -299,16 +305,28 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
 /// requires. The extension's script would find them by name.
 async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
     const FIRST_USER_OBJECT: &str = "
-WITH RECURSIVE required(name) AS (
-    SELECT $1::text::name COLLATE \"C\"
-    UNION SELECT unnest(v.requires) FROM required r JOIN pg_available_extension_versions v USING (name))
-SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
-  JOIN pg_namespace n ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
-  JOIN pg_shdepend o ON (o.classid, o.objid, o.deptype) = (d.classid, d.objid, 'o')
-  JOIN pg_database b ON b.oid = o.dbid AND b.datname = current_database()
-  JOIN pg_roles r ON r.oid = o.refobjid AND NOT r.rolsuper
- WHERE d.classid <> 'pg_extension'::regclass
-   AND (n.nspname = $2::text OR n.oid IN (SELECT extnamespace FROM pg_extension WHERE extname IN (SELECT name FROM required))) LIMIT 1";
+        WITH RECURSIVE required(name) AS (
+            SELECT $1::text::name COLLATE \"C\"
+            UNION
+            SELECT unnest(v.requires)
+            FROM required r JOIN pg_available_extension_versions v USING (name)
+        )
+        SELECT pg_describe_object(d.classid, d.objid, 0)
+        FROM pg_depend d
+        JOIN pg_namespace n ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
+        JOIN pg_shdepend o ON (o.classid, o.objid, o.deptype) = (d.classid, d.objid, 'o')
+        JOIN pg_database b ON b.oid = o.dbid AND b.datname = current_database()
+        JOIN pg_roles r ON r.oid = o.refobjid AND NOT r.rolsuper
+        WHERE d.classid <> 'pg_extension'::regclass
+            AND (
+                n.nspname = $2::text
+                OR n.oid IN (
+                    SELECT extnamespace
+                    FROM pg_extension
+                    WHERE extname IN (SELECT name FROM required)
+                )
+            )
+        LIMIT 1";
     let first: Option<String> = session
         .query_opt_scalar(FIRST_USER_OBJECT, &[&name, &schema])
         .await
@@ -354,8 +372,14 @@ async fn ensure_schema(session: &Session) -> Result<()> {
 
 /// Adds the schema for extensions to the database's search path, unless the owner has set one.
 async fn add_to_search_path(session: &Session) -> Result<()> {
-    const HAS_SEARCH_PATH: &str = "SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
-        WHERE d.datname = current_database() AND s.setrole = 0 AND array_to_string(s.setconfig, ' ') LIKE '%search_path=%')";
+    const HAS_SEARCH_PATH: &str = "
+        SELECT EXISTS (
+            SELECT
+            FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
+            WHERE d.datname = current_database()
+                AND s.setrole = 0
+                AND array_to_string(s.setconfig, ' ') LIKE '%search_path=%'
+        )";
     let action = "adding the extensions schema to the search path";
     let has_search_path: bool =
         session.query_one_scalar(HAS_SEARCH_PATH, &[]).await.map_err(sql(action))?;

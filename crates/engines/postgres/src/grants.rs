@@ -108,9 +108,16 @@ async fn revoke_statements(
     wanted: &[&str],
 ) -> std::result::Result<Vec<String>, tokio_postgres::Error> {
     const UNWANTED: &str = "
-SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
-  JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
- WHERE m.rolname = $1 AND r.rolname = ANY($3) OR r.rolname = $1 AND m.rolname = $2 AND $4";
+        SELECT format(
+            'REVOKE %I FROM %I GRANTED BY %I CASCADE',
+            r.rolname, m.rolname,
+            coalesce(g.rolname, current_user)
+        )
+        FROM pg_auth_members a
+        JOIN pg_roles r ON r.oid = a.roleid
+        JOIN pg_roles m ON m.oid = a.member
+        LEFT JOIN pg_roles g ON g.oid = a.grantor
+        WHERE m.rolname = $1 AND r.rolname = ANY($3) OR r.rolname = $1 AND m.rolname = $2 AND $4";
     let mut unwanted = vec![owner, WRITES, READS, READ_ONLY];
     unwanted.extend(owns_all(user).then_some(ALL_READS));
     unwanted.retain(|role| !wanted.contains(role));
@@ -122,12 +129,22 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, c
 /// today. It revokes nothing.
 pub(super) async fn update_earlier_users(session: &Session, node: &Node) -> Result<()> {
     const OUTDATED: &str = "
-SELECT r.rolname::text FROM pg_roles r,
-       LATERAL (SELECT ARRAY(SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members WHERE member = r.oid)) m (roles)
- WHERE r.rolname = ANY($1) AND NOT pg_is_in_recovery() AND CASE
-       WHEN r.rolreplication THEN NOT coalesce('lo_compat_privileges=on' = ANY (r.rolconfig), false)
-       ELSE 'pg_read_all_data' = ANY (roles)
-            OR 'mainstay_read_all_data' = ANY (roles) AND NOT roles && '{pg_write_all_data, mainstay_read_only_users}' END";
+        SELECT r.rolname::text
+        FROM pg_roles r,
+            LATERAL (
+                SELECT ARRAY(
+                    SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members WHERE member = r.oid
+                )
+            ) m (roles)
+        WHERE r.rolname = ANY($1)
+            AND NOT pg_is_in_recovery()
+            AND CASE
+                WHEN r.rolreplication
+                    THEN NOT coalesce('lo_compat_privileges=on' = ANY (r.rolconfig), false)
+                ELSE 'pg_read_all_data' = ANY (roles)
+                OR 'mainstay_read_all_data' = ANY (roles)
+                    AND NOT roles && '{pg_write_all_data, mainstay_read_only_users}'
+            END";
     let action = "updating the rights of the users";
     let names: Vec<&str> =
         node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).collect();

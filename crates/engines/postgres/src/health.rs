@@ -55,8 +55,11 @@ impl HealthChecks for Postgres {
 /// has no database name.
 async fn recent_checksum_failure(session: &Session) -> Result<Option<String>> {
     let failures = format!(
-        "SELECT textsend(datname::text) FROM pg_stat_database WHERE checksum_last_failure > now() - interval '{DAMAGE_REPORT_SECONDS} seconds'
-          ORDER BY checksum_last_failure DESC LIMIT 1"
+        "SELECT textsend(datname::text)
+         FROM pg_stat_database
+         WHERE checksum_last_failure > now() - interval '{DAMAGE_REPORT_SECONDS} seconds'
+         ORDER BY checksum_last_failure DESC
+         LIMIT 1"
     );
     let Some(row) =
         session.query_opt(&failures, &[]).await.map_err(sql("looking for damaged pages"))?

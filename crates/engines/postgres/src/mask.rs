@@ -66,9 +66,18 @@ async fn clear_catalogues(session: &Session) -> Result<()> {
 /// which could confirm a guess. The long values of a dropped column stay readable in the TOAST
 /// table until the table is rewritten.
 async fn remove_old_values(node: &Node, database: &str) -> Result<()> {
-    const WITH_DROPPED: &str = "SELECT c.oid::regclass::text FROM pg_class c
-        WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384 AND pg_relation_size(nullif(c.reltoastrelid, 0)) > 0
-          AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attisdropped AND a.attlen = -1)";
+    const WITH_DROPPED: &str = "
+        SELECT c.oid::regclass::text
+        FROM pg_class c
+        WHERE c.relkind = 'r'
+            AND c.relpersistence <> 't'
+            AND c.oid >= 16384
+            AND pg_relation_size(nullif(c.reltoastrelid, 0)) > 0
+            AND EXISTS (
+                SELECT
+                FROM pg_attribute a
+                WHERE a.attrelid = c.oid AND a.attisdropped AND a.attlen = -1
+            )";
     // The server runs the functions of an index as its owner, and they expect a client's path.
     const AS_CLIENT: &str = "SET search_path = \"$user\", public; SET temp_file_limit = -1";
     let action = "removing old versions of rows";

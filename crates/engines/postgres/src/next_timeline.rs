@@ -17,8 +17,10 @@ use mainstay_engine_support::remove_file;
 use std::path::Path;
 
 /// Selects the primary's timeline, unless `pg_receivewal` is connected already.
-const CURRENT_TIMELINE: &str = "SELECT ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int
- WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = 'mainstay_log')";
+const CURRENT_TIMELINE: &str = "
+SELECT ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int
+WHERE NOT pg_is_in_recovery()
+    AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = 'mainstay_log')";
 
 /// The end of the received WAL: its timeline, and the number and first LSN of the next segment.
 struct ReceivedWalEnd {

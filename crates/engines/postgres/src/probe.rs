@@ -31,44 +31,75 @@ const RECHECK_DELAY: Duration = Duration::from_millis(50);
 /// newest of those timelines is not following yet, and never will if it has diverged. The times of
 /// sending and receipt are equal until the first message arrives.
 const STATUS: &str = "
-SELECT r.recovering,
-       (SELECT system_identifier::text FROM pg_control_system()) AS system,
-       CASE WHEN r.recovering
-            THEN coalesce(w.received_tli, (SELECT max(('x' || substr(name, 1, 8))::bit(32)::int) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'))
-            ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int
-       END AS timeline,
-       CASE WHEN r.recovering
-            THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
-            ELSE pg_current_wal_flush_lsn()
-       END::text AS held,
-       CASE WHEN r.recovering THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END::text AS replayed,
-       w.status AS link,
-       w.pid AS receiver,
-       w.last_msg_send_time IS DISTINCT FROM w.last_msg_receipt_time AS spoken_to,
-       CASE WHEN r.recovering
-            THEN (SELECT max(('x' || substr(name, 1, 8))::bit(32)::int) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{8}[.]history$')
-       END AS newest,
-       w.latest_end_lsn::text AS sent,
-       extract(epoch FROM now() - pg_last_xact_replay_timestamp())::float8 AS since
-  FROM (SELECT pg_is_in_recovery() AS recovering) r
-  LEFT JOIN pg_stat_wal_receiver w ON true";
+SELECT
+    r.recovering,
+    (SELECT system_identifier::text FROM pg_control_system()) AS system,
+    CASE
+        WHEN r.recovering
+            THEN coalesce(
+                w.received_tli,
+                (
+                    SELECT max(('x' || substr(name, 1, 8))::bit(32)::int)
+                    FROM pg_ls_waldir()
+                    WHERE name ~ '^[0-9A-F]{24}$'
+                )
+            )
+        ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int
+    END AS timeline,
+    CASE
+        WHEN r.recovering THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
+        ELSE pg_current_wal_flush_lsn()
+    END::text AS held,
+    CASE
+        WHEN r.recovering THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn()
+    END::text AS replayed,
+    w.status AS link, w.pid AS receiver,
+    w.last_msg_send_time IS DISTINCT FROM w.last_msg_receipt_time AS spoken_to,
+    CASE
+        WHEN r.recovering
+            THEN (
+                SELECT max(('x' || substr(name, 1, 8))::bit(32)::int)
+                FROM pg_ls_waldir()
+                WHERE name ~ '^[0-9A-F]{8}[.]history$'
+            )
+    END AS newest,
+    w.latest_end_lsn::text AS sent,
+    extract(epoch FROM now() - pg_last_xact_replay_timestamp())::float8 AS since
+FROM (SELECT pg_is_in_recovery() AS recovering) r LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// Selects the client connections, the connected replicas, the lost slots and the connection
 /// limits.
 const CONNECTIONS: &str = "
-SELECT (SELECT count(*) FROM pg_stat_activity
-         WHERE backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')) AS clients,
-       (SELECT coalesce(array_agg(application_name ORDER BY application_name), '{}') FROM pg_stat_replication
-         WHERE usename = 'mainstay_replication' AND state IN ('streaming', 'catchup')
-           AND application_name NOT IN ('pg_basebackup', 'mainstay_log')) AS replicas,
-       (SELECT coalesce(array_agg(slot_name::text ORDER BY slot_name), '{}') FROM pg_replication_slots
-         WHERE slot_type = 'physical' AND wal_status = 'lost') AS lost,
-       current_setting('synchronous_standby_names') <> '' AS waits,
-       (SELECT count(*) FROM pg_stat_activity
-         WHERE backend_type = 'client backend' AND (usename <> 'mainstay' OR backend_start < now() - interval '10 seconds')) AS taken,
-       current_setting('max_connections')::bigint AS most,
-       current_setting('superuser_reserved_connections')::bigint
-           + coalesce(current_setting('reserved_connections', true)::bigint, 0) AS reserved";
+SELECT
+    (
+        SELECT count(*)
+        FROM pg_stat_activity
+        WHERE backend_type = 'client backend'
+            AND usename NOT IN ('mainstay', 'mainstay_replication')
+    ) AS clients,
+    (
+        SELECT coalesce(array_agg(application_name ORDER BY application_name), '{}')
+        FROM pg_stat_replication
+        WHERE usename = 'mainstay_replication'
+            AND state IN ('streaming', 'catchup')
+            AND application_name NOT IN ('pg_basebackup', 'mainstay_log')
+    ) AS replicas,
+    (
+        SELECT coalesce(array_agg(slot_name::text ORDER BY slot_name), '{}')
+        FROM pg_replication_slots
+        WHERE slot_type = 'physical' AND wal_status = 'lost'
+    ) AS lost,
+    current_setting('synchronous_standby_names') <> '' AS waits,
+    (
+        SELECT count(*)
+        FROM pg_stat_activity
+        WHERE backend_type = 'client backend'
+            AND (usename <> 'mainstay' OR backend_start < now() - interval '10 seconds')
+    ) AS taken,
+    current_setting('max_connections')::bigint AS most,
+    current_setting('superuser_reserved_connections')::bigint + coalesce(
+        current_setting('reserved_connections', true)::bigint, 0
+    ) AS reserved";
 
 /// A replica pauses by itself when it replays a record which says that the primary has started with
 /// a higher limit.

@@ -22,8 +22,17 @@ fn with_other_roles(node: &Node) -> String {
     let user = literal(&node.plan.accounts.user.user);
     format!(
         "WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = {user}),
-              others AS (SELECT oid, rolname FROM pg_roles WHERE oid >= 16384 AND NOT rolsuper AND NOT rolreplication
-                            AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}', '{READS}', '{READ_ONLY}', '{WRITES_LARGE_OBJECTS}'))"
+         others AS (
+             SELECT oid, rolname
+             FROM pg_roles
+             WHERE oid >= 16384
+                 AND NOT rolsuper
+                 AND NOT rolreplication
+                 AND rolname NOT IN (
+                     {user}, '{ADMIN}', '{REPLICATION}', '{READS}', '{READ_ONLY}',
+                     '{WRITES_LARGE_OBJECTS}'
+                 )
+         )"
     )
 }
 

@@ -24,23 +24,41 @@ const SEQUENCES_PER_STATEMENT: usize = 200;
 /// Selects the page reads of each sequence, which grow with every use and can be read without a
 /// lock.
 const ACTIVITY: &str = "
-SELECT seqrelid, pg_stat_get_blocks_fetched(seqrelid) FROM pg_sequence JOIN pg_class r ON r.oid = seqrelid
- WHERE NOT seqcycle AND r.relpersistence <> 't'";
+SELECT seqrelid, pg_stat_get_blocks_fetched(seqrelid)
+FROM pg_sequence JOIN pg_class r ON r.oid = seqrelid
+WHERE NOT seqcycle AND r.relpersistence <> 't'";
 
 /// Selects the state of the sequences in `$1`. A sequence is limited by the narrowest column that
 /// owns it or has it as its default. The type OIDs 21 and 23 are `smallint` and `integer`.
 const STATES: &str = "
-SELECT seqrelid, textsend(seqrelid::regclass::text), pg_sequence_last_value(seqrelid), seqincrement,
-       greatest(seqmin, -c.most - 1), least(seqmax, c.most)
-  FROM pg_sequence,
-       LATERAL (SELECT min(CASE a.atttypid WHEN 21 THEN 32767 ELSE 2147483647 END)::bigint AS most
-                  FROM (SELECT refobjid AS relation, refobjsubid AS number FROM pg_depend
-                         WHERE classid = 'pg_class'::regclass AND objid = seqrelid
-                           AND refclassid = 'pg_class'::regclass AND deptype IN ('a', 'i')
-                        UNION ALL SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
-                         WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = seqrelid) uses
-                  JOIN pg_attribute a ON a.attrelid = relation AND a.attnum = number AND a.atttypid IN (21, 23)) c
- WHERE seqrelid = ANY($1::oid[])";
+SELECT
+    seqrelid,
+    textsend(seqrelid::regclass::text),
+    pg_sequence_last_value(seqrelid),
+    seqincrement,
+    greatest(seqmin, -c.most - 1),
+    least(seqmax, c.most)
+FROM pg_sequence,
+    LATERAL (
+        SELECT min(CASE a.atttypid WHEN 21 THEN 32767 ELSE 2147483647 END)::bigint AS most
+        FROM (
+            SELECT refobjid AS relation, refobjsubid AS number
+            FROM pg_depend
+            WHERE classid = 'pg_class'::regclass
+                AND objid = seqrelid
+                AND refclassid = 'pg_class'::regclass
+                AND deptype IN ('a', 'i')
+            UNION ALL
+            SELECT adrelid, adnum
+            FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
+            WHERE classid = 'pg_attrdef'::regclass
+                AND refclassid = 'pg_class'::regclass
+                AND refobjid = seqrelid
+        ) uses
+        JOIN pg_attribute a
+            ON a.attrelid = relation AND a.attnum = number AND a.atttypid IN (21, 23)
+    ) c
+WHERE seqrelid = ANY($1::oid[])";
 
 pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
     let all_databases = list_databases(&connect_admin(node).await?).await?;

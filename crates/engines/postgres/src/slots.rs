@@ -21,12 +21,28 @@ use std::{path::Path, time::Duration};
 /// Lists the slots. The column `failover` is read through JSON, as older versions lack it. The
 /// short-lived slots of a subscription's table copy are left out.
 const SLOTS: &str = "
-SELECT slot_name::text, textsend(database::text), active, wal_status IS NOT DISTINCT FROM 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
-       greatest(pg_wal_lsn_diff(coalesce(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn),
-                                restart_lsn), 0)::bigint,
-       pg_size_bytes(current_setting('max_slot_wal_keep_size')), coalesce((to_jsonb(s) ->> 'failover')::bool, false)
-  FROM pg_replication_slots s
- WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL) AND slot_name !~ '^pg_[0-9]+_sync_' ORDER BY 1";
+SELECT
+    slot_name::text, textsend(database::text), active,
+    wal_status IS NOT DISTINCT FROM 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
+    greatest(
+        pg_wal_lsn_diff(
+            coalesce(
+                CASE
+                    WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn()
+                END,
+                restart_lsn
+            ),
+            restart_lsn
+        ),
+        0
+    )::bigint,
+    pg_size_bytes(current_setting('max_slot_wal_keep_size')),
+    coalesce((to_jsonb(s) ->> 'failover')::bool, false)
+FROM pg_replication_slots s
+WHERE NOT temporary
+    AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
+    AND slot_name !~ '^pg_[0-9]+_sync_'
+ORDER BY 1";
 
 #[async_trait]
 impl SlotManager for Postgres {
@@ -169,11 +185,17 @@ async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
 /// when those replicas have it, so that none is ahead of a replica that is promoted.
 async fn set_synchronized_slots(session: &Session) -> Result<()> {
     const CHANGED: &str = "
-SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') AS wanted
-                      FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
-                     WHERE slot_type = 'physical' AND NOT temporary AND state = 'streaming' AND slot_name <> $1
-                       AND slot_name = replace(application_name, '-', '_')) connected
- WHERE wanted <> current_setting('synchronized_standby_slots')";
+        SELECT wanted
+        FROM (
+            SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') AS wanted
+            FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
+            WHERE slot_type = 'physical'
+                AND NOT temporary
+                AND state = 'streaming'
+                AND slot_name <> $1
+                AND slot_name = replace(application_name, '-', '_')
+        ) connected
+        WHERE wanted <> current_setting('synchronized_standby_slots')";
     let action = "changing which replicas the replication slots wait for";
     let changed: Option<String> =
         session.query_opt_scalar(CHANGED, &[&ARCHIVE_SLOT]).await.map_err(sql(action))?;

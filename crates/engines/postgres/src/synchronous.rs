@@ -22,7 +22,9 @@ use tokio::time::sleep;
 /// Selects whether this session and every WAL sender have read the new list.
 const IN_FORCE: &str = "
 SELECT current_setting('synchronous_standby_names') = $1
-   AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE (sync_priority > 0) <> (application_name = ANY($2)))";
+    AND NOT EXISTS (
+        SELECT FROM pg_stat_replication WHERE (sync_priority > 0) <> (application_name = ANY($2))
+    )";
 
 const FLUSH_LSNS: &str = "SELECT application_name, flush_lsn::text FROM pg_stat_replication
  WHERE usename = 'mainstay_replication' AND state = 'streaming' AND flush_lsn IS NOT NULL";

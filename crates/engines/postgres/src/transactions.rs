@@ -18,8 +18,12 @@ const IS_CLIENT: &str =
 
 pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<PreparedTransaction>> {
     let query = format!(
-        "SELECT textsend(gid), textsend(owner::text), textsend(database::text), extract(epoch FROM now() - prepared)::bigint
-           FROM pg_prepared_xacts ORDER BY prepared LIMIT {MAX_PREPARED}"
+        "SELECT
+             textsend(gid), textsend(owner::text), textsend(database::text),
+             extract(epoch FROM now() - prepared)::bigint
+         FROM pg_prepared_xacts
+         ORDER BY prepared
+         LIMIT {MAX_PREPARED}"
     );
     let transaction = |row: &Row| -> Result<PreparedTransaction> {
         let text = |column: usize| {

@@ -68,8 +68,10 @@ pub(super) async fn lost_policies(
 ) -> Result<Vec<String>> {
     const DATABASES_WITH_POLICIES: &str = "SELECT DISTINCT d.dbid, r.oid FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'r' AND r.rolname = $1";
     const POLICIES: &str = "
-SELECT textsend(format('%I on %s', polname, polrelid::regclass)), cardinality(polroles) = 1 FROM pg_policy
- WHERE $1::oid = ANY (polroles) ORDER BY 1";
+        SELECT textsend(format('%I on %s', polname, polrelid::regclass)), cardinality(polroles) = 1
+        FROM pg_policy
+        WHERE $1::oid = ANY (polroles)
+        ORDER BY 1";
     let action = "looking for the policies of the user";
     let rows = session.query(DATABASES_WITH_POLICIES, &[&name]).await.map_err(sql(action))?;
     let references: Vec<(u32, u32)> =

@@ -90,9 +90,16 @@ async fn is_marked(session: &Session, role: &str) -> Result<Option<bool>> {
 /// manages. Otherwise the user could not become a member of the cluster's user.
 async fn revoke_from_cluster_user(session: &Session, node: &Node, second: &str) -> Result<()> {
     const REVOKES: &str = "
-SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
-  JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
- WHERE r.rolname = $1 AND m.rolname = $2";
+        SELECT format(
+            'REVOKE %I FROM %I GRANTED BY %I CASCADE',
+            r.rolname, m.rolname,
+            coalesce(g.rolname, current_user)
+        )
+        FROM pg_auth_members a
+        JOIN pg_roles r ON r.oid = a.roleid
+        JOIN pg_roles m ON m.oid = a.member
+        LEFT JOIN pg_roles g ON g.oid = a.grantor
+        WHERE r.rolname = $1 AND m.rolname = $2";
     let action = format!("setting up login {}", sanitize(second));
     let revokes: Vec<String> = session
         .query_scalar(REVOKES, &[&second, &node.plan.accounts.user.user])
@@ -150,8 +157,12 @@ fn copy_settings(from: &str, to: &str) -> [String; 2] {
 /// Whether the role's sessions begin with `SET role`, as those of an owner of all databases do.
 async fn acts_as_another_role(session: &Session, role: &str) -> Result<bool> {
     const HAS_ROLE: &str = "
-SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_roles r ON r.oid = s.setrole, unnest(s.setconfig) AS setting
-                WHERE r.rolname = $1 AND s.setdatabase = 0 AND setting LIKE 'role=%')";
+        SELECT EXISTS (
+            SELECT
+            FROM pg_db_role_setting s
+            JOIN pg_roles r ON r.oid = s.setrole, unnest(s.setconfig) AS setting
+            WHERE r.rolname = $1 AND s.setdatabase = 0 AND setting LIKE 'role=%'
+        )";
     session
         .query_one_scalar(HAS_ROLE, &[&role])
         .await

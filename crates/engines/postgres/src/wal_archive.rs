@@ -137,9 +137,15 @@ impl WalArchiver for Postgres {
     }
 
     async fn retain_wal(&self, node: &Node, from: u64) -> Result<()> {
-        const ADVANCE: &str = "SELECT pg_replication_slot_advance(slot_name, least($2::text::pg_lsn, pg_last_wal_replay_lsn()))::text
-            FROM pg_replication_slots WHERE slot_name = $1 AND NOT active AND pg_is_in_recovery()
-             AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
+        const ADVANCE: &str = "
+            SELECT pg_replication_slot_advance(
+                slot_name, least($2::text::pg_lsn, pg_last_wal_replay_lsn())
+            )::text
+            FROM pg_replication_slots
+            WHERE slot_name = $1
+                AND NOT active
+                AND pg_is_in_recovery()
+                AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
         let session = connect_admin(node).await?;
         ensure_slot(&session, ARCHIVE_SLOT).await?;
         session
@@ -157,8 +163,15 @@ impl WalArchiver for Postgres {
         _spool: &Path,
         after: &WalArchiveEnd,
     ) -> Result<Option<String>> {
-        const SLOT_HAS_WAL: &str = "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_control_init()
-            WHERE slot_name = $1 AND wal_status <> 'lost' AND restart_lsn - (restart_lsn - '0/0') % bytes_per_wal_segment <= $2::text::pg_lsn)";
+        const SLOT_HAS_WAL: &str = "
+            SELECT EXISTS (
+                SELECT
+                FROM pg_replication_slots, pg_control_init()
+                WHERE slot_name = $1
+                    AND wal_status <> 'lost'
+                    AND restart_lsn - (restart_lsn - '0/0') % bytes_per_wal_segment
+                        <= $2::text::pg_lsn
+            )";
         let session = connect_admin(node).await?;
         let status = ServerStatus::read(&session).await.map_err(sql("reading the WAL position"))?;
         let Some(current) = status.timeline.filter(|_| !status.is_in_recovery) else {

@@ -29,8 +29,17 @@ pub(super) const QUERY_ID: &str = "concat_ws('-', queryid, dbid, userid)";
 /// would wait behind an `ALTER TABLE`, so it takes the larger of `relpages`, which may be old, and
 /// the first file, which has at most 1 GB.
 pub(super) const TABLE_BYTES: &str = "
-(SELECT sum(greatest(p.relpages::bigint * 8192, (pg_stat_file(pg_relation_filepath(p.oid), true)).size))::bigint FROM pg_class p
-  WHERE p.oid = ANY(ARRAY[c.oid, c.reltoastrelid] || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid))))";
+(
+    SELECT sum(
+        greatest(p.relpages::bigint * 8192, (pg_stat_file(pg_relation_filepath(p.oid), true)).size)
+    )::bigint
+    FROM pg_class p
+    WHERE p.oid = ANY(
+        ARRAY[c.oid, c.reltoastrelid] || ARRAY(
+            SELECT indexrelid FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid)
+        )
+    )
+)";
 
 /// Reads a column of bytes as text. Returns `None` if it is NULL or empty.
 fn lossy_text(row: &Row, column: usize) -> Result<Option<String>> {
@@ -44,11 +53,18 @@ fn lossy_text(row: &Row, column: usize) -> Result<Option<String>> {
 impl WorkloadInspector for Postgres {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
         let query = format!(
-            "SELECT pid::bigint, textsend(usename::text), textsend(datname::text), textsend(application_name), state,
-                    textsend(CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END),
-                    extract(epoch FROM now() - coalesce(state_change, backend_start))::float8, extract(epoch FROM now() - xact_start)::float8,
-                    substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END,
-                    host(client_addr) || ':' || client_port {FROM_CLIENTS}"
+            "SELECT
+                 pid::bigint, textsend(usename::text), textsend(datname::text),
+                 textsend(application_name),
+                 state,
+                 textsend(
+                     CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END
+                 ),
+                 extract(epoch FROM now() - coalesce(state_change, backend_start))::float8,
+                 extract(epoch FROM now() - xact_start)::float8,
+                 substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4),
+                 CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END,
+                 host(client_addr) || ':' || client_port {FROM_CLIENTS}"
         );
         let session = |row: &Row| {
             let blocked_by: Vec<u64> = row
@@ -103,8 +119,10 @@ impl WorkloadInspector for Postgres {
 
     async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         const UPTIME: &str = "
-SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_settings
- WHERE name = 'pg_stat_statements.track' AND current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'";
+            SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8
+            FROM pg_settings
+            WHERE name = 'pg_stat_statements.track'
+                AND current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'";
         let session = connect_admin(node).await?;
         let action = "reading the statistics of queries";
         let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(action))?;
@@ -114,10 +132,17 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
             return Ok(StatementStats::Off { setting: "pg_stat_statements.track=top" });
         };
         monitoring::ensure(&session, node).await?;
-        let query = format!("SELECT {QUERY_ID}, substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), textsend(datname::text),
-                    textsend(rolname::text), calls, total_exec_time / 1000, rows
-               FROM public.pg_stat_statements LEFT JOIN pg_database d ON d.oid = dbid LEFT JOIN pg_roles r ON r.oid = userid
-              WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"
+        let query = format!(
+            "
+            SELECT
+                {QUERY_ID},
+                substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4),
+                textsend(datname::text), textsend(rolname::text), calls, total_exec_time / 1000,
+                rows
+            FROM public.pg_stat_statements
+            LEFT JOIN pg_database d ON d.oid = dbid
+            LEFT JOIN pg_roles r ON r.oid = userid
+            WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"
         );
         let stats = |row: &Row| {
             Ok(QueryStats {
@@ -142,10 +167,15 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
 
     async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let tables = format!(
-            "SELECT textsend(format('%I.%I', n.nspname, c.relname)), {TABLE_BYTES} AS bytes, c.reltuples::bigint
-               FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-              WHERE c.relkind IN ('r', 'm') AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
-              ORDER BY bytes DESC NULLS LAST LIMIT {MAX_LARGEST_ITEMS}"
+            "SELECT
+                 textsend(format('%I.%I', n.nspname, c.relname)),
+                 {TABLE_BYTES} AS bytes, c.reltuples::bigint
+             FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+             WHERE c.relkind IN ('r', 'm')
+                 AND n.nspname <> 'information_schema'
+                 AND n.nspname !~ '^pg_'
+             ORDER BY bytes DESC NULLS LAST
+             LIMIT {MAX_LARGEST_ITEMS}"
         );
         let mut largest = LargestItems::default();
         for (_, database) in list_databases(&connect_admin(node).await?).await? {
@@ -172,9 +202,14 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
 
     /// The database `postgres` is left out, as Mainstay's own queries run there.
     async fn counters(&self, node: &Node) -> Result<ActivityCounters> {
-        const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint,
-                                     sum(xact_rollback)::bigint, sum(deadlocks)::bigint, sum(temp_bytes)::bigint
-                                FROM pg_stat_database WHERE datname <> 'postgres'";
+        const TOTALS: &str = "
+            SELECT
+                sum(xact_commit + xact_rollback)::bigint,
+                sum(blks_hit)::bigint, sum(blks_read)::bigint,
+                sum(xact_rollback)::bigint,
+                sum(deadlocks)::bigint, sum(temp_bytes)::bigint
+            FROM pg_stat_database
+            WHERE datname <> 'postgres'";
         let row = connect_admin(node)
             .await?
             .query_one(TOTALS, &[])

@@ -24,19 +24,33 @@ const ACTION: &str = "reading the age of its transaction IDs";
 /// Selects the ages on a primary. A replica has the same numbers, and cannot change them. Only the
 /// number of files tells how many members are in use, and from version 19 on they have no limit.
 const AGES: &str = "
-SELECT max(age(datfrozenxid))::bigint, max(mxid_age(datminmxid))::bigint,
-       CASE WHEN current_setting('server_version_num')::int < 190000 THEN (SELECT count(*) FROM pg_ls_dir('pg_multixact/members')) END
-  FROM pg_database HAVING NOT pg_is_in_recovery()";
+SELECT
+    max(age(datfrozenxid))::bigint,
+    max(mxid_age(datminmxid))::bigint,
+    CASE
+        WHEN current_setting('server_version_num')::int < 190000
+            THEN (SELECT count(*) FROM pg_ls_dir('pg_multixact/members'))
+    END
+FROM pg_database
+HAVING NOT pg_is_in_recovery()";
 
 /// Selects the slot, prepared transaction or session with the oldest ID. Vacuum does not freeze the
 /// last 50 million IDs anyway, so nothing younger holds it back.
 const OLDEST_HOLDER: &str = "
-SELECT kind, textsend(name) FROM (
-    SELECT slot_type AS kind, slot_name::text AS name, greatest(age(xmin), age(catalog_xmin)) AS age FROM pg_replication_slots
-    UNION ALL SELECT 'prepared', gid, age(transaction) FROM pg_prepared_xacts
-    UNION ALL SELECT 'session', pid::text, greatest(age(backend_xmin), age(backend_xid)) FROM pg_stat_activity
-               WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()) holders
- WHERE age > 50000000 ORDER BY age DESC, kind = 'session' LIMIT 1";
+SELECT kind, textsend(name)
+FROM (
+    SELECT slot_type AS kind, slot_name::text AS name, greatest(age(xmin), age(catalog_xmin)) AS age
+    FROM pg_replication_slots
+    UNION ALL
+    SELECT 'prepared', gid, age(transaction) FROM pg_prepared_xacts
+    UNION ALL
+    SELECT 'session', pid::text, greatest(age(backend_xmin), age(backend_xid))
+    FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+) holders
+WHERE age > 50000000
+ORDER BY age DESC, kind = 'session'
+LIMIT 1";
 
 pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLimit>> {
     let Some(ages) = session.query_opt(AGES, &[]).await.map_err(sql(ACTION))? else {

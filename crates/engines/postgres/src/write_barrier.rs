@@ -61,8 +61,11 @@ END $lock$";
 
 /// Selects the databases with a session that could write.
 const ACTIVE_DATABASES: &str = "
-SELECT DISTINCT datid FROM pg_stat_activity
- WHERE datid <> 0 AND pid <> pg_backend_pid() AND backend_type NOT IN ('autovacuum worker', 'walsender')";
+SELECT DISTINCT datid
+FROM pg_stat_activity
+WHERE datid <> 0
+    AND pid <> pg_backend_pid()
+    AND backend_type NOT IN ('autovacuum worker', 'walsender')";
 
 /// Blocks new logins, as each login reads `pg_database`. Logins also queue behind this lock while
 /// it waits, so its timeout is short.
@@ -80,10 +83,17 @@ const LOCK_LARGE_OBJECTS: &str = "LOCK TABLE pg_catalog.pg_largeobject IN EXCLUS
 
 /// Describes the transactions with uncommitted writes, oldest first.
 const WRITERS: &str = "
-SELECT string_agg(format('%s (process %s, %s s)', coalesce(nullif(application_name, ''), 'a client'), pid,
-                         extract(epoch FROM now() - xact_start)::bigint), ', ' ORDER BY xact_start)
-  FROM pg_stat_activity
- WHERE backend_xid IS NOT NULL AND pid <> pg_backend_pid()";
+SELECT string_agg(
+    format(
+        '%s (process %s, %s s)',
+        coalesce(nullif(application_name, ''), 'a client'),
+        pid,
+        extract(epoch FROM now() - xact_start)::bigint
+    ),
+    ', ' ORDER BY xact_start
+)
+FROM pg_stat_activity
+WHERE backend_xid IS NOT NULL AND pid <> pg_backend_pid()";
 
 #[async_trait]
 impl WriteBarrier for Postgres {

@@ -59,12 +59,20 @@ impl IndexCatalogue {
             Vendor::MySql => "IS_VISIBLE = 'YES'",
         };
         let tables = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH, GREATEST(TIMESTAMPDIFF(SECOND, CREATE_TIME, NOW()), 0)
-               FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
+            "SELECT
+                 TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH,
+                 GREATEST(TIMESTAMPDIFF(SECOND, CREATE_TIME, NOW()), 0)
+             FROM information_schema.TABLES
+             WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE}
+                 AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
         );
         let columns = format!(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, NON_UNIQUE = 0, INDEX_TYPE, {is_visible}, COLUMN_NAME, SUB_PART, COLLATION
-               FROM information_schema.STATISTICS WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} ORDER BY SEQ_IN_INDEX"
+            "SELECT
+                 TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, NON_UNIQUE = 0, INDEX_TYPE, {is_visible},
+                 COLUMN_NAME, SUB_PART, COLLATION
+             FROM information_schema.STATISTICS
+             WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE}
+             ORDER BY SEQ_IN_INDEX"
         );
         let from_foreign_keys = format!(
             "FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND REFERENCED_TABLE_NAME IS NOT NULL AND ORDINAL_POSITION = 1"
@@ -83,8 +91,11 @@ impl IndexCatalogue {
             needed.extend(session.rows(ACTION, &query).await?);
         }
         let uses = format!(
-            "SELECT OBJECT_SCHEMA, OBJECT_NAME, INDEX_NAME, IF(INDEX_NAME IS NULL, COUNT_FETCH, COUNT_STAR)
-               FROM performance_schema.table_io_waits_summary_by_index_usage WHERE OBJECT_SCHEMA {NOT_SYSTEM_DATABASE}"
+            "SELECT
+                 OBJECT_SCHEMA, OBJECT_NAME, INDEX_NAME,
+                 IF(INDEX_NAME IS NULL, COUNT_FETCH, COUNT_STAR)
+             FROM performance_schema.table_io_waits_summary_by_index_usage
+             WHERE OBJECT_SCHEMA {NOT_SYSTEM_DATABASE}"
         );
         const SIZES: &str =
             "SELECT database_name, table_name, index_name, stat_value * @@innodb_page_size

@@ -27,8 +27,11 @@ fn default_database(source: &Node) -> &str {
 }
 
 pub(super) async fn list_contents(source: &Node) -> Result<BackupContents> {
-    const DATABASES: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA
-     WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY SCHEMA_NAME";
+    const DATABASES: &str = "
+        SELECT SCHEMA_NAME
+        FROM information_schema.SCHEMATA
+        WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+        ORDER BY SCHEMA_NAME";
     let mut session = backup_session(source).await?;
     let databases = session
         .rows("listing the databases", DATABASES)

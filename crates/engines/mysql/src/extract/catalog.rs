@@ -42,8 +42,12 @@ pub(crate) async fn read_tables(
     only: Option<&str>,
 ) -> Result<BTreeMap<String, Table>> {
     let query = format!(
-        "SELECT TABLE_NAME, TABLE_TYPE, ENGINE, DATA_LENGTH, AUTO_INCREMENT, UNIX_TIMESTAMP(CREATE_TIME), UNIX_TIMESTAMP(UPDATE_TIME)
-           FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND {}",
+        "SELECT
+             TABLE_NAME, TABLE_TYPE, ENGINE, DATA_LENGTH, AUTO_INCREMENT,
+             UNIX_TIMESTAMP(CREATE_TIME),
+             UNIX_TIMESTAMP(UPDATE_TIME)
+         FROM information_schema.TABLES
+         WHERE TABLE_TYPE <> 'VIEW' AND {}",
         scope_condition("TABLE_SCHEMA", database, "TABLE_NAME", only)
     );
     let table = |row: Vec<Option<String>>| {

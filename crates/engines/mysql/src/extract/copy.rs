@@ -180,8 +180,13 @@ impl TableCopier<'_> {
         }
         if !exists {
             let charset_query = format!(
-                "SELECT CONCAT('CHARACTER SET ', DEFAULT_CHARACTER_SET_NAME, ' COLLATE ', DEFAULT_COLLATION_NAME)
-                   FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
+                "SELECT CONCAT(
+                     'CHARACTER SET ',
+                     DEFAULT_CHARACTER_SET_NAME,
+                     ' COLLATE ', DEFAULT_COLLATION_NAME
+                 )
+                 FROM information_schema.SCHEMATA
+                 WHERE SCHEMA_NAME = {}",
                 literal(&self.source_database)
             );
             let charset = self.backup.scalar(ACTION, &charset_query).await?;
@@ -478,11 +483,17 @@ fn foreign_keys_query(database: &str, table: &str) -> String {
         )
     };
     format!(
-        "SELECT k.CONSTRAINT_NAME, {}, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, {}, r.UPDATE_RULE, r.DELETE_RULE
-           FROM information_schema.KEY_COLUMN_USAGE k JOIN information_schema.REFERENTIAL_CONSTRAINTS r
-             ON r.CONSTRAINT_SCHEMA = k.CONSTRAINT_SCHEMA AND r.CONSTRAINT_NAME = k.CONSTRAINT_NAME AND r.TABLE_NAME = k.TABLE_NAME
-          WHERE k.TABLE_SCHEMA = {} AND k.TABLE_NAME = {} AND k.REFERENCED_TABLE_NAME IS NOT NULL
-          GROUP BY k.CONSTRAINT_NAME, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, r.UPDATE_RULE, r.DELETE_RULE",
+        "SELECT
+             k.CONSTRAINT_NAME, {}, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, {},
+             r.UPDATE_RULE, r.DELETE_RULE
+         FROM information_schema.KEY_COLUMN_USAGE k
+         JOIN information_schema.REFERENTIAL_CONSTRAINTS r
+             ON r.CONSTRAINT_SCHEMA = k.CONSTRAINT_SCHEMA
+             AND r.CONSTRAINT_NAME = k.CONSTRAINT_NAME
+             AND r.TABLE_NAME = k.TABLE_NAME
+         WHERE k.TABLE_SCHEMA = {} AND k.TABLE_NAME = {} AND k.REFERENCED_TABLE_NAME IS NOT NULL
+         GROUP BY k.CONSTRAINT_NAME,
+         k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, r.UPDATE_RULE, r.DELETE_RULE",
         columns("COLUMN_NAME"),
         columns("REFERENCED_COLUMN_NAME"),
         literal(database),

@@ -39,9 +39,14 @@ pub(crate) async fn read_exact_columns(
         "(COLUMN_DEFAULT LIKE '''%?%''' OR COLUMN_DEFAULT LIKE 'x''%')"
     };
     let candidates = format!(
-        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, {has_doubtful_default} FROM information_schema.COLUMNS
-          WHERE {} AND DATA_TYPE IN ('enum', 'set', 'char', 'varchar', 'binary', 'varbinary') AND (COLUMN_TYPE LIKE '%?%' OR {has_doubtful_default})
-            AND CAST(TABLE_NAME AS BINARY) NOT IN (SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA = {})",
+        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, {has_doubtful_default}
+         FROM information_schema.COLUMNS
+         WHERE {}
+             AND DATA_TYPE IN ('enum', 'set', 'char', 'varchar', 'binary', 'varbinary')
+             AND (COLUMN_TYPE LIKE '%?%' OR {has_doubtful_default})
+             AND CAST(TABLE_NAME AS BINARY) NOT IN (
+                 SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA = {}
+             )",
         scope_condition("TABLE_SCHEMA", database, "TABLE_NAME", only),
         literal(database)
     );
@@ -105,8 +110,15 @@ async fn read_members(
         unquoted_offsets(kind.as_bytes()).filter(|at| kind.as_bytes()[*at] == b',').count() + 1;
     let number = if kind.starts_with("set") { "1 << n" } else { "n + 1" };
     let query = format!(
-        "WITH RECURSIVE members (n, v) AS (SELECT 0, t.{column} FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE
-         UNION ALL SELECT n + 1, {number} FROM members WHERE n < {count}) SELECT HEX(v) FROM members WHERE n > 0 ORDER BY n"
+        "WITH RECURSIVE members (n, v) AS (
+             SELECT 0, t.{column} FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE
+             UNION ALL
+             SELECT n + 1, {number} FROM members WHERE n < {count}
+         )
+         SELECT HEX(v)
+         FROM members
+         WHERE n > 0
+         ORDER BY n"
     );
     let found: Vec<String> =
         session.rows(ACTION, &query).await?.into_iter().flatten().filter_map(hex_literal).collect();

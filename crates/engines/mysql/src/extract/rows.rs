@@ -123,9 +123,15 @@ pub(crate) async fn read_columns(
     table: &str,
 ) -> Result<Vec<Column>> {
     let query = format!(
-        "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({ROUND_TRIP_CHARSETS}),
-                COALESCE(EXTRA, '') NOT LIKE '%VIRTUAL%' AND COALESCE(GENERATION_EXPRESSION, '') NOT IN ('ROW START', 'ROW END')
-           FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION",
+        "SELECT
+             COLUMN_NAME, DATA_TYPE,
+             COALESCE(GENERATION_EXPRESSION, '') <> '',
+             COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({ROUND_TRIP_CHARSETS}),
+             COALESCE(EXTRA, '') NOT LIKE '%VIRTUAL%'
+             AND COALESCE(GENERATION_EXPRESSION, '') NOT IN ('ROW START', 'ROW END')
+         FROM information_schema.COLUMNS
+         WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}
+         ORDER BY ORDINAL_POSITION",
         literal(database),
         literal(table)
     );

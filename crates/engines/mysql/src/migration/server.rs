@@ -61,12 +61,20 @@ pub(super) async fn accounts_note(
 ) -> Result<Option<String>> {
     let database = literal(&source.database);
     let query = format!(
-        "SELECT CONCAT(User, '@', Host) FROM (
-           SELECT User, Host FROM mysql.user WHERE 'Y' IN (Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv)
-           UNION SELECT User, Host FROM mysql.db WHERE {database} LIKE Db
-           UNION SELECT User, Host FROM mysql.tables_priv WHERE Db = {database}
-           UNION SELECT User, Host FROM mysql.procs_priv WHERE Db = {database}) granted
-          WHERE User NOT IN ('root', 'mysql', 'mysql.infoschema', {}) ORDER BY 1",
+        "SELECT CONCAT(User, '@', Host)
+         FROM (
+             SELECT User, Host
+             FROM mysql.user
+             WHERE 'Y' IN (Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv)
+             UNION
+             SELECT User, Host FROM mysql.db WHERE {database} LIKE Db
+             UNION
+             SELECT User, Host FROM mysql.tables_priv WHERE Db = {database}
+             UNION
+             SELECT User, Host FROM mysql.procs_priv WHERE Db = {database}
+         ) granted
+         WHERE User NOT IN ('root', 'mysql', 'mysql.infoschema', {})
+         ORDER BY 1",
         literal(&source.user)
     );
     let names: Vec<String> = match session.rows(ACTION, &query).await {

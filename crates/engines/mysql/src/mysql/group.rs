@@ -47,8 +47,11 @@ pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
     require_auth: false,
 };
 
-const MEMBERS: &str = "SELECT MEMBER_ID = @@server_uuid AS own, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
- FROM performance_schema.replication_group_members";
+const MEMBERS: &str = "
+SELECT
+    MEMBER_ID = @@server_uuid AS own,
+    MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
+FROM performance_schema.replication_group_members";
 const SELECT_EXECUTED: &str =
     "SELECT @@GLOBAL.gtid_executed AS held, @@GLOBAL.read_only AS refuses";
 

@@ -25,47 +25,93 @@ const ACTION: &str = "reading the indexes";
 /// The counters are reset after a crash and on a new replica. The server records that moment only
 /// for its shared statistics.
 const COUNTED_SECONDS: &str = "
-SELECT extract(epoch FROM now() - greatest(b.stats_reset, d.stats_reset))::bigint FROM pg_stat_bgwriter b, pg_stat_database d
- WHERE d.datname = current_database() AND current_setting('track_counts')::bool";
+SELECT extract(epoch FROM now() - greatest(b.stats_reset, d.stats_reset))::bigint
+FROM pg_stat_bgwriter b, pg_stat_database d
+WHERE d.datname = current_database() AND current_setting('track_counts')::bool";
 
 /// Defines `owned`, the tables of users, and `family`, which pairs each with itself and with its
 /// partitions or chunks.
 const WITH_TABLES: &str = "
 WITH RECURSIVE owned AS (
-    SELECT c.oid AS id, n.nspname, c.relname, c.relkind = 'p' OR c.relhassubclass AS has_parts, c.relispartition
-      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.relkind IN ('r', 'm', 'p') AND n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_)'
-       AND c.oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype = 'e')),
+    SELECT
+        c.oid AS id, n.nspname, c.relname,
+        c.relkind = 'p' OR c.relhassubclass AS has_parts,
+        c.relispartition
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'm', 'p')
+        AND n.nspname <> 'information_schema'
+        AND n.nspname !~ '^(pg_|_timescaledb_)'
+        AND c.oid NOT IN (
+            SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype = 'e'
+        )
+),
 family(id, part) AS (
-    SELECT id, id FROM owned UNION SELECT family.id, inhrelid FROM family JOIN pg_inherits ON inhparent = family.part)";
+    SELECT id, id FROM owned
+    UNION
+    SELECT family.id, inhrelid FROM family JOIN pg_inherits ON inhparent = family.part
+)";
 
 /// Selects the indexes. The uses of one include those of all indexes on the table's partitions or
 /// chunks that begin with the same column. The catalogue does not link the indexes of chunks, and
 /// counting too many uses does no harm.
 const INDEXES: &str = ",
 counted AS (
-    SELECT i.indexrelid, i.indrelid, coalesce(a.attname::text, '') AS first_column, pg_stat_get_numscans(i.indexrelid) AS uses,
-           x.relpages::bigint * 8192 AS bytes
-      FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid
-      LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]),
+    SELECT
+        i.indexrelid, i.indrelid,
+        coalesce(a.attname::text, '') AS first_column,
+        pg_stat_get_numscans(i.indexrelid) AS uses,
+        x.relpages::bigint * 8192 AS bytes
+    FROM pg_index i
+    JOIN pg_class x ON x.oid = i.indexrelid
+    LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
+),
 of_parts AS (
     SELECT family.id, first_column, sum(uses) AS uses, sum(bytes) AS bytes
-      FROM family JOIN counted ON indrelid = family.part WHERE family.part <> family.id GROUP BY 1, 2)
-SELECT format('%I.%I', t.nspname, t.relname), format('%I.%I', t.nspname, x.relname), t.has_parts,
-       concat_ws(' ', x.relam, CASE WHEN m.amname <> 'btree' THEN i.indkey::text END,
-                 regexp_replace(concat(i.indexprs::text, '/', i.indpred::text), ':location -?[0-9]+', '', 'g')),
-       ARRAY(SELECT concat_ws('/', i.indkey[k], i.indclass[k], i.indcollation[k], i.indoption[k])
-               FROM generate_series(0, i.indnatts - 1) k ORDER BY k),
-       i.indisunique OR i.indisexclusion OR i.indisreplident OR i.indisclustered OR x.relispartition,
-       EXISTS (SELECT FROM pg_constraint f WHERE f.conrelid = t.id AND f.contype = 'f' AND i.indkey[0] = ANY (f.conkey)),
-       i.indisvalid,
-       NOT i.indisvalid AND x.relkind = 'i' AND NOT pg_is_in_recovery()
-           AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p WHERE p.datname = current_database() AND p.relid = t.id),
-       x.relname ~ '_cc(new|old)[0-9]*$' AND NOT EXISTS (SELECT FROM pg_constraint f WHERE f.conrelid = t.id AND f.conindid = x.oid),
-       (own.uses + coalesce(of_parts.uses, 0))::bigint, (own.bytes + coalesce(of_parts.bytes, 0))::bigint
-  FROM owned t JOIN pg_index i ON i.indrelid = t.id JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
-  JOIN counted own ON own.indexrelid = i.indexrelid
-  LEFT JOIN of_parts ON of_parts.id = t.id AND of_parts.first_column = own.first_column";
+    FROM family JOIN counted ON indrelid = family.part
+    WHERE family.part <> family.id
+    GROUP BY 1, 2
+)
+SELECT
+    format('%I.%I', t.nspname, t.relname),
+    format('%I.%I', t.nspname, x.relname),
+    t.has_parts,
+    concat_ws(
+        ' ', x.relam,
+        CASE WHEN m.amname <> 'btree' THEN i.indkey::text END,
+        regexp_replace(
+            concat(i.indexprs::text, '/', i.indpred::text), ':location -?[0-9]+', '', 'g'
+        )
+    ),
+    ARRAY(
+        SELECT concat_ws('/', i.indkey[k], i.indclass[k], i.indcollation[k], i.indoption[k])
+        FROM generate_series(0, i.indnatts - 1) k
+        ORDER BY k
+    ),
+    i.indisunique OR i.indisexclusion OR i.indisreplident OR i.indisclustered OR x.relispartition,
+    EXISTS (
+        SELECT
+        FROM pg_constraint f
+        WHERE f.conrelid = t.id AND f.contype = 'f' AND i.indkey[0] = ANY (f.conkey)
+    ),
+    i.indisvalid,
+    NOT i.indisvalid
+    AND x.relkind = 'i'
+    AND NOT pg_is_in_recovery()
+    AND NOT EXISTS (
+        SELECT
+        FROM pg_stat_progress_create_index p
+        WHERE p.datname = current_database() AND p.relid = t.id
+    ),
+    x.relname ~ '_cc(new|old)[0-9]*$'
+    AND NOT EXISTS (SELECT FROM pg_constraint f WHERE f.conrelid = t.id AND f.conindid = x.oid),
+    (own.uses + coalesce(of_parts.uses, 0))::bigint,
+    (own.bytes + coalesce(of_parts.bytes, 0))::bigint
+FROM owned t
+JOIN pg_index i ON i.indrelid = t.id
+JOIN pg_class x ON x.oid = i.indexrelid
+JOIN pg_am m ON m.oid = x.relam
+JOIN counted own ON own.indexrelid = i.indexrelid
+LEFT JOIN of_parts ON of_parts.id = t.id AND of_parts.first_column = own.first_column";
 
 pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
     let session = connect_admin(node).await?;
@@ -123,12 +169,23 @@ async fn findings(
     }
     let scanned = format!(
         "{WITH_TABLES}
-         SELECT nspname::text, relname::text, format('%I.%I', nspname, relname), rows_read, bytes FROM owned JOIN (
-             SELECT family.id, sum(pg_stat_get_tuples_returned(c.oid))::bigint AS rows_read, sum(c.relpages::bigint * 8192)::bigint AS bytes,
-                    sum(greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))) AS estimate
-               FROM family JOIN pg_class c ON c.oid = family.part WHERE c.relkind <> 'p' GROUP BY 1) totals USING (id)
-          WHERE NOT relispartition AND estimate >= {LARGE_TABLE_ROWS} AND rows_read >= {MIN_SCANS} * estimate
-          ORDER BY rows_read DESC LIMIT {MAX_SCANNED_TABLES}"
+         SELECT nspname::text, relname::text, format('%I.%I', nspname, relname), rows_read, bytes
+         FROM owned
+         JOIN (
+             SELECT
+                 family.id,
+                 sum(pg_stat_get_tuples_returned(c.oid))::bigint AS rows_read,
+                 sum(c.relpages::bigint * 8192)::bigint AS bytes,
+                 sum(greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))) AS estimate
+             FROM family JOIN pg_class c ON c.oid = family.part
+             WHERE c.relkind <> 'p'
+             GROUP BY 1
+         ) totals USING (id)
+         WHERE NOT relispartition
+             AND estimate >= {LARGE_TABLE_ROWS}
+             AND rows_read >= {MIN_SCANS} * estimate
+         ORDER BY rows_read DESC
+         LIMIT {MAX_SCANNED_TABLES}"
     );
     for row in session.query(&scanned, &[]).await.map_err(sql(ACTION))? {
         let schema: String = row.cell(0)?;

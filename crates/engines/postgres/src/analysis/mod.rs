@@ -23,8 +23,10 @@ use mainstay_model::{
 impl QueryAnalyzer for Postgres {
     async fn full_text(&self, node: &Node, id: &str) -> Result<Option<String>> {
         let query = format!(
-            "SELECT substr(textsend(query), 1, {MAX_STATEMENT_CHARS} * 4 + 1) FROM public.pg_stat_statements
-              WHERE toplevel AND query IS NOT NULL AND {QUERY_ID} = $1 LIMIT 1"
+            "SELECT substr(textsend(query), 1, {MAX_STATEMENT_CHARS} * 4 + 1)
+             FROM public.pg_stat_statements
+             WHERE toplevel AND query IS NOT NULL AND {QUERY_ID} = $1
+             LIMIT 1"
         );
         let session = connect_admin(node).await?;
         let row = session.query_opt(&query, &[&id]).await.map_err(sql("reading the query"))?;

@@ -12,21 +12,42 @@ use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
 const TABLE: &str = "
 WITH RECURSIVE up(id, level, estimate) AS (
     SELECT c.oid, 0, greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))
-      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname::text = $1 AND c.relname::text = $2
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname::text = $1 AND c.relname::text = $2
     UNION ALL
     SELECT i.inhparent, up.level + 1, up.estimate
-      FROM up JOIN pg_inherits i ON i.inhrelid = up.id JOIN pg_class c ON c.oid = up.id JOIN pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.relispartition OR n.nspname = '_timescaledb_internal')
-SELECT c.oid, format('%I.%I', n.nspname, c.relname), up.estimate, c.relkind = 'p' OR c.relhassubclass
-  FROM (SELECT * FROM up ORDER BY level DESC LIMIT 1) up JOIN pg_class c ON c.oid = up.id JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_)'";
+    FROM up
+    JOIN pg_inherits i ON i.inhrelid = up.id
+    JOIN pg_class c ON c.oid = up.id
+    JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relispartition OR n.nspname = '_timescaledb_internal'
+)
+SELECT
+    c.oid,
+    format('%I.%I', n.nspname, c.relname),
+    up.estimate,
+    c.relkind = 'p' OR c.relhassubclass
+FROM (SELECT * FROM up ORDER BY level DESC LIMIT 1) up
+JOIN pg_class c ON c.oid = up.id
+JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_)'";
 
 const COLUMNS: &str = "
-SELECT a.attname::text, quote_ident(a.attname), t.typcategory = 'S',
-       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indkey[0] = a.attnum AND i.indisvalid AND i.indpred IS NULL)
-  FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
- WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
-   AND (t.typcategory IN ('B', 'D', 'E', 'I', 'N', 'S', 'T') OR t.typname IN ('uuid', 'bytea'))";
+SELECT
+    a.attname::text, quote_ident(a.attname), t.typcategory = 'S',
+    EXISTS (
+        SELECT
+        FROM pg_index i
+        WHERE i.indrelid = a.attrelid
+            AND i.indkey[0] = a.attnum
+            AND i.indisvalid
+            AND i.indpred IS NULL
+    )
+FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+WHERE a.attrelid = $1
+    AND a.attnum > 0
+    AND NOT a.attisdropped
+    AND (t.typcategory IN ('B', 'D', 'E', 'I', 'N', 'S', 'T') OR t.typname IN ('uuid', 'bytea'))";
 
 /// Returns `None` for a table that does not exist, or that belongs to the server.
 pub(super) async fn read(

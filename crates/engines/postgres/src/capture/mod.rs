@@ -81,12 +81,15 @@ impl BackupStart {
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
         const CREATE_SLOT: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
         session.execute(CREATE_SLOT, &[&slot]).await.map_err(sql(action))?;
-        const BEGIN: &str = "SELECT pg_backup_start($1, true)::text, split_part(current_setting('server_version'), ' ', 1),
-                                    (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size'),
-                                    current_setting('data_checksums'),
-                                    current_setting('summarize_wal', true) = 'on',
-                                    (SELECT setting::bigint FROM pg_settings WHERE name = 'block_size'),
-                                    (SELECT setting::bigint FROM pg_settings WHERE name = 'segment_size')";
+        const BEGIN: &str = "
+            SELECT
+                pg_backup_start($1, true)::text,
+                split_part(current_setting('server_version'), ' ', 1),
+                (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size'),
+                current_setting('data_checksums'),
+                current_setting('summarize_wal', true) = 'on',
+                (SELECT setting::bigint FROM pg_settings WHERE name = 'block_size'),
+                (SELECT setting::bigint FROM pg_settings WHERE name = 'segment_size')";
         let row = session
             .query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)])
             .await

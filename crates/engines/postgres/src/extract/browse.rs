@@ -22,10 +22,15 @@ fn database(source: &Node) -> &str {
 }
 
 pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
-    const ROWS: &str =
-        "SELECT format('%I.%I', n.nspname, c.relname), CASE WHEN c.reltuples >= 0 AND c.relkind = 'r' THEN c.reltuples::bigint END
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-       WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 1";
+    const ROWS: &str = "SELECT
+             format('%I.%I', n.nspname, c.relname),
+             CASE WHEN c.reltuples >= 0 AND c.relkind = 'r' THEN c.reltuples::bigint END
+         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE c.relkind IN ('r', 'p')
+             AND NOT c.relispartition
+             AND n.nspname <> 'information_schema'
+             AND n.nspname !~ '^pg_'
+         ORDER BY 1";
     let all_databases = list_databases(&connect_admin(source).await?).await?;
     // The database `postgres` is left out, as only Mainstay uses it.
     let databases = all_databases

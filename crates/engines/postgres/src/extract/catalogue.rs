@@ -21,37 +21,91 @@ const MAX_NAMED: usize = 50;
 
 /// A condition for the constraints that the server names itself: copies for partitions, and from
 /// version 18 on `NOT NULL`.
-const IS_DERIVED: &str = "(d.classid = 'pg_constraint'::regclass
-    AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = d.objid AND (k.conparentid <> 0 OR k.contype = 'n')))";
+const IS_DERIVED: &str = "(
+    d.classid = 'pg_constraint'::regclass
+    AND EXISTS (
+        SELECT
+        FROM pg_constraint k
+        WHERE k.oid = d.objid AND (k.conparentid <> 0 OR k.contype = 'n')
+    )
+)";
 
 const PROPERTIES: &str = "
 SELECT pg_describe_object(classid, objid, 0) FROM parts
-UNION SELECT format('%s of type %s%s', name, format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN ' NOT NULL' END) FROM columns
-UNION SELECT 'comment on ' || pg_describe_object(classoid, objoid, objsubid) FROM pg_description JOIN parts ON (classoid, objoid) = (classid, objid)
-UNION SELECT format('%s of %s', property, name) FROM relations, unnest(ARRAY[
-        'owner ' || pg_get_userbyid(relowner), CASE WHEN relrowsecurity THEN 'row-level security' END,
-        CASE WHEN relforcerowsecurity THEN 'forced row-level security' END,
-        CASE WHEN relkind <> 'S' AND relreplident <> 'd' THEN 'replica identity' END,
-        'tablespace ' || (SELECT spcname FROM pg_tablespace WHERE oid = reltablespace)] || reloptions) property WHERE property IS NOT NULL
-UNION SELECT 'the disabled state of ' || pg_describe_object(tableoid, oid, 0) FROM pg_trigger
-       WHERE tgrelid IN (TABLE tree) AND tgenabled = 'D' AND NOT tgisinternal
-UNION SELECT format('privilege %s of %s on %s', a.privilege_type, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'), o.name)
-        FROM (SELECT name, relacl AS acl, relowner FROM relations UNION ALL SELECT name, attacl, relowner FROM columns) o, aclexplode(o.acl) a
-       WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
+UNION
+SELECT format(
+    '%s of type %s%s', name,
+    format_type(atttypid, atttypmod),
+    CASE WHEN attnotnull THEN ' NOT NULL' END
+)
+FROM columns
+UNION
+SELECT 'comment on ' || pg_describe_object(classoid, objoid, objsubid)
+FROM pg_description JOIN parts ON (classoid, objoid) = (classid, objid)
+UNION
+SELECT format('%s of %s', property, name)
+FROM relations,
+    unnest(
+        ARRAY[
+            'owner ' || pg_get_userbyid(relowner),
+            CASE WHEN relrowsecurity THEN 'row-level security' END,
+            CASE WHEN relforcerowsecurity THEN 'forced row-level security' END,
+            CASE WHEN relkind <> 'S' AND relreplident <> 'd' THEN 'replica identity' END,
+            'tablespace ' || (SELECT spcname FROM pg_tablespace WHERE oid = reltablespace)
+        ] || reloptions
+    ) property
+WHERE property IS NOT NULL
+UNION
+SELECT 'the disabled state of ' || pg_describe_object(tableoid, oid, 0)
+FROM pg_trigger
+WHERE tgrelid IN (TABLE tree) AND tgenabled = 'D' AND NOT tgisinternal
+UNION
+SELECT format(
+    'privilege %s of %s on %s',
+    a.privilege_type,
+    coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'),
+    o.name
+)
+FROM (
+    SELECT name, relacl AS acl, relowner FROM relations
+    UNION ALL
+    SELECT name, attacl, relowner FROM columns
+) o,
+    aclexplode(o.acl) a
+WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
 
 /// Describes a table, its partitions, and everything that is dropped with them.
 pub(super) async fn describe_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
     let query = format!(
-        "WITH tree AS ({TREE}), parts AS (
-    SELECT 'pg_class'::regclass::oid AS classid, id AS objid FROM tree
-    UNION SELECT d.classid, d.objid FROM pg_depend d
-           WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid IN (TABLE tree) AND NOT {IS_DERIVED}
-             AND (d.deptype = 'a' OR d.deptype = 'i' AND d.classid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.objsubid = 0)),
-relations AS (SELECT c.*, pg_describe_object(classid, objid, 0) AS name FROM pg_class c JOIN parts ON (classid, objid) = (c.tableoid, c.oid)
-               WHERE c.relkind IN ('r', 'p', 'S')),
-columns AS (SELECT a.*, r.relowner, pg_describe_object('pg_class'::regclass, attrelid, attnum) AS name
-              FROM pg_attribute a JOIN relations r ON r.oid = attrelid WHERE attnum > 0 AND NOT attisdropped AND r.relkind <> 'S')
-{PROPERTIES}"
+        "WITH tree AS ({TREE}),
+         parts AS (
+             SELECT 'pg_class'::regclass::oid AS classid, id AS objid FROM tree
+             UNION
+             SELECT d.classid, d.objid
+             FROM pg_depend d
+             WHERE d.refclassid = 'pg_class'::regclass
+                 AND d.refobjid IN (TABLE tree)
+                 AND NOT {IS_DERIVED}
+                 AND (
+                     d.deptype = 'a'
+                     OR d.deptype = 'i'
+                         AND d.classid = 'pg_class'::regclass
+                         AND d.refobjsubid > 0
+                         AND d.objsubid = 0
+                 )
+         ),
+         relations AS (
+             SELECT c.*, pg_describe_object(classid, objid, 0) AS name
+             FROM pg_class c JOIN parts ON (classid, objid) = (c.tableoid, c.oid)
+             WHERE c.relkind IN ('r', 'p', 'S')
+         ),
+         columns AS (
+             SELECT
+                 a.*, r.relowner,
+                 pg_describe_object('pg_class'::regclass, attrelid, attnum) AS name
+             FROM pg_attribute a JOIN relations r ON r.oid = attrelid
+             WHERE attnum > 0 AND NOT attisdropped AND r.relkind <> 'S'
+         ) {PROPERTIES}"
     );
     first_column(&session.query(&query, &[&table]).await.map_err(sql(ACTION))?)
 }
@@ -61,21 +115,43 @@ columns AS (SELECT a.*, r.relowner, pg_describe_object('pg_class'::regclass, att
 pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<String>> {
     let query = format!(
         "WITH objects AS (
-    SELECT d.classid, d.objid FROM pg_depend d WHERE d.objid >= 16384 AND d.deptype IN ('n', 'a') AND NOT {IS_DERIVED}
-    UNION SELECT 'pg_largeobject'::regclass, oid FROM pg_largeobject_metadata UNION SELECT tableoid, oid FROM pg_publication
-    UNION SELECT tableoid, oid FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_'
-    EXCEPT SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0),
-granted AS (
-    SELECT tableoid, oid FROM pg_class
-     WHERE array_remove(relacl, makeaclitem(to_regrole('{READS}'), relowner, 'SELECT', false)) <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
-    UNION SELECT 'pg_class'::regclass, attrelid FROM pg_attribute WHERE attacl IS NOT NULL
-    UNION SELECT tableoid, oid FROM pg_proc WHERE proacl <> acldefault('f', proowner)
-    UNION SELECT tableoid, oid FROM pg_namespace
-     WHERE array_remove(nspacl, makeaclitem(to_regrole('{READS}'), nspowner, 'USAGE', false)) <> acldefault('n', nspowner))
-SELECT what FROM (
-    SELECT pg_describe_object(classid, objid, 0) FROM objects
-    UNION SELECT 'privileges on ' || pg_describe_object(classid, objid, 0) FROM (TABLE objects INTERSECT TABLE granted) o) x (what)
- WHERE what !~ 'pg_toast|pg_temp_'"
+             SELECT d.classid, d.objid
+             FROM pg_depend d
+             WHERE d.objid >= 16384 AND d.deptype IN ('n', 'a') AND NOT {IS_DERIVED}
+             UNION
+             SELECT 'pg_largeobject'::regclass, oid FROM pg_largeobject_metadata
+             UNION
+             SELECT tableoid, oid FROM pg_publication
+             UNION
+             SELECT tableoid, oid FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_'
+             EXCEPT
+             SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0
+         ),
+         granted AS (
+             SELECT tableoid, oid
+             FROM pg_class
+             WHERE array_remove(
+                 relacl, makeaclitem(to_regrole('{READS}'), relowner, 'SELECT', false)
+             ) <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
+             UNION
+             SELECT 'pg_class'::regclass, attrelid FROM pg_attribute WHERE attacl IS NOT NULL
+             UNION
+             SELECT tableoid, oid FROM pg_proc WHERE proacl <> acldefault('f', proowner)
+             UNION
+             SELECT tableoid, oid
+             FROM pg_namespace
+             WHERE array_remove(
+                 nspacl, makeaclitem(to_regrole('{READS}'), nspowner, 'USAGE', false)
+             ) <> acldefault('n', nspowner)
+         )
+         SELECT what
+         FROM (
+             SELECT pg_describe_object(classid, objid, 0) FROM objects
+             UNION
+             SELECT 'privileges on ' || pg_describe_object(classid, objid, 0)
+             FROM (TABLE objects INTERSECT TABLE granted) o
+         ) x (what)
+         WHERE what !~ 'pg_toast|pg_temp_'"
     );
     first_column(&session.query(&query, &[]).await.map_err(sql(ACTION))?)
 }
@@ -105,15 +181,34 @@ pub(super) async fn missing_dependants(
     final_name: impl Fn(&str) -> String,
 ) -> Result<Vec<String>> {
     let query = format!(
-        "WITH tree AS ({TREE}), parts AS (
-    SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid IN (TABLE tree) AND deptype IN ('a', 'i')
-    UNION SELECT 'pg_class'::regclass, id FROM tree)
-SELECT DISTINCT pg_describe_object(o.class, o.id, d.objsubid), a.type, a.object_names, a.object_args
-  FROM pg_depend d LEFT JOIN pg_rewrite r ON (r.tableoid, r.oid, r.rulename) = (d.classid, d.objid, '_RETURN'),
-       LATERAL (SELECT CASE WHEN r.oid IS NULL THEN d.classid ELSE 'pg_class'::regclass::oid END, coalesce(r.ev_class, d.objid)) o (class, id),
-       pg_identify_object_as_address(o.class, o.id, d.objsubid) a
- WHERE d.deptype = 'n' AND (d.refclassid, d.refobjid) IN (TABLE parts) AND (d.classid, d.objid) NOT IN (TABLE parts) AND NOT {IS_DERIVED}
- ORDER BY 1"
+        "WITH tree AS ({TREE}),
+         parts AS (
+             SELECT classid, objid
+             FROM pg_depend
+             WHERE refclassid = 'pg_class'::regclass
+                 AND refobjid IN (TABLE tree)
+                 AND deptype IN ('a', 'i')
+             UNION
+             SELECT 'pg_class'::regclass, id FROM tree
+         )
+         SELECT DISTINCT pg_describe_object(o.class, o.id, d.objsubid),
+             a.type,
+             a.object_names,
+             a.object_args
+         FROM pg_depend d
+         LEFT JOIN pg_rewrite r
+             ON (r.tableoid, r.oid, r.rulename) = (d.classid, d.objid, '_RETURN'),
+             LATERAL (
+                 SELECT
+                     CASE WHEN r.oid IS NULL THEN d.classid ELSE 'pg_class'::regclass::oid END,
+                     coalesce(r.ev_class, d.objid)
+             ) o (class, id),
+             pg_identify_object_as_address(o.class, o.id, d.objsubid) a
+         WHERE d.deptype = 'n'
+             AND (d.refclassid, d.refobjid) IN (TABLE parts)
+             AND (d.classid, d.objid) NOT IN (TABLE parts)
+             AND NOT {IS_DERIVED}
+         ORDER BY 1"
     );
     // Looking up an object locks it, so a lock timeout shows that it exists.
     cluster.batch_execute("SET lock_timeout = '1s'").await.map_err(sql(ACTION))?;

@@ -236,9 +236,14 @@ async fn detach_partition(
     stage: &str,
 ) -> Result<()> {
     const ACTION: &str = "detaching the partition in the backup";
-    const ATTACHED: &str = "SELECT p.oid::regclass::text, c.oid::regclass::text
-        FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class p ON p.oid = i.inhparent
-       WHERE p.relkind = 'p' AND c.relnamespace = $1::text::regnamespace AND p.relnamespace <> c.relnamespace";
+    const ATTACHED: &str = "
+        SELECT p.oid::regclass::text, c.oid::regclass::text
+        FROM pg_inherits i
+        JOIN pg_class c ON c.oid = i.inhrelid
+        JOIN pg_class p ON p.oid = i.inhparent
+        WHERE p.relkind = 'p'
+            AND c.relnamespace = $1::text::regnamespace
+            AND p.relnamespace <> c.relnamespace";
     let Some(row) = admin.query_opt(ATTACHED, &[&stage]).await.map_err(sql(ACTION))? else {
         return Ok(());
     };
@@ -282,9 +287,11 @@ async fn check_index_count(
     stage: &str,
     left_out: &[String],
 ) -> Result<()> {
-    const INDEXES: &str =
-        "SELECT count(*) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-                            WHERE n.nspname = $1::text AND i.indisvalid";
+    const INDEXES: &str = "SELECT count(*)
+         FROM pg_index i
+         JOIN pg_class c ON c.oid = i.indexrelid
+         JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE n.nspname = $1::text AND i.indisvalid";
     let mut counts = vec![];
     for session in [backup, cluster] {
         counts.push(
@@ -318,10 +325,15 @@ async fn copy_privileges(
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p')";
     // The cluster's default privileges are for new tables, and are revoked. Mainstay's own grants
     // follow the cluster, and not the backup.
-    const DEFAULTS: &str =
-        "SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'))
-        FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = $1::text::regnamespace AND a.grantee <> c.relowner
-         AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
+    const DEFAULTS: &str = "SELECT DISTINCT format(
+             'REVOKE ALL ON %s FROM %s',
+             c.oid::regclass,
+             coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC')
+         )
+         FROM pg_class c, aclexplode(c.relacl) a
+         WHERE c.relnamespace = $1::text::regnamespace
+             AND a.grantee <> c.relowner
+             AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
     const GRANTS: &str =
         "WITH tables AS (SELECT * FROM pg_class WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'S'))
         SELECT format('GRANT %s %s ON %s TO %s%s', a.privilege_type, o.columns, c.oid::regclass,
@@ -330,10 +342,19 @@ async fn copy_privileges(
                                    WHERE attrelid = c.oid AND NOT attisdropped) o (columns, acl), aclexplode(o.acl) a
          WHERE (a.grantee <> c.relowner OR o.columns <> '') AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
     // An owner may have revoked privileges from itself.
-    const OWNER_REVOKES: &str = "SELECT format('REVOKE %s ON %s FROM %s', a.privilege_type, c.oid::regclass, c.relowner::regrole)
+    const OWNER_REVOKES: &str = "
+        SELECT format(
+            'REVOKE %s ON %s FROM %s', a.privilege_type, c.oid::regclass, c.relowner::regrole
+        )
         FROM pg_class c, aclexplode(acldefault('r', c.relowner)) a
-       WHERE c.relnamespace = $1::text::regnamespace AND c.relkind IN ('r', 'p') AND c.relacl IS NOT NULL
-         AND NOT EXISTS (SELECT FROM aclexplode(c.relacl) h WHERE (h.grantee, h.privilege_type) = (c.relowner, a.privilege_type))";
+        WHERE c.relnamespace = $1::text::regnamespace
+            AND c.relkind IN ('r', 'p')
+            AND c.relacl IS NOT NULL
+            AND NOT EXISTS (
+                SELECT
+                FROM aclexplode(c.relacl) h
+                WHERE (h.grantee, h.privilege_type) = (c.relowner, a.privilege_type)
+            )";
     let mut statements: Vec<String> = vec![];
     for row in backup.query(TABLES, &[&stage]).await.map_err(sql("reading the owners"))? {
         let table: String = row.cell(0)?;

@@ -64,10 +64,20 @@ pub(super) async fn check(
 /// Does as much of [`check_droppable`] as is possible without locking the table.
 async fn check_no_dependants(session: &Session, table: u32, full_name: &str) -> Result<()> {
     const NEEDED_BY: &str = "
-SELECT pg_describe_object('pg_class'::regclass, r.ev_class, 0) FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
- WHERE d.classid = 'pg_rewrite'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = $1 AND r.ev_class <> $1 AND r.rulename = '_RETURN'
-UNION SELECT pg_describe_object('pg_constraint'::regclass, oid, 0) FROM pg_constraint WHERE confrelid = $1 AND conrelid <> $1 AND conparentid = 0
-   AND conrelid NOT IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))";
+        SELECT pg_describe_object('pg_class'::regclass, r.ev_class, 0)
+        FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
+        WHERE d.classid = 'pg_rewrite'::regclass
+            AND d.refclassid = 'pg_class'::regclass
+            AND d.refobjid = $1
+            AND r.ev_class <> $1
+            AND r.rulename = '_RETURN'
+        UNION
+        SELECT pg_describe_object('pg_constraint'::regclass, oid, 0)
+        FROM pg_constraint
+        WHERE confrelid = $1
+            AND conrelid <> $1
+            AND conparentid = 0
+            AND conrelid NOT IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))";
     if let Some(parent) = Parent::list_for(session, table).await?.first() {
         return Err(table_needed(full_name, &parent.describe()));
     }

@@ -12,10 +12,17 @@ pub(crate) fn find_table<'a>(name: &str, tables: &'a [Table]) -> Result<&'a Tabl
 }
 
 pub(crate) async fn list_tables(session: &Session) -> Result<Vec<Table>> {
-    const TABLES: &str = "SELECT c.oid, n.nspname::text, c.relname::text, quote_ident(n.nspname::text), quote_ident(c.relname::text)
+    const TABLES: &str = "
+        SELECT
+            c.oid, n.nspname::text, c.relname::text,
+            quote_ident(n.nspname::text),
+            quote_ident(c.relname::text)
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-       WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
-       ORDER BY 2, 3";
+        WHERE c.relkind IN ('r', 'p')
+            AND c.relpersistence <> 't'
+            AND n.nspname <> 'information_schema'
+            AND n.nspname !~ '^pg_'
+        ORDER BY 2, 3";
     let rows = session.query(TABLES, &[]).await.map_err(sql("listing the tables"))?;
     let table = |row: &tokio_postgres::Row| {
         Ok(Table {
@@ -43,10 +50,13 @@ pub(super) enum TableKind {
 /// Returns the kind of the table. Fails if the backup lacks some of its rows.
 pub(super) async fn table_kind(session: &Session, table: &Table) -> Result<TableKind> {
     let query = format!(
-        "SELECT min(c.oid::regclass::text) FILTER (WHERE c.relpersistence = 'u' AND c.relkind = 'r'), bool_or(c.oid <> $1 AND NOT c.relispartition),
-                bool_or(c.oid <> $1 AND c.relnamespace::regnamespace::text = '_timescaledb_internal')
-                OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'ts_insert_blocker')
-           FROM pg_class c WHERE c.oid IN ({FAMILY})"
+        "SELECT
+             min(c.oid::regclass::text) FILTER (WHERE c.relpersistence = 'u' AND c.relkind = 'r'),
+             bool_or(c.oid <> $1 AND NOT c.relispartition),
+             bool_or(c.oid <> $1 AND c.relnamespace::regnamespace::text = '_timescaledb_internal')
+             OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'ts_insert_blocker')
+         FROM pg_class c
+         WHERE c.oid IN ({FAMILY})"
     );
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
     match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {

@@ -18,8 +18,11 @@ pub(super) struct Parent {
 
 impl Parent {
     pub async fn list_for(session: &Session, table: u32) -> Result<Vec<Parent>> {
-        const PARENTS: &str = "SELECT i.inhparent::regclass::text, pg_get_expr(c.relpartbound, c.oid)
-            FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE c.oid = $1 ORDER BY i.inhseqno";
+        const PARENTS: &str = "
+            SELECT i.inhparent::regclass::text, pg_get_expr(c.relpartbound, c.oid)
+            FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid
+            WHERE c.oid = $1
+            ORDER BY i.inhseqno";
         let rows = session
             .query(PARENTS, &[&table])
             .await
@@ -162,12 +165,27 @@ pub(super) async fn publish_like(
 /// fills, and whether the table owns it.
 fn sequences_query(table: &str) -> String {
     format!(
-        "SELECT c.relname, a.attname, s.seqrelid::regclass::text AS name, sign(s.seqincrement::numeric) AS way, bool_or(u.is_own) AS is_own
-  FROM (SELECT refobjid, refobjsubid, objid, true FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
-        UNION SELECT f.adrelid, f.adnum, d.refobjid, false FROM pg_attrdef f
-                JOIN pg_depend d ON (d.classid, d.objid, d.refclassid) = (f.tableoid, f.oid, 'pg_class'::regclass::oid)) u (rel, num, seq, is_own)
-  JOIN pg_sequence s ON s.seqrelid = u.seq JOIN pg_class c ON c.oid = u.rel JOIN pg_attribute a ON (a.attrelid, a.attnum) = (u.rel, u.num)
- WHERE u.rel IN ({}) GROUP BY 1, 2, 3, 4",
+        "SELECT
+             c.relname, a.attname,
+             s.seqrelid::regclass::text AS name,
+             sign(s.seqincrement::numeric) AS way,
+             bool_or(u.is_own) AS is_own
+         FROM (
+             SELECT refobjid, refobjsubid, objid, true
+             FROM pg_depend
+             WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
+             UNION
+             SELECT f.adrelid, f.adnum, d.refobjid, false
+             FROM pg_attrdef f
+             JOIN pg_depend d
+                 ON (d.classid, d.objid, d.refclassid)
+                     = (f.tableoid, f.oid, 'pg_class'::regclass::oid)
+         ) u (rel, num, seq, is_own)
+         JOIN pg_sequence s ON s.seqrelid = u.seq
+         JOIN pg_class c ON c.oid = u.rel
+         JOIN pg_attribute a ON (a.attrelid, a.attnum) = (u.rel, u.num)
+         WHERE u.rel IN ({})
+         GROUP BY 1, 2, 3, 4",
         TREE.replace("$1", table)
     )
 }
@@ -184,8 +202,13 @@ pub(super) async fn advance_sequences(
         WHERE (o.last_value * %4$s::numeric, o.is_called) > (n.last_value * %4$s::numeric, n.is_called)";
     const SHARED: &str = "(SELECT pg_sequence_last_value(%L) AS last_value, true AS is_called)";
     let query = format!(
-        "SELECT format($3::text, n.name, n.name, CASE WHEN o.is_own THEN o.name ELSE format($4::text, o.name) END, n.way)
-           FROM ({}) n JOIN ({}) o USING (relname, attname) WHERE n.is_own",
+        "SELECT format(
+             $3::text, n.name, n.name,
+             CASE WHEN o.is_own THEN o.name ELSE format($4::text, o.name) END,
+             n.way
+         )
+         FROM ({}) n JOIN ({}) o USING (relname, attname)
+         WHERE n.is_own",
         sequences_query("$1"),
         sequences_query("$2")
     );
@@ -231,7 +254,12 @@ pub(super) async fn shared_sequence_notes(
 /// Returns a note for each column that may refer to large objects, which are not copied with a
 /// table.
 pub(super) async fn large_object_notes(backup: &Session, table: u32) -> Result<Vec<String>> {
-    const COLUMNS: &str = "SELECT format('large objects that column %I may refer to', a.attname) FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
-        WHERE a.attrelid = $1 AND a.attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype) AND EXISTS (SELECT FROM pg_largeobject_metadata)";
+    const COLUMNS: &str = "
+        SELECT format('large objects that column %I may refer to', a.attname)
+        FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+        WHERE a.attrelid = $1
+            AND a.attnum > 0
+            AND 'oid'::regtype IN (t.oid, t.typbasetype)
+            AND EXISTS (SELECT FROM pg_largeobject_metadata)";
     first_column(&backup.query(COLUMNS, &[&table]).await.map_err(sql("looking for large objects"))?)
 }

@@ -55,8 +55,10 @@ async fn table_oid(session: &Session, full_name: &str) -> Result<Option<u32>> {
 
 /// Returns the OID and name of the only table in a schema, not counting partitions.
 async fn only_table(session: &Session, schema: &str) -> Result<Option<(u32, String)>> {
-    const TABLE: &str = "SELECT c.oid, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-                          WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p') AND NOT c.relispartition";
+    const TABLE: &str = "
+        SELECT c.oid, c.relname::text
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p') AND NOT c.relispartition";
     let row =
         session.query_opt(TABLE, &[&schema]).await.map_err(sql("reading the copied table"))?;
     row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()

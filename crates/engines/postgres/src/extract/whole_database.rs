@@ -29,10 +29,15 @@ use tokio_postgres::error::SqlState;
 
 /// Lists what a copy lacks. The database's comment is lost, as it marks the copy while that is
 /// renamed.
-const NOT_COPIED: &str = "SELECT format('the rows of %s: it is unlogged, and backups do not contain them', oid::regclass)
-    FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'
-    UNION SELECT 'the comment on the database' FROM pg_database
-           WHERE datname = current_database() AND shobj_description(oid, 'pg_database') IS NOT NULL ORDER BY 1";
+const NOT_COPIED: &str = "
+SELECT format('the rows of %s: it is unlogged, and backups do not contain them', oid::regclass)
+FROM pg_class
+WHERE relpersistence = 'u' AND relkind = 'r'
+UNION
+SELECT 'the comment on the database'
+FROM pg_database
+WHERE datname = current_database() AND shobj_description(oid, 'pg_database') IS NOT NULL
+ORDER BY 1";
 
 fn final_name<'a>(target: &'a Node, spec: &'a ExtractSpec) -> &'a str {
     spec.rename.as_deref().unwrap_or(database(target, spec))
@@ -118,9 +123,15 @@ async fn referenced_roles(
     database: &str,
     dependency_types: &[&str],
 ) -> Result<Vec<String>> {
-    const NEEDED: &str = "SELECT DISTINCT r.rolname::text FROM pg_shdepend s JOIN pg_roles r ON r.oid = s.refobjid JOIN pg_database d ON d.datname = $1::text
-        WHERE s.refclassid = 'pg_authid'::regclass AND s.deptype::text = ANY ($2::text[])
-          AND (s.dbid = d.oid OR s.classid = 'pg_database'::regclass AND s.objid = d.oid) ORDER BY 1";
+    const NEEDED: &str = "
+        SELECT DISTINCT r.rolname::text
+        FROM pg_shdepend s
+        JOIN pg_roles r ON r.oid = s.refobjid
+        JOIN pg_database d ON d.datname = $1::text
+        WHERE s.refclassid = 'pg_authid'::regclass
+            AND s.deptype::text = ANY ($2::text[])
+            AND (s.dbid = d.oid OR s.classid = 'pg_database'::regclass AND s.objid = d.oid)
+        ORDER BY 1";
     let rows = backup
         .query(NEEDED, &[&database, &dependency_types])
         .await

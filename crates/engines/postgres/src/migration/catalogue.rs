@@ -19,64 +19,179 @@ const MIGRATION_NAMES: &str = "'^mainstay_op_'";
 /// Selects the objects of the database, each with the age of its last change and its definition.
 /// For columns that older servers lack, the outer query has defaults.
 const OBJECTS: &str = "
-SELECT 'pg_namespace'::regclass AS class, oid, NULL::text AS part, age(xmin) AS age, ''::text AS definition, nspowner AS owner, nspacl AS acl
-  FROM pg_namespace WHERE oid IN (SELECT oid FROM schemas)
-UNION ALL SELECT 'pg_class'::regclass, oid, NULL, age(xmin), concat(relpersistence, relrowsecurity, relforcerowsecurity, reloptions,
-    CASE WHEN relkind IN ('i', 'I') THEN pg_get_indexdef(oid) END), relowner, relacl FROM pg_class WHERE oid IN (SELECT oid FROM relations)
-UNION ALL SELECT 'pg_class'::regclass, attrelid, 'columns of ', least(min(age(a.xmin)), min(age(d.xmin))), string_agg(concat(
-    attname, format_type(atttypid, atttypmod), attnotnull, attidentity, pg_get_expr(adbin, adrelid),
-    (SELECT collname FROM pg_collation WHERE oid = attcollation)), ',' ORDER BY attname), NULL, NULL
-  FROM pg_attribute a LEFT JOIN pg_attrdef d ON adrelid = attrelid AND adnum = attnum
- WHERE attrelid IN (SELECT oid FROM relations WHERE relkind IN ('r', 'p', 'c', 'f')) AND attnum > 0 AND NOT attisdropped GROUP BY attrelid
-UNION ALL SELECT 'pg_class'::regclass, seqrelid, 'options of ', age(xmin),
-    concat_ws(',', seqtypid, seqstart, seqincrement, seqmax, seqmin, seqcache, seqcycle), NULL, NULL
-  FROM pg_sequence WHERE seqrelid IN (SELECT oid FROM relations)
-UNION ALL SELECT 'pg_class'::regclass, ev_class, 'query of ', age(xmin), pg_get_viewdef(ev_class), NULL, NULL
-  FROM pg_rewrite WHERE ev_class IN (SELECT oid FROM relations) AND rulename = '_RETURN'
-UNION ALL SELECT 'pg_rewrite'::regclass, oid, NULL, age(xmin), pg_get_ruledef(oid), NULL, NULL
-  FROM pg_rewrite WHERE ev_class IN (SELECT oid FROM relations) AND rulename <> '_RETURN'
-UNION ALL SELECT 'pg_constraint'::regclass, oid, NULL, age(xmin), pg_get_constraintdef(oid), NULL, NULL
-  FROM pg_constraint WHERE connamespace IN (SELECT oid FROM schemas) AND contype NOT IN ('n', 't') AND conparentid = 0
-   AND (conrelid IN (SELECT oid FROM relations) OR contypid IN (SELECT oid FROM types))
-UNION ALL SELECT 'pg_trigger'::regclass, oid, NULL, age(xmin), concat(tgenabled, pg_get_triggerdef(oid)), NULL, NULL
-  FROM pg_trigger WHERE tgrelid IN (SELECT oid FROM relations) AND NOT tgisinternal AND tgparentid = 0 AND tgname <> 'ts_insert_blocker'
-UNION ALL SELECT 'pg_policy'::regclass, oid, NULL, age(xmin), concat(polcmd, polpermissive, pg_get_expr(polqual, polrelid), ',',
-    pg_get_expr(polwithcheck, polrelid), ARRAY(SELECT rolname FROM pg_roles r WHERE r.oid = ANY (polroles) ORDER BY 1)), NULL, NULL
-  FROM pg_policy WHERE polrelid IN (SELECT oid FROM relations)
-UNION ALL SELECT 'pg_proc'::regclass, oid, NULL, age(xmin), CASE WHEN oid NOT IN (SELECT aggfnoid FROM pg_aggregate)
-    THEN pg_get_functiondef(oid) END, proowner, proacl
-  FROM pg_proc WHERE pronamespace IN (SELECT oid FROM schemas) AND ('pg_proc'::regclass::oid, oid) NOT IN (SELECT * FROM parts)
-UNION ALL SELECT 'pg_type'::regclass, oid, NULL, age(xmin), concat(format_type(typbasetype, typtypmod), typnotnull, typdefault), typowner,
-    typacl FROM pg_type WHERE oid IN (SELECT oid FROM types)
-UNION ALL SELECT class, oid, NULL, 0, '', NULL, NULL FROM (
-        SELECT 'pg_operator'::regclass AS class, oid, oprnamespace AS schema FROM pg_operator
-        UNION ALL SELECT 'pg_collation'::regclass, oid, collnamespace FROM pg_collation
-        UNION ALL SELECT 'pg_statistic_ext'::regclass, oid, stxnamespace FROM pg_statistic_ext
-        UNION ALL SELECT 'pg_ts_config'::regclass, oid, cfgnamespace FROM pg_ts_config
-        UNION ALL SELECT 'pg_ts_dict'::regclass, oid, dictnamespace FROM pg_ts_dict
-        UNION ALL SELECT 'pg_cast'::regclass, oid, NULL FROM pg_cast
-        UNION ALL SELECT 'pg_foreign_server'::regclass, oid, NULL FROM pg_foreign_server
-        UNION ALL SELECT 'pg_extension'::regclass, oid, NULL FROM pg_extension
-        UNION ALL SELECT 'pg_event_trigger'::regclass, oid, NULL FROM pg_event_trigger WHERE evtname !~ {ours}
-        UNION ALL SELECT 'pg_publication'::regclass, oid, NULL FROM pg_publication WHERE pubname !~ {ours}) others
- WHERE oid >= 16384 AND (schema IS NULL OR schema IN (SELECT oid FROM schemas)) AND (class::oid, oid) NOT IN (SELECT * FROM parts)";
+SELECT
+    'pg_namespace'::regclass AS class,
+    oid, NULL::text AS part, age(xmin) AS age, ''::text AS definition, nspowner AS owner,
+    nspacl AS acl
+FROM pg_namespace
+WHERE oid IN (SELECT oid FROM schemas)
+UNION ALL
+SELECT
+    'pg_class'::regclass, oid, NULL, age(xmin),
+    concat(
+        relpersistence, relrowsecurity, relforcerowsecurity, reloptions,
+        CASE WHEN relkind IN ('i', 'I') THEN pg_get_indexdef(oid) END
+    ),
+    relowner, relacl
+FROM pg_class
+WHERE oid IN (SELECT oid FROM relations)
+UNION ALL
+SELECT
+    'pg_class'::regclass, attrelid, 'columns of ',
+    least(min(age(a.xmin)), min(age(d.xmin))),
+    string_agg(
+        concat(
+            attname,
+            format_type(atttypid, atttypmod),
+            attnotnull, attidentity,
+            pg_get_expr(adbin, adrelid),
+            (SELECT collname FROM pg_collation WHERE oid = attcollation)
+        ),
+        ',' ORDER BY attname
+    ),
+    NULL, NULL
+FROM pg_attribute a LEFT JOIN pg_attrdef d ON adrelid = attrelid AND adnum = attnum
+WHERE attrelid IN (SELECT oid FROM relations WHERE relkind IN ('r', 'p', 'c', 'f'))
+    AND attnum > 0
+    AND NOT attisdropped
+GROUP BY attrelid
+UNION ALL
+SELECT
+    'pg_class'::regclass, seqrelid, 'options of ', age(xmin),
+    concat_ws(',', seqtypid, seqstart, seqincrement, seqmax, seqmin, seqcache, seqcycle),
+    NULL, NULL
+FROM pg_sequence
+WHERE seqrelid IN (SELECT oid FROM relations)
+UNION ALL
+SELECT 'pg_class'::regclass, ev_class, 'query of ', age(xmin), pg_get_viewdef(ev_class), NULL, NULL
+FROM pg_rewrite
+WHERE ev_class IN (SELECT oid FROM relations) AND rulename = '_RETURN'
+UNION ALL
+SELECT 'pg_rewrite'::regclass, oid, NULL, age(xmin), pg_get_ruledef(oid), NULL, NULL
+FROM pg_rewrite
+WHERE ev_class IN (SELECT oid FROM relations) AND rulename <> '_RETURN'
+UNION ALL
+SELECT 'pg_constraint'::regclass, oid, NULL, age(xmin), pg_get_constraintdef(oid), NULL, NULL
+FROM pg_constraint
+WHERE connamespace IN (SELECT oid FROM schemas)
+    AND contype NOT IN ('n', 't')
+    AND conparentid = 0
+    AND (conrelid IN (SELECT oid FROM relations) OR contypid IN (SELECT oid FROM types))
+UNION ALL
+SELECT
+    'pg_trigger'::regclass, oid, NULL, age(xmin),
+    concat(tgenabled, pg_get_triggerdef(oid)),
+    NULL, NULL
+FROM pg_trigger
+WHERE tgrelid IN (SELECT oid FROM relations)
+    AND NOT tgisinternal
+    AND tgparentid = 0
+    AND tgname <> 'ts_insert_blocker'
+UNION ALL
+SELECT
+    'pg_policy'::regclass, oid, NULL, age(xmin),
+    concat(
+        polcmd, polpermissive,
+        pg_get_expr(polqual, polrelid),
+        ',',
+        pg_get_expr(polwithcheck, polrelid),
+        ARRAY(SELECT rolname FROM pg_roles r WHERE r.oid = ANY (polroles) ORDER BY 1)
+    ),
+    NULL, NULL
+FROM pg_policy
+WHERE polrelid IN (SELECT oid FROM relations)
+UNION ALL
+SELECT
+    'pg_proc'::regclass, oid, NULL, age(xmin),
+    CASE WHEN oid NOT IN (SELECT aggfnoid FROM pg_aggregate) THEN pg_get_functiondef(oid) END,
+    proowner, proacl
+FROM pg_proc
+WHERE pronamespace IN (SELECT oid FROM schemas)
+    AND ('pg_proc'::regclass::oid, oid) NOT IN (SELECT * FROM parts)
+UNION ALL
+SELECT
+    'pg_type'::regclass, oid, NULL, age(xmin),
+    concat(format_type(typbasetype, typtypmod), typnotnull, typdefault),
+    typowner, typacl
+FROM pg_type
+WHERE oid IN (SELECT oid FROM types)
+UNION ALL
+SELECT class, oid, NULL, 0, '', NULL, NULL
+FROM (
+    SELECT 'pg_operator'::regclass AS class, oid, oprnamespace AS schema FROM pg_operator
+    UNION ALL
+    SELECT 'pg_collation'::regclass, oid, collnamespace FROM pg_collation
+    UNION ALL
+    SELECT 'pg_statistic_ext'::regclass, oid, stxnamespace FROM pg_statistic_ext
+    UNION ALL
+    SELECT 'pg_ts_config'::regclass, oid, cfgnamespace FROM pg_ts_config
+    UNION ALL
+    SELECT 'pg_ts_dict'::regclass, oid, dictnamespace FROM pg_ts_dict
+    UNION ALL
+    SELECT 'pg_cast'::regclass, oid, NULL FROM pg_cast
+    UNION ALL
+    SELECT 'pg_foreign_server'::regclass, oid, NULL FROM pg_foreign_server
+    UNION ALL
+    SELECT 'pg_extension'::regclass, oid, NULL FROM pg_extension
+    UNION ALL
+    SELECT 'pg_event_trigger'::regclass, oid, NULL FROM pg_event_trigger WHERE evtname !~ {ours}
+    UNION ALL
+    SELECT 'pg_publication'::regclass, oid, NULL FROM pg_publication WHERE pubname !~ {ours}
+) others
+WHERE oid >= 16384
+    AND (schema IS NULL OR schema IN (SELECT oid FROM schemas))
+    AND (class::oid, oid) NOT IN (SELECT * FROM parts)";
 
 /// Returns a `WITH` clause that defines `objects`, without the members of extensions and the parts
 /// of other objects. Quotes are removed from names, as newer versions quote more of them.
 fn with_objects() -> String {
     let absent = "FROM (SELECT 0::oid AS conparentid, 0::oid AS tgparentid) absent";
     format!(
-        "{SETTINGS}
-WITH schemas AS (SELECT n.oid FROM pg_namespace n WHERE {IS_USER_SCHEMA} AND n.nspname !~ {MIGRATION_NAMES} AND NOT EXISTS (
-    SELECT FROM pg_depend WHERE classid = 'pg_namespace'::regclass AND objid = n.oid AND deptype = 'e')),
-parts AS (SELECT classid, objid FROM pg_depend WHERE objsubid = 0 AND (deptype = 'e' OR deptype = 'i' AND objid >= 16384
-    AND classid IN ('pg_proc'::regclass, 'pg_cast'::regclass))),
-relations AS (SELECT c.oid, c.relkind FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid
-    WHERE c.relnamespace IN (SELECT oid FROM schemas) AND ('pg_class'::regclass::oid, coalesce(i.indrelid, c.oid)) NOT IN (SELECT * FROM parts)
-      AND ('pg_type'::regclass::oid, c.reltype) NOT IN (SELECT * FROM parts)),
-types AS (SELECT oid FROM pg_type WHERE typnamespace IN (SELECT oid FROM schemas) AND typtype IN ('e', 'd', 'r')
-    AND ('pg_type'::regclass::oid, oid) NOT IN (SELECT * FROM parts)),
-objects AS (SELECT o.*, i.type, translate(i.identity, '\"', '') AS identity {absent}, LATERAL ({}) o, pg_identify_object(o.class, o.oid, 0) i)",
+        "{SETTINGS} WITH schemas AS (
+             SELECT n.oid
+             FROM pg_namespace n
+             WHERE {IS_USER_SCHEMA}
+                 AND n.nspname !~ {MIGRATION_NAMES}
+                 AND NOT EXISTS (
+                     SELECT
+                     FROM pg_depend
+                     WHERE classid = 'pg_namespace'::regclass AND objid = n.oid AND deptype = 'e'
+                 )
+         ),
+         parts AS (
+             SELECT classid, objid
+             FROM pg_depend
+             WHERE objsubid = 0
+                 AND (
+                     deptype = 'e'
+                     OR deptype = 'i'
+                         AND objid >= 16384
+                         AND classid IN ('pg_proc'::regclass, 'pg_cast'::regclass)
+                 )
+         ),
+         relations AS (
+             SELECT c.oid, c.relkind
+             FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid
+             WHERE c.relnamespace IN (SELECT oid FROM schemas)
+                 AND (
+                     'pg_class'::regclass::oid, coalesce(i.indrelid, c.oid)
+                 ) NOT IN (SELECT * FROM parts)
+                 AND ('pg_type'::regclass::oid, c.reltype) NOT IN (SELECT * FROM parts)
+         ),
+         types AS (
+             SELECT oid
+             FROM pg_type
+             WHERE typnamespace IN (SELECT oid FROM schemas)
+                 AND typtype IN ('e', 'd', 'r')
+                 AND ('pg_type'::regclass::oid, oid) NOT IN (SELECT * FROM parts)
+         ),
+         objects AS (
+             SELECT
+                 o.*, i.type,
+                 translate(i.identity, '\"', '') AS identity {absent},
+                 LATERAL ({}) o,
+                 pg_identify_object(o.class, o.oid, 0) i
+         )",
         OBJECTS.replace("{ours}", MIGRATION_NAMES)
     )
 }
@@ -85,49 +200,123 @@ objects AS (SELECT o.*, i.type, translate(i.identity, '\"', '') AS identity {abs
 /// is compared only if it is younger than the publication, which is created before the definitions
 /// are copied.
 const DEFINITIONS: &str = "
-SELECT coalesce(json_agg(json_build_array(concat(part, type), identity, md5(convert_to(concat(definition), 'UTF8')), coalesce(age <= (
-           SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}), false))), '[]')
-  FROM (SELECT part, type, identity, definition, age FROM objects
-        UNION ALL SELECT 'comments on ', type, identity, string_agg(description, ',' ORDER BY description COLLATE \"C\"), min(age(d.xmin))
-          FROM objects o JOIN pg_description d ON d.classoid = o.class AND d.objoid = o.oid
-         WHERE part IS NULL AND type NOT IN ('extension', 'schema', 'event trigger', 'publication') GROUP BY type, identity) x;";
+SELECT coalesce(
+    json_agg(
+        json_build_array(
+            concat(part, type), identity,
+            md5(convert_to(concat(definition), 'UTF8')),
+            coalesce(
+                age <= (SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}), false
+            )
+        )
+    ),
+    '[]'
+)
+FROM (
+    SELECT part, type, identity, definition, age FROM objects
+    UNION ALL
+    SELECT
+        'comments on ', type, identity,
+        string_agg(description, ',' ORDER BY description COLLATE \"C\"),
+        min(age(d.xmin))
+    FROM objects o JOIN pg_description d ON d.classoid = o.class AND d.objoid = o.oid
+    WHERE part IS NULL AND type NOT IN ('extension', 'schema', 'event trigger', 'publication')
+    GROUP BY type, identity
+) x;";
 
 /// Selects what belongs to the roles and the server of the source, and is never copied. `PUBLIC`
 /// may use functions and types unless that is revoked.
 const NEVER_COPIED: &str = ",
 grants AS (
     SELECT class, identity, owner, acl FROM objects WHERE acl IS NOT NULL
-    UNION ALL SELECT class, identity || '.' || quote_ident(attname), owner, attacl FROM objects o JOIN pg_attribute ON attrelid = o.oid
-     WHERE class = 'pg_class'::regclass AND part IS NULL AND NOT attisdropped AND attacl IS NOT NULL
-    UNION ALL SELECT 'pg_default_acl'::regclass, 'new objects of ' || pg_get_userbyid(defaclrole), defaclrole, defaclacl FROM pg_default_acl
-    UNION ALL SELECT 'pg_database'::regclass, 'the database', datdba, datacl FROM pg_database WHERE datname = current_database()),
-grantees AS (SELECT class, identity, owner, grantee FROM grants, aclexplode(CASE WHEN cardinality(acl) > 0 THEN acl END))
-SELECT coalesce(json_agg(json_build_array(kind, name)), '[]') FROM (
-    SELECT 'privileges of role ' || pg_get_userbyid(grantee) AS kind, identity AS name FROM grantees
-     WHERE grantee NOT IN (0, owner) AND pg_get_userbyid(grantee) NOT IN (current_user, 'mainstay_read_all_data')
-    UNION SELECT 'privileges of PUBLIC', identity FROM grantees WHERE grantee = 0 AND identity <> 'public'
-       AND class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass, 'pg_database'::regclass)
-    UNION SELECT 'revoked privileges of PUBLIC', identity FROM grants WHERE class IN ('pg_proc'::regclass, 'pg_type'::regclass)
-       AND identity NOT IN (SELECT identity FROM grantees WHERE grantee = 0)
-    UNION SELECT 'role ' || pg_get_userbyid(owner) || ' as the owner of these objects', identity FROM objects
-     WHERE oid >= 16384 AND type NOT LIKE '%index' AND pg_get_userbyid(owner) <> current_user
-    UNION SELECT 'settings of role ' || rolname, split_part(s, '=', 1) FROM pg_db_role_setting k JOIN pg_roles r ON r.oid = setrole,
-           unnest(setconfig) s, pg_database d
-     WHERE d.datname = current_database() AND rolname <> session_user AND (setdatabase = d.oid OR setdatabase = 0
-           AND (r.oid IN (SELECT grantee FROM grantees) OR NOT rolsuper AND pg_has_role(r.oid, d.datdba, 'MEMBER')))
-    UNION SELECT 'subscription', subname::text FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()
-    UNION SELECT 'security labels', identity FROM objects o JOIN pg_seclabel l ON l.classoid = o.class AND l.objoid = o.oid
-    UNION SELECT 'tablespace', spcname::text FROM pg_tablespace WHERE oid IN (SELECT reltablespace FROM pg_class WHERE NOT relisshared)) x;";
+    UNION ALL
+    SELECT class, identity || '.' || quote_ident(attname), owner, attacl
+    FROM objects o JOIN pg_attribute ON attrelid = o.oid
+    WHERE class = 'pg_class'::regclass AND part IS NULL AND NOT attisdropped AND attacl IS NOT NULL
+    UNION ALL
+    SELECT
+        'pg_default_acl'::regclass,
+        'new objects of ' || pg_get_userbyid(defaclrole),
+        defaclrole, defaclacl
+    FROM pg_default_acl
+    UNION ALL
+    SELECT 'pg_database'::regclass, 'the database', datdba, datacl
+    FROM pg_database
+    WHERE datname = current_database()
+),
+grantees AS (
+    SELECT class, identity, owner, grantee
+    FROM grants, aclexplode(CASE WHEN cardinality(acl) > 0 THEN acl END)
+)
+SELECT coalesce(json_agg(json_build_array(kind, name)), '[]')
+FROM (
+    SELECT 'privileges of role ' || pg_get_userbyid(grantee) AS kind, identity AS name
+    FROM grantees
+    WHERE grantee NOT IN (0, owner)
+        AND pg_get_userbyid(grantee) NOT IN (current_user, 'mainstay_read_all_data')
+    UNION
+    SELECT 'privileges of PUBLIC', identity
+    FROM grantees
+    WHERE grantee = 0
+        AND identity <> 'public'
+        AND class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass, 'pg_database'::regclass)
+    UNION
+    SELECT 'revoked privileges of PUBLIC', identity
+    FROM grants
+    WHERE class IN ('pg_proc'::regclass, 'pg_type'::regclass)
+        AND identity NOT IN (SELECT identity FROM grantees WHERE grantee = 0)
+    UNION
+    SELECT 'role ' || pg_get_userbyid(owner) || ' as the owner of these objects', identity
+    FROM objects
+    WHERE oid >= 16384 AND type NOT LIKE '%index' AND pg_get_userbyid(owner) <> current_user
+    UNION
+    SELECT 'settings of role ' || rolname, split_part(s, '=', 1)
+    FROM pg_db_role_setting k JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) s, pg_database d
+    WHERE d.datname = current_database()
+        AND rolname <> session_user
+        AND (
+            setdatabase = d.oid
+            OR setdatabase = 0
+                AND (
+                    r.oid IN (SELECT grantee FROM grantees)
+                    OR NOT rolsuper AND pg_has_role(r.oid, d.datdba, 'MEMBER')
+                )
+        )
+    UNION
+    SELECT 'subscription', subname::text
+    FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+    WHERE datname = current_database()
+    UNION
+    SELECT 'security labels', identity
+    FROM objects o JOIN pg_seclabel l ON l.classoid = o.class AND l.objoid = o.oid
+    UNION
+    SELECT 'tablespace', spcname::text
+    FROM pg_tablespace
+    WHERE oid IN (SELECT reltablespace FROM pg_class WHERE NOT relisshared)
+) x;";
 
 /// Selects the tables of extensions to which users have added rows, such as PostGIS'
 /// `spatial_ref_sys` and the jobs of `pg_cron`.
 const ADDED_ROWS: &str = "
-SELECT coalesce(json_object_agg(name, rows) FILTER (WHERE rows <> '0'), '{}') FROM (
-    SELECT c.oid::regclass::text AS name, CASE WHEN has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(c.relnamespace, 'USAGE') THEN
-           substring(query_to_xml(format('SELECT count(*) AS n FROM %s %s', c.oid::regclass, x.condition), false, true, '')::text
-                     FROM '<n>([0-9]+)</n>') ELSE 'unknown' END AS rows
-      FROM pg_extension e, unnest(e.extconfig, e.extcondition) x(id, condition) JOIN pg_class c ON c.oid = x.id
-     WHERE c.relkind = 'r' AND e.extname <> 'timescaledb') t;";
+SELECT coalesce(json_object_agg(name, rows) FILTER (WHERE rows <> '0'), '{}')
+FROM (
+    SELECT
+        c.oid::regclass::text AS name,
+        CASE
+            WHEN has_table_privilege(c.oid, 'SELECT')
+                AND has_schema_privilege(c.relnamespace, 'USAGE')
+                THEN substring(
+                    query_to_xml(
+                        format('SELECT count(*) AS n FROM %s %s', c.oid::regclass, x.condition),
+                        false, true, ''
+                    )::text FROM '<n>([0-9]+)</n>'
+                )
+            ELSE 'unknown'
+        END AS rows
+    FROM pg_extension e, unnest(e.extconfig, e.extcondition) x(id, condition)
+    JOIN pg_class c ON c.oid = x.id
+    WHERE c.relkind = 'r' AND e.extname <> 'timescaledb'
+) t;";
 
 /// An object's kind, its name, a hash of its definition, and whether that has changed since the
 /// copy.

@@ -50,11 +50,26 @@ pub(super) const MAY_TERMINATE: &str =
 /// database are left out.
 pub(super) fn unstoppable_writers() -> String {
     format!(
-        "SELECT usename FROM (SELECT DISTINCT a.usename, a.usesysid FROM pg_stat_activity a
-  WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL AND NOT {MAY_TERMINATE}
-    AND a.usename NOT IN ('rdsadmin', 'cloudsqladmin', 'azuresu', 'azure_superuser', 'supabase_admin', 'cloud_admin')
-    AND a.application_name <> 'TimescaleDB Background Worker Scheduler' AND a.pid NOT IN (SELECT pid FROM pg_stat_replication)) s
- WHERE EXISTS (SELECT {FROM_USER_TABLES} AND has_table_privilege(s.usesysid, c.oid, 'INSERT, UPDATE, DELETE')) LIMIT 10"
+        "SELECT usename
+         FROM (
+             SELECT DISTINCT a.usename, a.usesysid
+             FROM pg_stat_activity a
+             WHERE a.datname = current_database()
+                 AND a.pid <> pg_backend_pid()
+                 AND a.usesysid IS NOT NULL
+                 AND NOT {MAY_TERMINATE}
+                 AND a.usename NOT IN (
+                     'rdsadmin', 'cloudsqladmin', 'azuresu', 'azure_superuser', 'supabase_admin',
+                     'cloud_admin'
+                 )
+                 AND a.application_name <> 'TimescaleDB Background Worker Scheduler'
+                 AND a.pid NOT IN (SELECT pid FROM pg_stat_replication)
+         ) s
+         WHERE EXISTS (
+             SELECT
+             {FROM_USER_TABLES} AND has_table_privilege(s.usesysid, c.oid, 'INSERT, UPDATE, DELETE')
+         )
+         LIMIT 10"
     )
 }
 
@@ -62,41 +77,97 @@ pub(super) fn unstoppable_writers() -> String {
 /// reads. Those of extensions come with the extensions.
 const FACTS: &str = "
 WITH mine AS (
-    SELECT c.oid, c.oid::regclass::text AS name, c.relkind,
-           has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE') AS readable
-      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.relkind IN ('r', 'm', 'S') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
-       AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'))
+    SELECT
+        c.oid,
+        c.oid::regclass::text AS name,
+        c.relkind,
+        has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE') AS readable
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'm', 'S')
+        AND n.nspname !~ '^pg_'
+        AND n.nspname <> 'information_schema'
+        AND NOT EXISTS (
+            SELECT
+            FROM pg_depend d
+            WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
+        )
+)
 SELECT json_build_object(
     'bytes', pg_database_size(d.oid),
     'encoding', pg_encoding_to_char(d.encoding),
     'collation', CASE to_jsonb(d) ->> 'datlocprovider'
-        WHEN 'i' THEN concat('the ICU locale ', to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale')
+        WHEN 'i'
+            THEN concat(
+                'the ICU locale ', to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'
+            )
         WHEN 'b' THEN concat('the built-in locale ', to_jsonb(d) ->> 'datlocale')
-        ELSE d.datcollate::text END,
+        ELSE d.datcollate::text
+    END,
     'uses_icu', {uses_icu},
     'owned_by', CASE WHEN NOT pg_has_role(d.datdba, 'USAGE') THEN pg_get_userbyid(d.datdba) END,
     'standby', pg_is_in_recovery(),
-    'tables', (SELECT count(*) FROM mine WHERE relkind = 'r' AND name !~ '^_timescaledb_internal[.]'),
-    'unreadable', (SELECT coalesce(json_agg(name), '[]') FROM (SELECT name FROM mine WHERE NOT readable ORDER BY name LIMIT 10) x),
+    'tables', (
+        SELECT count(*) FROM mine WHERE relkind = 'r' AND name !~ '^_timescaledb_internal[.]'
+    ),
+    'unreadable', (
+        SELECT coalesce(json_agg(name), '[]')
+        FROM (SELECT name FROM mine WHERE NOT readable ORDER BY name LIMIT 10) x
+    ),
     'unreadable_large_objects', (
-        SELECT count(*) FROM pg_largeobject_metadata l
-         WHERE NOT pg_has_role(l.lomowner, 'USAGE') AND current_setting('lo_compat_privileges') = 'off' AND NOT EXISTS (
-            SELECT FROM aclexplode(CASE WHEN cardinality(l.lomacl) > 0 THEN l.lomacl END) a
-             WHERE a.privilege_type = 'SELECT' AND CASE a.grantee WHEN 0 THEN true ELSE pg_has_role(a.grantee, 'USAGE') END)),
-    'filtered', (SELECT coalesce(json_agg(name), '[]')
-                   FROM (SELECT name FROM mine WHERE relkind = 'r' AND row_security_active(oid) ORDER BY name LIMIT 10) x),
+        SELECT count(*)
+        FROM pg_largeobject_metadata l
+        WHERE NOT pg_has_role(l.lomowner, 'USAGE')
+            AND current_setting('lo_compat_privileges') = 'off'
+            AND NOT EXISTS (
+                SELECT
+                FROM aclexplode(CASE WHEN cardinality(l.lomacl) > 0 THEN l.lomacl END) a
+                WHERE a.privilege_type = 'SELECT'
+                    AND CASE a.grantee WHEN 0 THEN true ELSE pg_has_role(a.grantee, 'USAGE') END
+            )
+    ),
+    'filtered', (
+        SELECT coalesce(json_agg(name), '[]')
+        FROM (
+            SELECT name
+            FROM mine
+            WHERE relkind = 'r' AND row_security_active(oid)
+            ORDER BY name
+            LIMIT 10
+        ) x
+    ),
     'prepared', (SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()),
     'strangers', (SELECT coalesce(json_agg(usename), '[]') FROM ({strangers}) x),
-    'before', (SELECT substr(s, 31) FROM pg_db_role_setting k, unnest(k.setconfig) s
-                WHERE k.setdatabase = d.oid AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%'),
-    'extensions', (SELECT coalesce(json_agg(json_build_object('name', e.extname, 'used', EXISTS (
-                        SELECT FROM pg_depend m JOIN pg_type t ON m.classid = 'pg_type'::regclass AND m.objid = t.oid
-                          JOIN pg_attribute a ON a.atttypid IN (t.oid, t.typarray) AND NOT a.attisdropped
-                          JOIN mine ON mine.oid = a.attrelid
-                         WHERE m.refclassid = 'pg_extension'::regclass AND m.refobjid = e.oid AND m.deptype = 'e'))), '[]')
-                     FROM pg_extension e WHERE e.extname <> 'plpgsql'))
-  FROM pg_database d WHERE d.datname = current_database();";
+    'before', (
+        SELECT substr(s, 31)
+        FROM pg_db_role_setting k, unnest(k.setconfig) s
+        WHERE k.setdatabase = d.oid AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%'
+    ),
+    'extensions', (
+        SELECT coalesce(
+            json_agg(
+                json_build_object(
+                    'name', e.extname,
+                    'used', EXISTS (
+                        SELECT
+                        FROM pg_depend m
+                        JOIN pg_type t ON m.classid = 'pg_type'::regclass AND m.objid = t.oid
+                        JOIN pg_attribute a
+                            ON a.atttypid IN (t.oid, t.typarray) AND NOT a.attisdropped
+                        JOIN mine ON mine.oid = a.attrelid
+                        WHERE m.refclassid = 'pg_extension'::regclass
+                            AND m.refobjid = e.oid
+                            AND m.deptype = 'e'
+                    )
+                )
+            ),
+            '[]'
+        )
+        FROM pg_extension e
+        WHERE e.extname <> 'plpgsql'
+    )
+)
+FROM pg_database d
+WHERE d.datname = current_database();";
 
 #[derive(Debug, Default, Deserialize)]
 struct SourceFacts {
@@ -414,9 +485,16 @@ async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<M
 }
 
 const COUNT_OBJECTS: &str = "
-SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
-   AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
+SELECT count(*)
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE n.nspname !~ '^pg_'
+    AND n.nspname <> 'information_schema'
+    AND c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
+    AND NOT EXISTS (
+        SELECT
+        FROM pg_depend d
+        WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
+    )";
 
 /// Checks that the cluster's database is empty, as an existing one is never overwritten.
 async fn check_target_is_empty(node: &Node) -> Result<MigrationCheck> {
@@ -446,8 +524,12 @@ pub(super) async fn clear_target(node: &Node) -> Result<()> {
     let user = &node.plan.accounts.user.user;
     // A statement continues after its tool was killed, and holds its locks.
     let terminate_statements = format!(
-        "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
-          WHERE datname = current_database() AND usename = {} AND backend_type = 'client backend' AND state <> 'idle'",
+        "SELECT pg_terminate_backend(pid, 10000)
+         FROM pg_stat_activity
+         WHERE datname = current_database()
+             AND usename = {}
+             AND backend_type = 'client backend'
+             AND state <> 'idle'",
         literal(user)
     );
     // TimescaleDB cleans up its catalogue in an event trigger.

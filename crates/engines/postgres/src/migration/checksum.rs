@@ -12,11 +12,20 @@ SET row_security = off;";
 
 /// An expression for the [`Columns`] of the table `c` of `pg_class`, as JSON. On servers without
 /// `attgenerated`, the outer query supplies that column.
-pub(crate) const COLUMNS: &str = "(SELECT (
-    SELECT json_build_object('written', coalesce(json_agg(attname) FILTER (WHERE attgenerated = ''), '[]'),
-                             'generated', coalesce(json_agg(attname) FILTER (WHERE attgenerated = 's'), '[]'))
-      FROM (SELECT attname, attgenerated FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) present)
-  FROM (SELECT ''::text AS attgenerated) absent)";
+pub(crate) const COLUMNS: &str = "(
+    SELECT (
+        SELECT json_build_object(
+            'written', coalesce(json_agg(attname) FILTER (WHERE attgenerated = ''), '[]'),
+            'generated', coalesce(json_agg(attname) FILTER (WHERE attgenerated = 's'), '[]')
+        )
+        FROM (
+            SELECT attname, attgenerated
+            FROM pg_attribute
+            WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+        ) present
+    )
+    FROM (SELECT ''::text AS attgenerated) absent
+)";
 
 /// The columns that have values on disk.
 #[derive(Debug, Clone, Deserialize)]

@@ -57,11 +57,32 @@ struct Table {
 /// Returns a query for the tables and populated materialized views that meet the condition.
 fn tables_query(condition: &str) -> String {
     format!(
-        "SELECT coalesce(json_agg(json_build_array(json_build_array(n.nspname, c.relname), json_build_object(
-    'columns', {COLUMNS}, 'is_view', c.relkind = 'm', 'has_chunks', {HAS_CHUNKS},
-    'pages', CASE WHEN c.relam = 2 THEN coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int ELSE 0 END))), '[]')
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE c.relkind IN ('r', 'm') AND c.relispopulated AND {IS_USER_SCHEMA} AND {NOT_IN_EXTENSION} AND {condition};"
+        "SELECT coalesce(
+             json_agg(
+                 json_build_array(
+                     json_build_array(n.nspname, c.relname),
+                     json_build_object(
+                         'columns', {COLUMNS},
+                         'is_view', c.relkind = 'm',
+                         'has_chunks', {HAS_CHUNKS},
+                         'pages', CASE
+                             WHEN c.relam = 2
+                                 THEN coalesce(
+                                     pg_relation_size(c.oid), 0
+                                 ) / current_setting('block_size')::int
+                             ELSE 0
+                         END
+                     )
+                 )
+             ),
+             '[]'
+         )
+         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE c.relkind IN ('r', 'm')
+             AND c.relispopulated
+             AND {IS_USER_SCHEMA}
+             AND {NOT_IN_EXTENSION}
+             AND {condition};"
     )
 }
 
@@ -260,11 +281,27 @@ pub(super) async fn read_sequences(
     session: &mut PsqlSession,
 ) -> Result<BTreeMap<QualifiedName, (i64, bool)>> {
     let query = format!(
-        "SELECT coalesce(json_agg(json_build_array(
-           name, json_build_array(substring(x FROM '<v>(-?[0-9]+)</v>')::bigint, x LIKE '%<c>true</c>%'))), '[]')
-  FROM (SELECT json_build_array(n.nspname, c.relname) AS name,
-               query_to_xml(format('SELECT last_value AS v, is_called AS c FROM %s', c.oid::regclass), false, true, '')::text AS x
-          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'S' AND {IS_USER_SCHEMA} AND {NOT_IN_EXTENSION}) s;"
+        "SELECT coalesce(
+             json_agg(
+                 json_build_array(
+                     name,
+                     json_build_array(
+                         substring(x FROM '<v>(-?[0-9]+)</v>')::bigint, x LIKE '%<c>true</c>%'
+                     )
+                 )
+             ),
+             '[]'
+         )
+         FROM (
+             SELECT
+                 json_build_array(n.nspname, c.relname) AS name,
+                 query_to_xml(
+                     format('SELECT last_value AS v, is_called AS c FROM %s', c.oid::regclass),
+                     false, true, ''
+                 )::text AS x
+             FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+             WHERE c.relkind = 'S' AND {IS_USER_SCHEMA} AND {NOT_IN_EXTENSION}
+         ) s;"
     );
     Ok(session.query_json::<Vec<(QualifiedName, (i64, bool))>>(&query).await?.into_iter().collect())
 }

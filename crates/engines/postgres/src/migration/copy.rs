@@ -186,8 +186,12 @@ pub(super) async fn identity_indexes(
     login: Login,
     server_name: &str,
 ) -> Result<Vec<QualifiedName>> {
-    const INDEXES: &str = "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]')
-  FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE indisreplident;";
+    const INDEXES: &str = "
+        SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]')
+        FROM pg_index
+        JOIN pg_class c ON c.oid = indexrelid
+        JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE indisreplident;";
     query_json(node, login, server_name, INDEXES).await
 }
 
@@ -218,7 +222,8 @@ pub(super) fn split_keys(entries: &str, indexes: &[QualifiedName]) -> (String, S
 
 const VIEWS: &str = "
 SELECT coalesce(json_agg(format('%I.%I', n.nspname, c.relname)), '[]')
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'm' AND c.relispopulated";
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind = 'm' AND c.relispopulated";
 
 /// Refreshes the materialized views that are populated at the source, and returns their number. A
 /// view that fails is tried again after the others, as it may read from one of them.
@@ -260,8 +265,13 @@ async fn job_count(node: &Node) -> Result<u32> {
 /// other.
 async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
     let largest = format!(
-        "SELECT coalesce(json_agg(json_build_array(nspname, relname, bytes)), '[]') FROM (
-    SELECT n.nspname, c.relname, pg_table_size(c.oid) AS bytes {FROM_USER_TABLES} AND c.relkind = 'r' ORDER BY 3 DESC LIMIT 200) x;"
+        "SELECT coalesce(json_agg(json_build_array(nspname, relname, bytes)), '[]')
+         FROM (
+             SELECT n.nspname, c.relname, pg_table_size(c.oid) AS bytes
+             {FROM_USER_TABLES} AND c.relkind = 'r'
+             ORDER BY 3 DESC
+             LIMIT 200
+         ) x;"
     );
     let largest: Vec<(String, String, u64)> =
         serde_json::from_str(&query_text(node, from.clone(), "the source", &largest).await?)
@@ -281,8 +291,13 @@ async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
 /// Returns the arguments of `pg_dump` that exclude chunks, and the tables of extensions that the
 /// cluster's user may not write to.
 async fn exclusion_args(node: &Node, from: &Login) -> Result<Vec<String>> {
-    const TABLES: &str = "SELECT coalesce(json_agg(json_build_array(extname, json_build_array(n.nspname, c.relname))), '[]')
-  FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig) JOIN pg_namespace n ON n.oid = c.relnamespace;";
+    const TABLES: &str = "
+        SELECT coalesce(
+            json_agg(json_build_array(extname, json_build_array(n.nspname, c.relname))), '[]'
+        )
+        FROM pg_extension
+        JOIN pg_class c ON c.oid = ANY (extconfig)
+        JOIN pg_namespace n ON n.oid = c.relnamespace;";
     let tables: Vec<(String, QualifiedName)> =
         query_json(node, from.clone(), SOURCE, TABLES).await?;
     let installed = installed_extensions(node).await?;

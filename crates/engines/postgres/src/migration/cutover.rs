@@ -50,12 +50,38 @@ struct Table {
 async fn read_tables(session: &mut PsqlSession, name: &str) -> Result<(Vec<Table>, u64)> {
     let memberships = memberships(name);
     let query = format!(
-        "SELECT json_build_array(coalesce(json_agg(json_build_object(
-    'name', json_build_array(n.nspname, c.relname),
-    'is_published', EXISTS (SELECT {memberships}),
-    'stamp', left(md5(concat_ws(' ', c.oid, c.xmin, c.relfilenode, (SELECT string_agg(concat(r.xmin, '/', p.xmin), ' ') {memberships}),
-                                (SELECT string_agg(a.xmin::text, ' ' ORDER BY attnum) FROM pg_attribute a WHERE attrelid = c.oid))), 16),
-    'bytes', coalesce(pg_table_size(c.oid), 0))), '[]'), {LARGE_OBJECT_BYTES}) {FROM_USER_TABLES} AND c.relkind = 'r';"
+        "SELECT json_build_array(
+             coalesce(
+                 json_agg(
+                     json_build_object(
+                         'name', json_build_array(n.nspname, c.relname),
+                         'is_published', EXISTS (SELECT {memberships}),
+                         'stamp', left(
+                             md5(
+                                 concat_ws(
+                                     ' ', c.oid, c.xmin, c.relfilenode,
+                                     (
+                                         SELECT string_agg(
+                                             concat(r.xmin, '/', p.xmin), ' '
+                                         ) {memberships}
+                                     ),
+                                     (
+                                         SELECT string_agg(a.xmin::text, ' ' ORDER BY attnum)
+                                         FROM pg_attribute a
+                                         WHERE attrelid = c.oid
+                                     )
+                                 )
+                             ),
+                             16
+                         ),
+                         'bytes', coalesce(pg_table_size(c.oid), 0)
+                     )
+                 ),
+                 '[]'
+             ),
+             {LARGE_OBJECT_BYTES}
+         )
+         {FROM_USER_TABLES} AND c.relkind = 'r';"
     );
     session.query_json(&query).await
 }

@@ -166,9 +166,12 @@ async fn compare(
 /// skipped if the setting is unchanged, as a cutover can fail before it has changed anything.
 /// Sessions are also terminated before the commit, because a repeated call finds nothing to do.
 async fn allow_writes(node: &Node, source: &SourceDatabase, before: Option<&str>) -> Result<()> {
-    const SETTING: &str =
-        "SELECT substr(s, 31) FROM pg_db_role_setting k JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s
- WHERE d.datname = current_database() AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%';";
+    const SETTING: &str = "SELECT substr(s, 31)
+         FROM pg_db_role_setting k
+         JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s
+         WHERE d.datname = current_database()
+             AND k.setrole = 0
+             AND s LIKE 'default_transaction_read_only=%';";
     let mut session = PsqlSession::open(node, login::source(node, source).await?, SOURCE).await?;
     if session.query_text(SETTING).await? == before.unwrap_or_default() {
         return Ok(());

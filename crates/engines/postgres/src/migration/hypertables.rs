@@ -64,19 +64,61 @@ impl Hypertables {
         }
         let query = format!(
             "SELECT json_build_object(
-    'tables', (SELECT coalesce(json_agg(json_build_object(
-        'name', json_build_array(h.schema_name, h.table_name), 'columns', {COLUMNS},
-        'chunk_schema', h.associated_schema_name, 'is_compressed', i.compression_enabled,
-        'is_referenced', EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid),
-        'dimensions', (SELECT json_agg(json_build_object('column', column_name, 'interval', interval_length, 'slices', num_slices,
-            'function', CASE WHEN partitioning_func_schema !~ '^_timescaledb_' THEN json_build_array(partitioning_func_schema, partitioning_func) END,
-            'now', CASE WHEN integer_now_func IS NOT NULL THEN json_build_array(integer_now_func_schema, integer_now_func) END) ORDER BY d.id)
-            FROM _timescaledb_catalog.dimension d WHERE d.hypertable_id = h.id))), '[]')
-        FROM timescaledb_information.hypertables i
-        JOIN _timescaledb_catalog.hypertable h ON h.schema_name = i.hypertable_schema AND h.table_name = i.hypertable_name
-        JOIN pg_class c ON c.oid = format('%I.%I', h.schema_name, h.table_name)::regclass WHERE h.schema_name <> '{CHUNK_SCHEMA}'),
-    'aggregates', (SELECT coalesce(json_agg(json_build_array(view_schema, view_name)), '[]') FROM timescaledb_information.continuous_aggregates),
-    'jobs', (SELECT coalesce(json_agg(concat_ws(' on ', proc_name, hypertable_name)), '[]') FROM timescaledb_information.jobs WHERE job_id >= 1000));"
+                 'tables', (
+                     SELECT coalesce(
+                         json_agg(
+                             json_build_object(
+                                 'name', json_build_array(h.schema_name, h.table_name),
+                                 'columns', {COLUMNS},
+                                 'chunk_schema', h.associated_schema_name,
+                                 'is_compressed', i.compression_enabled,
+                                 'is_referenced', EXISTS (
+                                     SELECT FROM pg_constraint WHERE confrelid = c.oid
+                                 ),
+                                 'dimensions', (
+                                     SELECT json_agg(
+                                         json_build_object(
+                                             'column', column_name,
+                                             'interval', interval_length,
+                                             'slices', num_slices,
+                                             'function', CASE
+                                                 WHEN partitioning_func_schema !~ '^_timescaledb_'
+                                                     THEN json_build_array(
+                                                         partitioning_func_schema, partitioning_func
+                                                     )
+                                             END,
+                                             'now', CASE
+                                                 WHEN integer_now_func IS NOT NULL
+                                                     THEN json_build_array(
+                                                         integer_now_func_schema, integer_now_func
+                                                     )
+                                             END
+                                         ) ORDER BY d.id
+                                     )
+                                     FROM _timescaledb_catalog.dimension d
+                                     WHERE d.hypertable_id = h.id
+                                 )
+                             )
+                         ),
+                         '[]'
+                     )
+                     FROM timescaledb_information.hypertables i
+                     JOIN _timescaledb_catalog.hypertable h
+                         ON h.schema_name = i.hypertable_schema AND h.table_name = i.hypertable_name
+                     JOIN pg_class c
+                         ON c.oid = format('%I.%I', h.schema_name, h.table_name)::regclass
+                     WHERE h.schema_name <> '{CHUNK_SCHEMA}'
+                 ),
+                 'aggregates', (
+                     SELECT coalesce(json_agg(json_build_array(view_schema, view_name)), '[]')
+                     FROM timescaledb_information.continuous_aggregates
+                 ),
+                 'jobs', (
+                     SELECT coalesce(json_agg(concat_ws(' on ', proc_name, hypertable_name)), '[]')
+                     FROM timescaledb_information.jobs
+                     WHERE job_id >= 1000
+                 )
+             );"
         );
         query_json(node, from.clone(), SOURCE, &query).await
     }

@@ -187,8 +187,10 @@ async fn wait_for_initial_copy(
     name: &str,
     progress: &Progress,
 ) -> Result<()> {
-    const TABLES: &str = "SELECT count(*) FILTER (WHERE r.srsubstate = 'r'), count(*)
-        FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid WHERE s.subname = $1::text";
+    const TABLES: &str = "
+        SELECT count(*) FILTER (WHERE r.srsubstate = 'r'), count(*)
+        FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
+        WHERE s.subname = $1::text";
     const ERRORS: &str = "SELECT coalesce(sum(apply_error_count + sync_error_count), 0)::bigint
         FROM pg_stat_subscription_stats WHERE subname = $1::text";
     let mut initial_errors = None;
@@ -315,9 +317,12 @@ async fn unconfirmed_bytes(
 ) -> Result<u64> {
     publication::check_unchanged(session, name).await?;
     let query = format!(
-        "SELECT json_build_array(greatest(0, pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint),
-                                 greatest(0, pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint))
-           FROM pg_replication_slots WHERE slot_name = '{name}' AND wal_status IS DISTINCT FROM 'lost';"
+        "SELECT json_build_array(
+             greatest(0, pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint),
+             greatest(0, pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint)
+         )
+         FROM pg_replication_slots
+         WHERE slot_name = '{name}' AND wal_status IS DISTINCT FROM 'lost';"
     );
     let result = session.query_text(&query).await?;
     let lost = |_| {

@@ -23,26 +23,81 @@ pub(super) const LARGE_OBJECT_BYTES: &str = "(SELECT CASE count(*) WHEN 0 THEN 0
 /// `DELETE`. A deferrable key is no replica identity, and from version 18 on an identity may have
 /// no generated column.
 pub(super) const HAS_IDENTITY: &str = "(
-    CASE c.relreplident WHEN 'f' THEN current_setting('server_version_num')::int < 180000
-        OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped)
-    ELSE EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
-        AND CASE c.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
-        AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (indkey) AND attgenerated <> '')) END)";
+    CASE c.relreplident
+        WHEN 'f'
+            THEN current_setting('server_version_num')::int < 180000
+            OR NOT EXISTS (
+                SELECT
+                FROM pg_attribute
+                WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped
+            )
+        ELSE EXISTS (
+            SELECT
+            FROM pg_index
+            WHERE indrelid = c.oid
+                AND indisvalid
+                AND indimmediate
+                AND CASE c.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
+                AND NOT EXISTS (
+                    SELECT
+                    FROM pg_attribute
+                    WHERE attrelid = c.oid AND attnum = ANY (indkey) AND attgenerated <> ''
+                )
+        )
+    END
+)";
 
 /// A condition: whether a changed row can be found in the cluster with the identity `FULL`. That
 /// needs a key, or a comparison of all values, which `json` and other types do not allow. Generated
 /// columns are not sent.
 const CAN_FIND_ROWS: &str = "
-    NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped
-        AND (current_setting('server_version_num')::int >= 180000
-             OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indisprimary OR indisreplident) AND attnum = ANY (indkey))))
-    AND (EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate) OR NOT EXISTS (
-    SELECT FROM pg_attribute a JOIN pg_type d ON d.oid = a.atttypid JOIN pg_type b ON b.oid = coalesce(nullif(d.typbasetype, 0), d.oid)
-      JOIN pg_type t ON t.oid = CASE WHEN b.typcategory = 'A' AND b.typelem <> 0 THEN b.typelem ELSE b.oid END
-     WHERE a.attrelid = c.oid AND a.attnum > 0 AND t.typtype NOT IN ('e', 'r', 'm') AND NOT EXISTS (
-           SELECT FROM pg_opclass o JOIN pg_am m ON m.oid = o.opcmethod WHERE o.opcdefault AND m.amname IN ('btree', 'hash')
-              AND (o.opcintype = t.oid OR o.opcintype IN (
-                   SELECT casttarget FROM pg_cast WHERE castsource = t.oid AND castmethod = 'b' AND castcontext = 'i')))))";
+NOT EXISTS (
+    SELECT
+    FROM pg_attribute
+    WHERE attrelid = c.oid
+        AND attgenerated <> ''
+        AND NOT attisdropped
+        AND (
+            current_setting('server_version_num')::int >= 180000
+            OR EXISTS (
+                SELECT
+                FROM pg_index
+                WHERE indrelid = c.oid
+                    AND (indisprimary OR indisreplident)
+                    AND attnum = ANY (indkey)
+            )
+        )
+)
+AND (
+    EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)
+    OR NOT EXISTS (
+        SELECT
+        FROM pg_attribute a
+        JOIN pg_type d ON d.oid = a.atttypid
+        JOIN pg_type b ON b.oid = coalesce(nullif(d.typbasetype, 0), d.oid)
+        JOIN pg_type t
+            ON t.oid = CASE
+                WHEN b.typcategory = 'A' AND b.typelem <> 0 THEN b.typelem ELSE b.oid
+            END
+        WHERE a.attrelid = c.oid
+            AND a.attnum > 0
+            AND t.typtype NOT IN ('e', 'r', 'm')
+            AND NOT EXISTS (
+                SELECT
+                FROM pg_opclass o JOIN pg_am m ON m.oid = o.opcmethod
+                WHERE o.opcdefault
+                    AND m.amname IN ('btree', 'hash')
+                    AND (
+                        o.opcintype = t.oid
+                        OR o.opcintype IN (
+                            SELECT casttarget
+                            FROM pg_cast
+                            WHERE castsource = t.oid AND castmethod = 'b' AND castcontext = 'i'
+                        )
+                    )
+            )
+    )
+)";
 
 /// Returns a condition: whether the changes of the table `c` are in the WAL, and can be applied in
 /// the cluster.
@@ -55,8 +110,13 @@ pub(super) fn is_replicable() -> String {
 /// Returns a `WITH` clause that defines `tables`, each with whether it is `followed`.
 fn with_tables() -> String {
     format!(
-        "WITH tables AS (SELECT c.oid, n.nspname, c.relname, c.relreplident, c.relam, {} AS followed, {HAS_IDENTITY} AS has_identity
-    {FROM_USER_TABLES} AND c.relkind = 'r'), large_objects AS (SELECT {LARGE_OBJECT_BYTES} AS bytes)",
+        "WITH tables AS (
+             SELECT
+                 c.oid, n.nspname, c.relname, c.relreplident, c.relam, {} AS followed,
+                 {HAS_IDENTITY} AS has_identity
+             {FROM_USER_TABLES} AND c.relkind = 'r'
+         ),
+         large_objects AS (SELECT {LARGE_OBJECT_BYTES} AS bytes)",
         is_replicable()
     )
 }
@@ -64,23 +124,63 @@ fn with_tables() -> String {
 const READINESS: &str = "
 SELECT json_build_object(
     'wal_level', current_setting('wal_level'),
-    'replicates', EXISTS (SELECT FROM pg_roles r WHERE r.rolname = current_user AND (r.rolreplication OR r.rolsuper)
-                       OR r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'USAGE')),
-    'slots', current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots),
+    'replicates', EXISTS (
+        SELECT
+        FROM pg_roles r
+        WHERE r.rolname = current_user AND (r.rolreplication OR r.rolsuper)
+            OR r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'USAGE')
+    ),
+    'slots', current_setting('max_replication_slots')::int - (
+        SELECT count(*) FROM pg_replication_slots
+    ),
     'senders', current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication),
-    'paused', (SELECT coalesce(json_agg(name), '[]') FROM (
-                   SELECT 'large objects' AS name FROM large_objects WHERE bytes > 0
-                   UNION ALL (SELECT oid::regclass::text FROM tables WHERE NOT followed ORDER BY pg_table_size(oid) DESC LIMIT 10)) x),
-    'paused_bytes', (SELECT coalesce(sum(pg_table_size(oid)), 0) FROM tables WHERE NOT followed) + (SELECT bytes FROM large_objects),
-    'referenced', (SELECT coalesce(json_agg(name), '[]') FROM (SELECT DISTINCT confrelid::regclass::text AS name FROM pg_constraint
-                    WHERE conrelid IN (SELECT oid FROM tables WHERE followed)
-                      AND confrelid IN (SELECT oid FROM tables WHERE NOT followed) LIMIT 10) x),
-    'not_heap', (SELECT coalesce(json_agg(name), '[]')
-                   FROM (SELECT oid::regclass::text AS name FROM tables WHERE relam NOT IN (0, 2) LIMIT 10) x),
-    'long_transactions', (SELECT count(*) FROM pg_stat_activity
-                           WHERE backend_xid IS NOT NULL AND xact_start < now() - interval '1 minute'),
-    'keyless', (SELECT coalesce(json_agg(json_build_object('schema', nspname, 'name', relname, 'identity', relreplident)), '[]')
-                  FROM tables WHERE followed AND NOT has_identity));";
+    'paused', (
+        SELECT coalesce(json_agg(name), '[]')
+        FROM (
+            SELECT 'large objects' AS name FROM large_objects WHERE bytes > 0
+            UNION ALL
+            (
+                SELECT oid::regclass::text
+                FROM tables
+                WHERE NOT followed
+                ORDER BY pg_table_size(oid) DESC
+                LIMIT 10
+            )
+        ) x
+    ),
+    'paused_bytes', (
+        SELECT coalesce(sum(pg_table_size(oid)), 0) FROM tables WHERE NOT followed
+    ) + (SELECT bytes FROM large_objects),
+    'referenced', (
+        SELECT coalesce(json_agg(name), '[]')
+        FROM (
+            SELECT DISTINCT confrelid::regclass::text AS name
+            FROM pg_constraint
+            WHERE conrelid IN (SELECT oid FROM tables WHERE followed)
+                AND confrelid IN (SELECT oid FROM tables WHERE NOT followed)
+            LIMIT 10
+        ) x
+    ),
+    'not_heap', (
+        SELECT coalesce(json_agg(name), '[]')
+        FROM (SELECT oid::regclass::text AS name FROM tables WHERE relam NOT IN (0, 2) LIMIT 10) x
+    ),
+    'long_transactions', (
+        SELECT count(*)
+        FROM pg_stat_activity
+        WHERE backend_xid IS NOT NULL AND xact_start < now() - interval '1 minute'
+    ),
+    'keyless', (
+        SELECT coalesce(
+            json_agg(
+                json_build_object('schema', nspname, 'name', relname, 'identity', relreplident)
+            ),
+            '[]'
+        )
+        FROM tables
+        WHERE followed AND NOT has_identity
+    )
+);";
 
 #[derive(Debug, Default, Deserialize)]
 struct LogicalReadiness {

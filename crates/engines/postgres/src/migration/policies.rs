@@ -40,7 +40,9 @@ pub(super) async fn set_bypass_rls(node: &Node, is_on: bool) -> Result<()> {
 /// cluster's user becomes a member of those that the source's user has. Returns a note for each new
 /// role.
 pub(super) async fn create_roles(node: &Node, from: &Login) -> Result<Vec<String>> {
-    const NAMED: &str = "SELECT coalesce(json_agg(json_build_array(rolname, pg_has_role(oid, 'USAGE'))), '[]') FROM pg_roles
+    const NAMED: &str = "
+        SELECT coalesce(json_agg(json_build_array(rolname, pg_has_role(oid, 'USAGE'))), '[]')
+        FROM pg_roles
         WHERE oid IN (SELECT unnest(polroles) FROM pg_policy);";
     let result = query_text(node, from.clone(), "the source", NAMED).await?;
     let named: Vec<(String, bool)> = serde_json::from_str(&result).map_err(Error::internal)?;

@@ -486,8 +486,14 @@ impl Loader<'_> {
     }
 
     async fn has_objects(&self) -> Result<bool> {
-        const ANY: &str = "SELECT EXISTS (SELECT FROM pg_shdepend s JOIN pg_database d ON d.oid = s.dbid
-            WHERE d.datname = current_database() AND s.deptype = 'o' AND s.classid <> 'pg_namespace'::regclass)";
+        const ANY: &str = "
+            SELECT EXISTS (
+                SELECT
+                FROM pg_shdepend s JOIN pg_database d ON d.oid = s.dbid
+                WHERE d.datname = current_database()
+                    AND s.deptype = 'o'
+                    AND s.classid <> 'pg_namespace'::regclass
+            )";
         self.client.query_one_scalar(ANY, &[]).await.map_err(sql("looking at what arrived"))
     }
 

@@ -43,20 +43,42 @@ const SERVER_SPECIFIC: [&str; 7] = [
 
 /// Selects the settings stored for the databases `{databases}`. Later ones override earlier ones.
 const STORED: &str = "
-SELECT coalesce(json_agg(json_build_array(json_build_array(CASE setrole WHEN 0 THEN 'Database' ELSE 'User' END, split_part(s, '=', 1)),
-                                          substr(s, strpos(s, '=') + 1)) ORDER BY setdatabase), '[]')
-  FROM pg_db_role_setting, unnest(setconfig) s, pg_database d
- WHERE d.datname = current_database() AND setdatabase IN ({databases}) AND (setrole = 0 OR pg_get_userbyid(setrole) = {user})";
+SELECT coalesce(
+    json_agg(
+        json_build_array(
+            json_build_array(
+                CASE setrole WHEN 0 THEN 'Database' ELSE 'User' END, split_part(s, '=', 1)
+            ),
+            substr(s, strpos(s, '=') + 1)
+        ) ORDER BY setdatabase
+    ),
+    '[]'
+)
+FROM pg_db_role_setting, unnest(setconfig) s, pg_database d
+WHERE d.datname = current_database()
+    AND setdatabase IN ({databases})
+    AND (setrole = 0 OR pg_get_userbyid(setrole) = {user})";
 
 /// Selects a new session's values of the settings that change the meaning of statements, including
 /// those from the server's configuration. `$user` in the search path becomes the schema of that
 /// name, if there is one.
 const EFFECTIVE: &str = "
-SELECT json_object_agg(name, CASE WHEN name = 'search_path' AND EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user)
-                                  THEN replace(reset_val, '\"$user\"', quote_ident(session_user))
-                                  WHEN reset_val IN ('Etc/UTC', 'GMT') THEN 'UTC' ELSE reset_val END)
-  FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle', 'IntervalStyle', 'search_path', 'standard_conforming_strings',
-                                  'default_transaction_isolation', 'bytea_output')";
+SELECT json_object_agg(
+    name,
+    CASE
+        WHEN name = 'search_path' AND EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user)
+            THEN replace(reset_val, '\"$user\"', quote_ident(session_user))
+        WHEN reset_val IN ('Etc/UTC', 'GMT') THEN 'UTC'
+        ELSE reset_val
+    END
+)
+FROM pg_settings
+WHERE name IN (
+    'TimeZone', 'DateStyle', 'IntervalStyle', 'search_path',
+    'standard_conforming_strings',
+    'default_transaction_isolation',
+    'bytea_output'
+)";
 
 /// Returns the settings that the cluster should get, and the source's effective ones.
 async fn read_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<String, String>)> {

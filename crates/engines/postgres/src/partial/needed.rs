@@ -51,17 +51,40 @@ pub(super) async fn missing(
 /// hypertable.
 fn paths_query() -> String {
     format!(
-        "WITH RECURSIVE own AS ({FAMILY}), referring (id) AS (
-    SELECT conrelid FROM pg_constraint WHERE confrelid = $1 AND (SELECT relispartition FROM pg_class WHERE oid = $1)
-    UNION SELECT inhrelid FROM pg_inherits JOIN referring ON inhparent = id),
-chunks AS (SELECT oid, relname FROM pg_class WHERE relnamespace = to_regnamespace('_timescaledb_internal')),
-heaps AS (
-    TABLE own UNION TABLE referring
-    UNION SELECT oid FROM pg_class WHERE oid < {FIRST_USER_OID} AND oid <> ALL (ARRAY{LARGE_OBJECTS:?}::oid[]) OR relkind = 'S'
-    UNION SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype = 'e'
-    UNION SELECT oid FROM chunks WHERE relname ~ 'compress' AND EXISTS (SELECT FROM chunks c JOIN own ON id = c.oid)),
-toasted AS (TABLE heaps UNION SELECT reltoastrelid FROM pg_class JOIN heaps ON id = oid)
-SELECT pg_relation_filepath(id) FROM (TABLE toasted UNION SELECT indexrelid FROM pg_index JOIN toasted ON id = indrelid) needed"
+        "WITH RECURSIVE own AS ({FAMILY}),
+         referring (id) AS (
+             SELECT conrelid
+             FROM pg_constraint
+             WHERE confrelid = $1 AND (SELECT relispartition FROM pg_class WHERE oid = $1)
+             UNION
+             SELECT inhrelid FROM pg_inherits JOIN referring ON inhparent = id
+         ),
+         chunks AS (
+             SELECT oid, relname
+             FROM pg_class
+             WHERE relnamespace = to_regnamespace('_timescaledb_internal')
+         ),
+         heaps AS (
+             TABLE own
+             UNION
+             TABLE referring
+             UNION
+             SELECT oid
+             FROM pg_class
+             WHERE oid < {FIRST_USER_OID} AND oid <> ALL (ARRAY{LARGE_OBJECTS:?}::oid[])
+                 OR relkind = 'S'
+             UNION
+             SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype = 'e'
+             UNION
+             SELECT oid
+             FROM chunks
+             WHERE relname ~ 'compress' AND EXISTS (SELECT FROM chunks c JOIN own ON id = c.oid)
+         ),
+         toasted AS (TABLE heaps UNION SELECT reltoastrelid FROM pg_class JOIN heaps ON id = oid)
+         SELECT pg_relation_filepath(id)
+         FROM (
+             TABLE toasted UNION SELECT indexrelid FROM pg_index JOIN toasted ON id = indrelid
+         ) needed"
     )
 }
 

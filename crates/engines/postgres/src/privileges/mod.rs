@@ -53,8 +53,11 @@ async fn update_all_databases(
     node: &Node,
     wanted: RequiredPrivileges,
 ) -> Result<()> {
-    const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database
-        WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'template1') = $1 ORDER BY datistemplate DESC, datname";
+    const DATABASES: &str = "
+        SELECT textsend(datname::text)
+        FROM pg_database
+        WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'template1') = $1
+        ORDER BY datistemplate DESC, datname";
     let mut outcome = update_template0(session, node, wanted).await;
     for is_template1 in [true, false] {
         for row in session.query(DATABASES, &[&is_template1]).await.map_err(sql(ACTION))? {
@@ -77,9 +80,10 @@ async fn update_database(node: &Node, name: &Name, wanted: RequiredPrivileges) -
 /// Returns the hash of the statements that `template0` last got. It is stored as a setting of that
 /// database, which new databases do not copy, and which an upgrade discards.
 async fn template_hash(session: &Session) -> Result<Option<String>> {
-    const MARK: &str =
-        "SELECT split_part(setting, '=', 2) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) setting
-          WHERE d.datname = 'template0' AND setting LIKE 'mainstay.privileges=%'";
+    const MARK: &str = "SELECT split_part(setting, '=', 2)
+         FROM pg_db_role_setting s
+         JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) setting
+         WHERE d.datname = 'template0' AND setting LIKE 'mainstay.privileges=%'";
     session.query_opt_scalar(MARK, &[]).await.map_err(sql(ACTION))
 }
 

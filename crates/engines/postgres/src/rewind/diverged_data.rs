@@ -28,11 +28,25 @@ const DATABASES: &str =
 /// Selects a row for each user table, with the files of the table, its TOAST table, and the indexes
 /// of both.
 const TABLE_FILES: &str = "
-SELECT concat_ws(' ', pg_relation_filepath(c.oid), pg_relation_filepath(c.reltoastrelid),
-         (SELECT string_agg(pg_relation_filepath(indexrelid), ' ') FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid)))
-  FROM pg_class c
- WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence = 'p'
-   AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')";
+SELECT concat_ws(
+    ' ',
+    pg_relation_filepath(c.oid),
+    pg_relation_filepath(c.reltoastrelid),
+    (
+        SELECT string_agg(pg_relation_filepath(indexrelid), ' ')
+        FROM pg_index
+        WHERE indrelid IN (c.oid, c.reltoastrelid)
+    )
+)
+FROM pg_class c
+WHERE c.oid >= 16384
+    AND c.relkind IN ('r', 'm')
+    AND c.relpersistence = 'p'
+    AND NOT EXISTS (
+        SELECT
+        FROM pg_depend
+        WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'
+    )";
 
 /// Fills `into` with all files of the old directory, which keeps those that it still needs. The
 /// writes to keep are in the relations `changed`, or anywhere if those are unknown.

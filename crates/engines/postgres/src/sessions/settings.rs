@@ -17,29 +17,40 @@ const TEMP_FILE_LIMIT: &[u8] = b"temp_file_limit";
 /// previous values.
 const LIFT_LIMITS: &str = "
 SELECT name, pg_catalog.current_setting(name), pg_catalog.set_config(name, '0', false)
-  FROM pg_catalog.unnest('{statement_timeout,lock_timeout,transaction_timeout,jit}'::pg_catalog.text[]) AS name
- WHERE pg_catalog.current_setting(name, true) IS NOT NULL";
+FROM pg_catalog.unnest(
+    '{statement_timeout,lock_timeout,transaction_timeout,jit}'::pg_catalog.text[]
+) AS name
+WHERE pg_catalog.current_setting(name, true) IS NOT NULL";
 /// The session's timeout still applies to [`LIFT_LIMITS`], so that is retried.
 const LIFT_ATTEMPTS: usize = 100;
 /// Sets all limits in one statement, so that no timeout starts before it has ended. An empty value
 /// resets a setting.
 const SET_LIMITS: &str = "
-SELECT pg_catalog.set_config(pg_catalog.split_part(pair, '=', 1), NULLIF(pg_catalog.split_part(pair, '=', 2), ''), false)
-  FROM pg_catalog.string_to_table($1, ' ') AS pair";
+SELECT pg_catalog.set_config(
+    pg_catalog.split_part(pair, '=', 1), NULLIF(pg_catalog.split_part(pair, '=', 2), ''), false
+)
+FROM pg_catalog.string_to_table($1, ' ') AS pair";
 const SET: &str = "SELECT pg_catalog.set_config($1, $2, false)";
 
 /// Selects each setting's name, value, value after `RESET`, and source. `$1` has the names of
 /// custom parameters. The server shows their value after `RESET` only by resetting them, here until
 /// the end of the transaction. The paths of extensions are left out, as they differ between nodes.
 const ALL_SETTINGS: &str = "
-SELECT pg_catalog.lower(name), pg_catalog.current_setting(name), reset_val, source FROM pg_catalog.pg_settings
- WHERE context IN ('user', 'superuser') AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
-   AND name NOT IN ('extension_destdir', 'extension_control_path')
-UNION ALL SELECT name, pg_catalog.current_setting(name), pg_catalog.set_config(name, NULL, true), 'custom' FROM (
+SELECT pg_catalog.lower(name), pg_catalog.current_setting(name), reset_val, source
+FROM pg_catalog.pg_settings
+WHERE context IN ('user', 'superuser')
+    AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
+    AND name NOT IN ('extension_destdir', 'extension_control_path')
+UNION ALL
+SELECT name, pg_catalog.current_setting(name), pg_catalog.set_config(name, NULL, true), 'custom'
+FROM (
     SELECT pg_catalog.lower(pg_catalog.string_to_table($1, ' '))
-    UNION SELECT pg_catalog.lower(pg_catalog.split_part(pg_catalog.unnest(setconfig), '=', 1)) FROM pg_catalog.pg_db_role_setting
-  ) AS custom (name)
- WHERE pg_catalog.strpos(name, '.') > 0 AND 'NO_SHOW_ALL' = ANY (pg_catalog.pg_settings_get_flags(name))";
+    UNION
+    SELECT pg_catalog.lower(pg_catalog.split_part(pg_catalog.unnest(setconfig), '=', 1))
+    FROM pg_catalog.pg_db_role_setting
+) AS custom (name)
+WHERE pg_catalog.strpos(name, '.') > 0
+    AND 'NO_SHOW_ALL' = ANY (pg_catalog.pg_settings_get_flags(name))";
 const ROLE: &str = "SELECT 'role', pg_catalog.current_setting('role'), pg_catalog.set_config('role', NULL, true), 'session'";
 
 /// The names and values of the settings that [`lift_limits`] has turned off.

@@ -14,12 +14,24 @@ const UNKNOWN_NAMES_REASON: PinReason = "custom parameters with unknown names";
 
 /// Selects those of [`PIN_REASONS`] that apply to the session.
 const PINNING_STATE: &str = "
-SELECT 'temporary tables' WHERE EXISTS (SELECT FROM pg_catalog.pg_depend
-  WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema())
-UNION ALL SELECT 'LISTEN' FROM pg_catalog.pg_listening_channels()
-UNION ALL SELECT 'advisory locks' WHERE EXISTS (SELECT FROM pg_catalog.pg_lock_status()
-  WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'advisory')
-UNION ALL SELECT 'cursors' FROM pg_catalog.pg_cursors WHERE is_holdable";
+SELECT 'temporary tables'
+WHERE EXISTS (
+    SELECT
+    FROM pg_catalog.pg_depend
+    WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass
+        AND refobjid = pg_catalog.pg_my_temp_schema()
+)
+UNION ALL
+SELECT 'LISTEN' FROM pg_catalog.pg_listening_channels()
+UNION ALL
+SELECT 'advisory locks'
+WHERE EXISTS (
+    SELECT
+    FROM pg_catalog.pg_lock_status()
+    WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'advisory'
+)
+UNION ALL
+SELECT 'cursors' FROM pg_catalog.pg_cursors WHERE is_holdable";
 
 #[derive(Default)]
 pub(super) struct State {

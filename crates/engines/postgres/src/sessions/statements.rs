@@ -9,7 +9,10 @@ pub(super) const STATEMENTS_REASON: PinReason = "prepared statements";
 
 /// Lists the statements in the order of their creation, as one may `EXECUTE` another.
 const PREPARED_STATEMENTS: &str = "
-SELECT name, statement, from_sql FROM pg_catalog.pg_prepared_statements WHERE statement <> pg_catalog.current_query() ORDER BY prepare_time";
+SELECT name, statement, from_sql
+FROM pg_catalog.pg_prepared_statements
+WHERE statement <> pg_catalog.current_query()
+ORDER BY prepare_time";
 
 struct Statement {
     name: Vec<u8>,

@@ -39,9 +39,15 @@ impl Triggers {
     /// Sets `session_replication_role` for the next statement. A replica would not apply rules
     /// either, so in a table with rules the foreign keys are checked, except for a `COPY`.
     pub async fn prepare(&mut self, client: &Client, statement: &Statement) -> Result<(), Error> {
-        const IS_OFF: &str =
-            "SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1::text) AND oid = ANY ($2) AND ($3 OR NOT relhasrules)),
-            current_setting('session_replication_role')";
+        const IS_OFF: &str = "SELECT
+                 EXISTS (
+                     SELECT
+                     FROM pg_class
+                     WHERE oid = to_regclass($1::text)
+                         AND oid = ANY ($2)
+                         AND ($3 OR NOT relhasrules)
+                 ),
+                 current_setting('session_replication_role')";
         let next = statement
             .target()
             .filter(|_| !self.disabled.is_empty())
