@@ -27,7 +27,8 @@ use std::{collections::BTreeMap, path::Path, str::FromStr};
 pub(super) const IS_CLIENT: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
 /// Selects each session that waits for a metadata lock, with the session that holds it. The locks
-/// of plain reads and writes do not conflict.
+/// of plain reads and writes do not conflict. `w` is the waiting lock and `b` the blocking one, and
+/// `tw` and `tb` are their threads.
 const TABLE_WAITS: &str = "
 SELECT DISTINCT tw.PROCESSLIST_ID, tb.PROCESSLIST_ID
 FROM performance_schema.metadata_locks w

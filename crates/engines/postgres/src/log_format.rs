@@ -8,17 +8,26 @@ use mainstay_model::{Time, server_log::LogSeverity};
 /// The words that precede a query in a log message.
 const QUERY_MARKERS: [&str; 5] = ["statement: ", "execute ", "parse ", "bind ", "plan:"];
 
-/// Splits a line into its time, whether a client session wrote it, its level and its message.
-fn split_line(line: &str) -> Option<(&str, bool, &str, &str)> {
-    let (time, rest) = line.split_at_checked(23)?;
+/// The fields of the first line of a log entry.
+struct LineFields<'a> {
+    time: &'a str,
+    /// Whether a client session wrote the line.
+    is_session: bool,
+    level: &'a str,
+    message: &'a str,
+}
+
+fn split_line(line: &str) -> Option<LineFields<'_>> {
+    let (time, rest) = line.split_at_checked("2026-01-01 00:00:00.000".len())?;
     let (_, rest) = rest.strip_prefix(" UTC [")?.split_once("] ")?;
     let (head, message) = rest.split_once(":  ")?;
-    Some((time, head.contains('@'), head.rsplit(' ').next()?, message))
+    let level = head.rsplit(' ').next()?;
+    Some(LineFields { time, is_session: head.contains('@'), level, message })
 }
 
 impl LogFormat for Postgres {
     fn parse_line(&self, line: &str) -> LogLine {
-        let Some((time, _, level, message)) = split_line(line) else {
+        let Some(LineFields { time, level, message, .. }) = split_line(line) else {
             return LogLine::Continues(None);
         };
         let severity = match level {
@@ -40,7 +49,7 @@ impl LogFormat for Postgres {
     /// raise any text.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
-        let Some((_, is_session, level, message)) = split_line(line) else {
+        let Some(LineFields { is_session, level, message, .. }) = split_line(line) else {
             return REDACTED.into();
         };
         let query_start = QUERY_MARKERS.iter().filter_map(|mark| message.find(mark)).min();

@@ -105,9 +105,9 @@ async fn check_source(
     );
     preflight.checks.push(check_privileges(node, &mut session, &grants, &user).await?);
     if !dialect(node).has_read_only_databases {
-        let found = "the whole source server becomes read-only, with its other databases, but root and this user can still write";
+        let finding = "the whole source server becomes read-only, with its other databases, but root and this user can still write";
         let fix = "make sure that no application uses this account, root, or another one with READ_ONLY ADMIN";
-        preflight.checks.push(MigrationCheck::warning("read-only", found, fix));
+        preflight.checks.push(MigrationCheck::warning("read-only", finding, fix));
     }
     if unlogged::is_replica(&mut session).await? {
         let fix = "stop the writes at its primary before the cutover, or migrate from the primary";
@@ -124,13 +124,13 @@ async fn check_source(
     )
     .await?;
     if !versioned.is_empty() {
-        let found = format!(
+        let finding = format!(
             "the history of {} is not copied",
             sanitize_server_message(&versioned.join(", "))
         );
         preflight.checks.push(MigrationCheck::warning(
             "history",
-            found,
+            finding,
             "to keep it, load a dump made with --dump-history",
         ));
     }
@@ -153,7 +153,7 @@ async fn read_values(session: &mut Session, query: &str) -> Result<Vec<String>> 
 
 fn check_versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck {
     let number = source.split('-').next().unwrap_or_default();
-    let found = format!(
+    let finding = format!(
         "{} {} to {target}",
         if source.contains("MariaDB") { "MariaDB" } else { "MySQL" },
         sanitize(number)
@@ -162,23 +162,23 @@ fn check_versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck 
     if source.contains("MariaDB") == (vendor == Vendor::MySql) {
         MigrationCheck::stop(
             "version",
-            found,
+            finding,
             "the cluster has another engine; create one with the same, or load a dump with --file",
         )
     } else if series(number) < if vendor == Vendor::MySql { vec![8, 0] } else { vec![10, 5] } {
         MigrationCheck::stop(
             "version",
-            found,
+            finding,
             "the source is too old to be followed; load a dump with --file",
         )
     } else if series(number) > series(target) {
         MigrationCheck::stop(
             "version",
-            found,
+            finding,
             "the cluster is older than the source; create a cluster with a newer version",
         )
     } else {
-        MigrationCheck::ok("version", found)
+        MigrationCheck::ok("version", finding)
     }
 }
 
@@ -296,12 +296,12 @@ async fn check_live(
             "convert them with ALTER TABLE".into(),
         ));
     }
-    let (found, fixes): (Vec<_>, Vec<_>) = obstacles.into_iter().unzip();
-    Ok(match found.is_empty() {
+    let (findings, fixes): (Vec<_>, Vec<_>) = obstacles.into_iter().unzip();
+    Ok(match findings.is_empty() {
         true => MigrationCheck::ok(LIVE_CHECK, "applications can keep writing during the copy"),
         false => MigrationCheck::warning(
             LIVE_CHECK,
-            found.join("; "),
+            findings.join("; "),
             &format!("{}; or copy once with writes stopped", fixes.join("; ")),
         ),
     })
@@ -314,7 +314,7 @@ async fn check_events(node: &Node, session: &mut Session) -> Result<Vec<Migratio
     if session.scalar(ACTION, running).await? == "0" {
         return Ok(vec![]);
     }
-    let (found, fix) = match dialect(node).has_read_only_databases {
+    let (finding, fix) = match dialect(node).has_read_only_databases {
         true => (
             "the source stops running all events, also of other databases, when one of a read-only database is due",
             "after the migration, or after cancelling it, set event_scheduler to OFF and ON at the source",
@@ -324,7 +324,7 @@ async fn check_events(node: &Node, session: &mut Session) -> Result<Vec<Migratio
             "before writes are stopped, run at the source: SET GLOBAL event_scheduler = OFF",
         ),
     };
-    let mut checks = vec![MigrationCheck::warning("events at the source", found, fix)];
+    let mut checks = vec![MigrationCheck::warning("events at the source", finding, fix)];
     if admin(node).await?.scalar(ACTION, "SELECT @@event_scheduler").await? != "ON" {
         let settings = ActionKind::ChangeSettings.on(&node.plan.cluster_name);
         let fix = format!("run: {}", settings.with_args("--set event_scheduler=on").command);

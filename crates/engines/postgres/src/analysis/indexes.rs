@@ -54,6 +54,9 @@ family(id, part) AS (
 /// Selects the indexes. The uses of one include those of all indexes on the table's partitions or
 /// chunks that begin with the same column. The catalogue does not link the indexes of chunks, and
 /// counting too many uses does no harm.
+///
+/// `t` is the table, `i` the index's row in `pg_index`, and `x` its row in `pg_class`. The first
+/// column is the table's name, and [`parse_index`] names the others.
 const INDEXES: &str = ",
 counted AS (
     SELECT
@@ -128,8 +131,8 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
     }
     for (_, name) in list_databases(&session).await? {
         let database = name.to_string();
-        match findings(node, &database, queries).await {
-            Ok(found) => advice.findings.extend(found),
+        match database_findings(node, &database, queries).await {
+            Ok(findings) => advice.findings.extend(findings),
             Err(e) => advice.warnings.push(format!(
                 "database {database} is left out on {}, so none of its indexes is listed as unused or duplicate: {}",
                 node.plan.name, e.message
@@ -146,7 +149,7 @@ async fn counted_seconds(session: &Session) -> Result<Option<u64>> {
     }
 }
 
-async fn findings(
+async fn database_findings(
     node: &Node,
     database: &str,
     queries: &[QueryStats],
@@ -163,11 +166,11 @@ async fn findings(
     for row in session.query(&indexes, &[]).await.map_err(sql(ACTION))? {
         tables.entry(row.cell(0)?).or_default().push(parse_index(&row, counted_seconds.is_some())?);
     }
-    let mut found = vec![];
+    let mut findings = vec![];
     for (name, indexes) in &tables {
-        found.extend(TableOfFinding { database, name, counted_seconds }.index_findings(indexes));
+        findings.extend(TableOfFinding { database, name, counted_seconds }.index_findings(indexes));
     }
-    let scanned = format!(
+    let scanned_tables = format!(
         "{WITH_TABLES}
          SELECT nspname::text, relname::text, format('%I.%I', nspname, relname), rows_read, bytes
          FROM owned
@@ -187,18 +190,18 @@ async fn findings(
          ORDER BY rows_read DESC
          LIMIT {MAX_SCANNED_TABLES}"
     );
-    for row in session.query(&scanned, &[]).await.map_err(sql(ACTION))? {
+    for row in session.query(&scanned_tables, &[]).await.map_err(sql(ACTION))? {
         let schema: String = row.cell(0)?;
         let bare_name: String = row.cell(1)?;
         let Some(target) = target::read(&session, &schema, &bare_name).await? else { continue };
         let table = TableOfFinding { database, name: row.cell(2)?, counted_seconds };
-        found.push(IndexFinding {
+        findings.push(IndexFinding {
             rows_read: row.count(3)?,
             size_bytes: row.count(4)?.filter(|bytes| *bytes > 0),
             ..table.scan_finding(&bare_name, &target, queries, tokens)
         });
     }
-    Ok(found)
+    Ok(findings)
 }
 
 fn parse_index(row: &Row, is_counted: bool) -> Result<IndexDefinition> {

@@ -19,8 +19,8 @@ const ACTION: &str = "comparing the definitions";
 /// The most objects that one list names. The rest is only counted.
 const MAX_NAMED: usize = 50;
 
-/// A condition for the constraints that the server names itself: copies for partitions, and from
-/// version 18 on `NOT NULL`.
+/// A condition: whether the row `d` of `pg_depend` is a constraint that the server names itself.
+/// Those are the copies for partitions, and from version 18 on `NOT NULL`.
 const IS_DERIVED: &str = "(
     d.classid = 'pg_constraint'::regclass
     AND EXISTS (
@@ -30,6 +30,8 @@ const IS_DERIVED: &str = "(
     )
 )";
 
+/// Selects one line of text for each object, column, comment, option and privilege of a table. It
+/// reads the tables that [`describe_table`] defines.
 const PROPERTIES: &str = "
 SELECT pg_describe_object(classid, objid, 0) FROM parts
 UNION
@@ -180,6 +182,7 @@ pub(super) async fn missing_dependants(
     table: u32,
     final_name: impl Fn(&str) -> String,
 ) -> Result<Vec<String>> {
+    const LOOK_UP: &str = "SELECT pg_get_object_address($1, $2, $3)::text";
     let query = format!(
         "WITH tree AS ({TREE}),
          parts AS (
@@ -221,13 +224,7 @@ pub(super) async fn missing_dependants(
         let kind: &str = row.cell(1)?;
         let object_names = names(2)?;
         let arguments = names(3)?;
-        match cluster
-            .execute(
-                "SELECT pg_get_object_address($1, $2, $3)::text",
-                &[&kind, &object_names, &arguments],
-            )
-            .await
-        {
+        match cluster.execute(LOOK_UP, &[&kind, &object_names, &arguments]).await {
             Err(e) if e.code().is_none() => return Err(sql(ACTION)(e)),
             Err(e) if e.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                 missing.push(format!(

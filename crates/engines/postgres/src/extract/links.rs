@@ -80,12 +80,12 @@ pub(super) async fn plan_attaching(
     cluster: &Session,
     owner: &Session,
     spec: &ExtractSpec,
-    table: (&str, &str),
+    (schema, table): (&str, &str),
     parents: &[Parent],
 ) -> Result<Vec<String>> {
     const ACTION: &str = "attaching the copy";
-    let staged = qualified(&spec.stage, table.1);
-    let full_name = qualified(table.0, table.1);
+    let staged = qualified(&spec.stage, table);
+    let full_name = qualified(schema, table);
     let mut planned = vec![];
     let mut left_out = vec![];
     for parent in parents {
@@ -162,7 +162,8 @@ pub(super) async fn publish_like(
 }
 
 /// Returns a query for the sequences of `table`, a parameter such as `$1`: the column that each
-/// fills, and whether the table owns it.
+/// fills, its direction (`way` is 1 or -1), and whether the table owns it. The subquery `u` unites
+/// the sequences that columns own with those that their defaults use.
 fn sequences_query(table: &str) -> String {
     format!(
         "SELECT
@@ -198,6 +199,7 @@ pub(super) async fn advance_sequences(
     new: u32,
     old: u32,
 ) -> Result<Vec<String>> {
+    // In these templates, `n` is the sequence of the new table, and `o` that of the old one.
     const ADVANCE: &str = "SELECT setval(%L, o.last_value, o.is_called) FROM %s n, %s o
         WHERE (o.last_value * %4$s::numeric, o.is_called) > (n.last_value * %4$s::numeric, n.is_called)";
     const SHARED: &str = "(SELECT pg_sequence_last_value(%L) AS last_value, true AS is_called)";
@@ -241,9 +243,10 @@ pub(super) async fn shared_sequence_notes(
         };
         let in_cluster: Option<i64> =
             cluster.query_one_scalar(LAST, &[&name]).await.map_err(sql(ACTION))?;
-        if in_cluster.is_none_or(|in_cluster| {
+        let is_behind = in_cluster.is_none_or(|in_cluster| {
             if is_ascending { in_cluster < in_backup } else { in_cluster > in_backup }
-        }) {
+        });
+        if is_behind {
             let advance = format!("SELECT setval({}, {in_backup})", literal(name));
             notes.push(format!("the position of sequence {name}, which is behind that in the backup; to advance it, run: {advance}"));
         }

@@ -1,4 +1,8 @@
-//! Compares the catalogues of both sides, and lists what has not arrived.
+//! Compares the system catalogues of a migration's source and of the cluster, and lists the objects
+//! that were not copied or differ.
+//!
+//! In the queries, `oid >= 16384` selects the objects that were created after `initdb`. In
+//! `pg_depend`, the type `e` marks a member of an extension, and `i` a part of another object.
 
 use super::{
     IS_USER_SCHEMA,
@@ -8,6 +12,7 @@ use super::{
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::error::sanitize;
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most names that one note lists.
@@ -16,8 +21,15 @@ const MAX_NAMED: usize = 50;
 /// The pattern for the names of the objects that a live migration creates at the source.
 const MIGRATION_NAMES: &str = "'^mainstay_op_'";
 
-/// Selects the objects of the database, each with the age of its last change and its definition.
-/// For columns that older servers lack, the outer query has defaults.
+/// Selects the objects of the database, with one branch for each catalogue. It is a part of
+/// [`with_objects`], which defines the tables that it reads. `{ours}` stands for
+/// [`MIGRATION_NAMES`]. Its columns are:
+///
+/// - `class` and `oid`: the object's catalogue, and its ID in that catalogue.
+/// - `part`: NULL for the object itself, or a label such as `columns of `.
+/// - `age`: the number of transactions since its last change.
+/// - `definition`: the text that is compared.
+/// - `owner` and `acl`: its owner and its privileges, if it has any.
 const OBJECTS: &str = "
 SELECT
     'pg_namespace'::regclass AS class,
@@ -142,10 +154,15 @@ WHERE oid >= 16384
     AND (schema IS NULL OR schema IN (SELECT oid FROM schemas))
     AND (class::oid, oid) NOT IN (SELECT * FROM parts)";
 
-/// Returns a `WITH` clause that defines `objects`, without the members of extensions and the parts
-/// of other objects. Quotes are removed from names, as newer versions quote more of them.
+/// Returns a `WITH` clause that defines these tables:
+///
+/// - `parts`: the members of extensions and the parts of other objects, which are not compared.
+/// - `schemas`, `relations` and `types`: those that users have created.
+/// - `objects`: the rows `o` of [`OBJECTS`], with the type and name `i` of each. Quotes are removed
+///   from names, as newer versions quote more of them.
 fn with_objects() -> String {
-    let absent = "FROM (SELECT 0::oid AS conparentid, 0::oid AS tgparentid) absent";
+    // On an older server whose catalogues lack these columns, the names refer to these zeros.
+    let from_defaults = "FROM (SELECT 0::oid AS conparentid, 0::oid AS tgparentid) absent";
     format!(
         "{SETTINGS} WITH schemas AS (
              SELECT n.oid
@@ -188,7 +205,8 @@ fn with_objects() -> String {
          objects AS (
              SELECT
                  o.*, i.type,
-                 translate(i.identity, '\"', '') AS identity {absent},
+                 translate(i.identity, '\"', '') AS identity
+                 {from_defaults},
                  LATERAL ({}) o,
                  pg_identify_object(o.class, o.oid, 0) i
          )",
@@ -318,9 +336,15 @@ FROM (
     WHERE c.relkind = 'r' AND e.extname <> 'timescaledb'
 ) t;";
 
-/// An object's kind, its name, a hash of its definition, and whether that has changed since the
-/// copy.
-type Object = (String, String, String, bool);
+/// A row of [`DEFINITIONS`]. It arrives as a JSON array, so the order of the fields matters.
+#[derive(Deserialize)]
+struct Object {
+    kind: String,
+    name: String,
+    definition_hash: String,
+    /// Whether the definition has changed since the copy.
+    is_changed: bool,
+}
 
 /// The names of objects, grouped by the finding about them.
 type Findings = BTreeMap<String, BTreeSet<String>>;
@@ -351,68 +375,58 @@ pub(super) async fn notes(
     let mut findings = Findings::new();
     let mut never_copied = Vec::<(String, String)>::new();
     if compares_objects {
-        let (in_source, in_cluster) = sides
-            .query_json::<Vec<Object>>(
-                &(with_objects() + &DEFINITIONS.replace("{ours}", MIGRATION_NAMES)),
-            )
-            .await?;
+        let query = with_objects() + &DEFINITIONS.replace("{ours}", MIGRATION_NAMES);
+        let (in_source, in_cluster) = sides.query_json::<Vec<Object>>(&query).await?;
         findings = differences(&in_source, &in_cluster);
         never_copied = sides.source.query_json(&(with_objects() + NEVER_COPIED)).await?;
     }
     let (source_rows, cluster_rows) =
         sides.query_json::<BTreeMap<String, String>>(ADDED_ROWS).await?;
-    let settings = settings::notes(node, &mut sides.source).await?;
-    let rows = source_rows.iter().filter(|(table, rows)| cluster_rows.get(*table) != Some(*rows));
-    for (kind, name) in never_copied
-        .into_iter()
-        .chain(rows.map(|(table, _)| ("rows in tables of extensions".into(), table.clone())))
-    {
+    let setting_notes = settings::notes(node, &mut sides.source).await?;
+    for (table, row_count) in &source_rows {
+        if cluster_rows.get(table) != Some(row_count) {
+            never_copied.push(("rows in tables of extensions".into(), table.clone()));
+        }
+    }
+    for (kind, name) in never_copied {
         findings.entry(format!("not copied: {}", sanitize(&kind))).or_default().insert(name);
     }
-    Ok(findings
-        .iter()
-        .map(|(finding, names)| format_note(finding, names))
-        .chain(settings)
-        .collect())
+    let notes = findings.iter().map(|(finding, names)| format_note(finding, names));
+    Ok(notes.chain(setting_notes).collect())
 }
 
 fn differences(in_source: &[Object], in_cluster: &[Object]) -> Findings {
-    let mut unmatched: BTreeMap<_, _> =
-        in_cluster.iter().map(|(kind, name, definition, _)| ((kind, name), definition)).collect();
+    let mut unmatched: BTreeMap<_, _> = in_cluster
+        .iter()
+        .map(|object| ((&object.kind, &object.name), &object.definition_hash))
+        .collect();
     let mut findings = Findings::new();
-    let mut list = |finding: &str, kind: &str, name: &str| {
-        findings.entry(format!("{finding}: {}", sanitize(kind))).or_default().insert(name.into())
+    let mut add = |finding: &str, kind: &str, name: &str| {
+        findings.entry(format!("{finding}: {}", sanitize(kind))).or_default().insert(name.into());
     };
     // A finding about an object is not repeated for its columns, options or query.
     let is_part = |kind: &str| kind.contains(" of ");
-    for (kind, name, definition, is_changed) in in_source {
+    for Object { kind, name, definition_hash, is_changed } in in_source {
         match unmatched.remove(&(kind, name)) {
-            None if !is_part(kind) => list("not copied", kind, name),
-            Some(copied) if *is_changed && copied != definition => {
-                list("changed at the source after the copy", kind, name)
+            None if !is_part(kind) => add("not copied", kind, name),
+            Some(copied_hash) if *is_changed && copied_hash != definition_hash => {
+                add("changed at the source after the copy", kind, name)
             }
-            _ => continue,
-        };
+            _ => {}
+        }
     }
-    for (kind, name) in unmatched
-        .into_keys()
-        .filter(|(kind, _)| !is_part(kind) && !["extension", "schema"].contains(&kind.as_str()))
-    {
-        list("only in the cluster", kind, name);
+    for (kind, name) in unmatched.into_keys() {
+        if !is_part(kind) && !["extension", "schema"].contains(&kind.as_str()) {
+            add("only in the cluster", kind, name);
+        }
     }
     findings
 }
 
 fn format_note(finding: &str, names: &BTreeSet<String>) -> String {
-    let more = (names.len() > MAX_NAMED).then(|| format!("and {} more", names.len() - MAX_NAMED));
-    format!(
-        "{finding} ({})",
-        names
-            .iter()
-            .take(MAX_NAMED)
-            .map(|name| sanitize(name))
-            .chain(more)
-            .collect::<Vec<_>>()
-            .join(", ")
-    )
+    let mut listed: Vec<String> = names.iter().take(MAX_NAMED).map(|name| sanitize(name)).collect();
+    if names.len() > MAX_NAMED {
+        listed.push(format!("and {} more", names.len() - MAX_NAMED));
+    }
+    format!("{finding} ({})", listed.join(", "))
 }

@@ -39,8 +39,9 @@ const OLDEST_MAJOR: u32 = 10;
 /// run programs.
 const SAFE_TOOLS: [(u32, u32); 4] = [(15, 20), (16, 16), (17, 12), (18, 7)];
 
-/// A condition for the sessions that this role may terminate: its own, those of roles it belongs
-/// to, and with `pg_signal_backend` all but a superuser's.
+/// A condition: whether this role may terminate the session `a` of `pg_stat_activity`. It may end
+/// its own sessions, those of roles it belongs to, and with `pg_signal_backend` all but a
+/// superuser's.
 pub(super) const MAY_TERMINATE: &str =
     "(pg_has_role(a.usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')
     AND NOT EXISTS (SELECT FROM pg_roles r WHERE r.oid = a.usesysid AND r.rolsuper))";
@@ -179,15 +180,19 @@ struct SourceFacts {
     owned_by: Option<String>,
     standby: bool,
     tables: u64,
+    /// The first tables and sequences that the role may not read.
     unreadable: Vec<String>,
     unreadable_large_objects: u64,
     /// The tables of which row-level security hides rows from the role.
     filtered: Vec<String>,
+    /// The number of prepared transactions.
     prepared: u64,
     /// The roles whose sessions cannot be terminated.
-    strangers: Vec<String>,
+    #[serde(rename = "strangers")]
+    unstoppable_writers: Vec<String>,
     /// The database's own setting of `default_transaction_read_only`.
-    before: Option<String>,
+    #[serde(rename = "before")]
+    read_only_setting: Option<String>,
     extensions: Vec<SourceExtension>,
     #[serde(default)]
     is_live: bool,
@@ -224,13 +229,16 @@ pub(super) async fn check(
     checks.push(disk_space_check(facts.bytes, free));
     checks.extend(check_facts(&facts, source));
     if facts.uses_icu && icu::is_missing(node) {
-        let found = "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";
-        checks.push(MigrationCheck::stop("collations", found, icu::SERVERS_WITH_ICU));
+        let finding =
+            "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";
+        checks.push(MigrationCheck::stop("collations", finding, icu::SERVERS_WITH_ICU));
     }
     checks.extend(check_extensions(node, &facts.extensions).await?);
-    let source_state =
-        serde_json::to_string(&OriginalSource { read_only: facts.before, keyless: facts.keyless })
-            .map_err(Error::internal)?;
+    let source_state = serde_json::to_string(&OriginalSource {
+        read_only: facts.read_only_setting,
+        keyless: facts.keyless,
+    })
+    .map_err(Error::internal)?;
     Ok(MigrationPreflight {
         checks,
         bytes: facts.bytes,
@@ -287,17 +295,21 @@ async fn read_facts(
 }
 
 fn check_versions(source: u32, target: u32) -> MigrationCheck {
-    let found = format!("PostgreSQL {source} to {target}");
+    let finding = format!("PostgreSQL {source} to {target}");
     if source < OLDEST_MAJOR {
-        MigrationCheck::stop("version", found, "upgrade the source to PostgreSQL 10 or later first")
+        MigrationCheck::stop(
+            "version",
+            finding,
+            "upgrade the source to PostgreSQL 10 or later first",
+        )
     } else if source > target {
         MigrationCheck::stop(
             "version",
-            found,
+            finding,
             "the cluster is older than the source; create a cluster with a newer version",
         )
     } else {
-        MigrationCheck::ok("version", found)
+        MigrationCheck::ok("version", finding)
     }
 }
 
@@ -320,18 +332,18 @@ fn check_tools(version: &str, is_build: bool, has_source: bool) -> MigrationChec
         ),
         false => format!("update the packages to {major}.{safe_minor} or later"),
     };
-    let found = format!("PostgreSQL's tools have version {version}");
+    let finding = format!("PostgreSQL's tools have version {version}");
     let risk = "a manipulated source could use known weaknesses of this version to run programs on this host";
     match (minor >= safe_minor, has_source) {
-        (true, _) => MigrationCheck::ok("tools", found),
+        (true, _) => MigrationCheck::ok("tools", finding),
         (_, true) => MigrationCheck::stop(
             "tools",
-            format!("{found}; {risk}"),
+            format!("{finding}; {risk}"),
             &format!("{update}, or trust the source: --trust-source"),
         ),
         (_, false) => MigrationCheck::warning(
             "tools",
-            format!("{found}; {risk}"),
+            format!("{finding}; {risk}"),
             &format!("{update}, or load only dumps you trust"),
         ),
     }
@@ -349,73 +361,73 @@ fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationChe
             "use the address of its primary",
         ));
     } else if let Some(owner) = &facts.owned_by {
-        let found =
+        let finding =
             format!("{user} does not own the database {database}, so its writes cannot be stopped");
         let owner = sanitize(owner);
         checks.push(MigrationCheck::stop(
             "owner",
-            found,
+            finding,
             &format!("log in as {owner}, or run: GRANT {owner} TO {user}"),
         ));
     }
     if !facts.unreadable.is_empty() {
-        let found = format!("{user} may not read {}", facts.unreadable.join(", "));
+        let finding = format!("{user} may not read {}", facts.unreadable.join(", "));
         checks.push(MigrationCheck::stop(
             "privileges",
-            found,
+            finding,
             &format!("log in as the owner, or run: GRANT pg_read_all_data TO {user}"),
         ));
     }
     if facts.unreadable_large_objects > 0 {
-        let found = format!(
+        let finding = format!(
             "{user} may not read {}",
             pluralize(facts.unreadable_large_objects, "large object")
         );
         let fix = format!(
             "log in as their owner, or run GRANT SELECT ON LARGE OBJECT … TO {user} for each; pg_largeobject_metadata lists them"
         );
-        checks.push(MigrationCheck::stop("large objects", found, &fix));
+        checks.push(MigrationCheck::stop("large objects", finding, &fix));
     }
     if !facts.filtered.is_empty() {
-        let found =
+        let finding =
             format!("row-level security hides rows from {user} in {}", facts.filtered.join(", "));
         let fix = format!("at the source, run: ALTER ROLE {user} BYPASSRLS");
-        checks.push(MigrationCheck::stop("row-level security", found, &fix));
+        checks.push(MigrationCheck::stop("row-level security", finding, &fix));
     }
     if facts.prepared > 0 {
-        let found = format!(
+        let finding = format!(
             "{} could still change the source",
             pluralize(facts.prepared, "prepared transaction")
         );
         checks.push(MigrationCheck::stop(
             "prepared transactions",
-            found,
+            finding,
             "COMMIT PREPARED or ROLLBACK PREPARED those in pg_prepared_xacts",
         ));
     }
-    if facts.before.as_deref().is_some_and(|value| !["off", "false"].contains(&value)) {
-        let found = "the source is read-only by default_transaction_read_only; the cluster will take writes";
+    if facts.read_only_setting.as_deref().is_some_and(|value| !["off", "false"].contains(&value)) {
+        let finding = "the source is read-only by default_transaction_read_only; the cluster will take writes";
         checks.push(MigrationCheck::warning(
             "read-only",
-            found,
+            finding,
             "set it in the cluster too if that is wanted",
         ));
     }
-    if !facts.strangers.is_empty() {
-        let found = format!(
+    if !facts.unstoppable_writers.is_empty() {
+        let finding = format!(
             "{user} may not end the sessions of {}, so writes cannot be stopped while they are open",
-            facts.strangers.join(", ")
+            facts.unstoppable_writers.join(", ")
         );
         checks.push(MigrationCheck::warning(
             "sessions",
-            found,
+            finding,
             &format!("close them first; unless they are superusers, run: GRANT pg_signal_backend TO {user}"),
         ));
     }
     checks.push(match facts.encoding.as_str() {
         "SQL_ASCII" => {
-            let found = "the source has no encoding (SQL_ASCII); the copy fails if a text is not valid UTF-8";
-            MigrationCheck::warning("encoding", found, "correct such texts at the source if it does")
+            let finding = "the source has no encoding (SQL_ASCII); the copy fails if a text is not valid UTF-8";
+            MigrationCheck::warning("encoding", finding, "correct such texts at the source if it does")
         }
         encoding => {
             MigrationCheck::ok("encoding", format!("{encoding}, sorted by {}; the cluster may sort text differently", facts.collation))
@@ -438,7 +450,7 @@ async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<M
         let edition = edition::ALL.iter().find(|edition| edition.extension == extension.name);
         let is_created = is_offered(&extension.name)
             || edition.is_some_and(|edition| edition.name == node.plan.engine);
-        let (found, fix) =
+        let (finding, fix) =
             match installed.get(&extension.name).map(|by_user| *by_user || is_created) {
                 Some(true)
                     if known
@@ -473,10 +485,10 @@ async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<M
                 ),
             };
         match extension.used {
-            true => MigrationCheck::stop("extension", found, &fix),
+            true => MigrationCheck::stop("extension", finding, &fix),
             false => MigrationCheck::warning(
                 "extension",
-                format!("{found}; it is left out, as no table uses it"),
+                format!("{finding}; it is left out, as no table uses it"),
                 &fix,
             ),
         }
@@ -506,11 +518,11 @@ async fn check_target_is_empty(node: &Node) -> Result<MigrationCheck> {
     Ok(match objects {
         0 => MigrationCheck::ok("target", "the database of the cluster is empty"),
         count => {
-            let found = format!(
+            let finding = format!(
                 "the database of the cluster is not empty: it has {}",
                 pluralize(count.unsigned_abs(), "object")
             );
-            MigrationCheck::stop("target", found, "create a new cluster for the migration")
+            MigrationCheck::stop("target", finding, "create a new cluster for the migration")
         }
     })
 }
@@ -609,7 +621,7 @@ mod tests {
             assert_eq!(results(facts)[0], (name.to_string(), MigrationCheckResult::Stop));
         }
         assert_eq!(
-            results(SourceFacts { strangers: vec!["monitoring".into()], ..good() })[0].1,
+            results(SourceFacts { unstoppable_writers: vec!["monitoring".into()], ..good() })[0].1,
             MigrationCheckResult::Warning
         );
     }

@@ -27,20 +27,34 @@ struct Definitions {
 struct Table {
     /// The parent and the bounds of a partition. A partition has the columns of its parent.
     partition: Option<(String, String)>,
-    /// Each column's name, its type, and the rest of its definition.
-    columns: Vec<(String, String, String)>,
+    columns: Vec<Column>,
     /// The names of constraints, indexes and triggers. Each has its statement, unless it is created
     /// with another object.
     #[serde(default)]
     parts: Vec<(String, Option<String>)>,
-    /// Whether row-level security is enabled, and forced.
     #[serde(default)]
-    security: (bool, bool),
+    security: RowSecurity,
+}
+
+/// A column arrives as a JSON array, so the order of the fields matters.
+#[derive(Debug, Deserialize)]
+struct Column {
+    name: String,
+    data_type: String,
+    /// The rest of the definition, such as ` DEFAULT 7 NOT NULL`.
+    options: String,
+}
+
+/// A table's row-level security. It also arrives as a JSON array.
+#[derive(Debug, Default, Deserialize)]
+struct RowSecurity {
+    is_enabled: bool,
+    is_forced: bool,
 }
 
 impl Table {
-    fn column(&self, name: &str) -> Option<&(String, String, String)> {
-        self.columns.iter().find(|(column, ..)| is_same(column, name))
+    fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| is_same(&column.name, name))
     }
 
     fn has_part(&self, name: &str) -> bool {
@@ -223,23 +237,19 @@ fn changes(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
         .iter()
         .flat_map(|(name, values)| enum_changes(name, values, find(&in_cluster.enums, name)))
         .collect();
-    for (name, (options, table)) in
-        in_source.sequences.iter().filter(|(name, _)| find(&in_cluster.sequences, name).is_none())
-    {
-        statements.extend(
-            table
-                .as_ref()
-                .is_none_or(|table| find(&in_cluster.tables, table).is_some())
-                .then(|| format!("CREATE SEQUENCE {name} {options};")),
-        );
+    for (name, (options, owner)) in &in_source.sequences {
+        // The dump of a new table creates the sequences that the table owns.
+        let belongs_to_new_table =
+            owner.as_ref().is_some_and(|table| find(&in_cluster.tables, table).is_none());
+        if find(&in_cluster.sequences, name).is_none() && !belongs_to_new_table {
+            statements.push(format!("CREATE SEQUENCE {name} {options};"));
+        }
     }
-    statements.extend(
-        in_cluster
-            .tables
-            .keys()
-            .filter(|name| find(&in_source.tables, name).is_none())
-            .map(|name| format!("DROP TABLE {name};")),
-    );
+    for name in in_cluster.tables.keys() {
+        if find(&in_source.tables, name).is_none() {
+            statements.push(format!("DROP TABLE {name};"));
+        }
+    }
     let partitioning = |table: &Table| {
         table
             .partition
@@ -250,10 +260,16 @@ fn changes(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
     for (name, table) in &in_source.tables {
         match (find(&in_cluster.tables, name), &table.partition) {
             (None, Some((parent, bounds))) => statements.push(format!("CREATE TABLE {name} PARTITION OF {parent} {bounds};")),
-            (None, None) => statements.push(format!("/* what `pg_dump --schema-only --no-owner --no-privileges --table={name}` prints */")),
+            (None, None) => statements.push(format!(
+                "/* what `pg_dump --schema-only --no-owner --no-privileges --table={name}` prints */"
+            )),
             (Some(copy), partition) if !is_same(&partitioning(copy), &partitioning(table)) => {
-                statements.extend(copy.partition.iter().map(|(parent, _)| format!("ALTER TABLE {parent} DETACH PARTITION {name};")));
-                statements.extend(partition.iter().map(|(parent, bounds)| format!("ALTER TABLE {parent} ATTACH PARTITION {name} {bounds};")));
+                if let Some((parent, _)) = &copy.partition {
+                    statements.push(format!("ALTER TABLE {parent} DETACH PARTITION {name};"));
+                }
+                if let Some((parent, bounds)) = partition {
+                    statements.push(format!("ALTER TABLE {parent} ATTACH PARTITION {name} {bounds};"));
+                }
             }
             (Some(copy), _) => statements.extend(table_changes(name, table, copy)),
         }
@@ -294,19 +310,19 @@ fn table_changes(name: &str, table: &Table, copy: &Table) -> Vec<String> {
             statements.push(format!("ALTER TABLE {name} DROP CONSTRAINT {};", ident(part)));
         }
     }
-    for (column, ..) in &copy.columns {
+    for Column { name: column, .. } in &copy.columns {
         if table.column(column).is_none() {
             statements.push(format!("ALTER TABLE {name} DROP {column};"));
         }
     }
     let is_required = |options: &str| options.ends_with(" NOT NULL");
-    for (column, data_type, options) in &table.columns {
+    for Column { name: column, data_type, options } in &table.columns {
         let change = match copy.column(column) {
             None => format!("ADD {column} {data_type}{options}"),
-            Some((_, old_type, _)) if !is_same(old_type, data_type) => {
+            Some(old) if !is_same(&old.data_type, data_type) => {
                 format!("ALTER {column} TYPE {data_type}")
             }
-            Some((_, _, old_options)) => match (is_required(old_options), is_required(options)) {
+            Some(old) => match (is_required(&old.options), is_required(options)) {
                 (true, false) => format!("ALTER {column} DROP NOT NULL"),
                 (false, true) => format!("ALTER {column} SET NOT NULL"),
                 _ => continue,
@@ -315,8 +331,8 @@ fn table_changes(name: &str, table: &Table, copy: &Table) -> Vec<String> {
         statements.push(format!("ALTER TABLE {name} {change};"));
     }
     for (in_source, in_cluster, [off, on]) in [
-        (table.security.0, copy.security.0, ["DISABLE", "ENABLE"]),
-        (table.security.1, copy.security.1, ["NO FORCE", "FORCE"]),
+        (table.security.is_enabled, copy.security.is_enabled, ["DISABLE", "ENABLE"]),
+        (table.security.is_forced, copy.security.is_forced, ["NO FORCE", "FORCE"]),
     ] {
         statements.extend((in_source != in_cluster).then(|| {
             format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if in_source { on } else { off })

@@ -50,6 +50,9 @@ pub(super) const HAS_IDENTITY: &str = "(
 /// A condition: whether a changed row can be found in the cluster with the identity `FULL`. That
 /// needs a key, or a comparison of all values, which `json` and other types do not allow. Generated
 /// columns are not sent.
+///
+/// `c` is the table and `a` a column. `d` is the column's declared type, `b` its base type if it is
+/// a domain, and `t` the element type if that is an array.
 const CAN_FIND_ROWS: &str = "
 NOT EXISTS (
     SELECT
@@ -121,6 +124,7 @@ fn with_tables() -> String {
     )
 }
 
+/// Selects the [`LogicalReadiness`]. It follows the clause of [`with_tables`].
 const READINESS: &str = "
 SELECT json_build_object(
     'wal_level', current_setting('wal_level'),
@@ -185,8 +189,11 @@ SELECT json_build_object(
 #[derive(Debug, Default, Deserialize)]
 struct LogicalReadiness {
     wal_level: String,
+    /// Whether the role may open replication connections.
     replicates: bool,
+    /// The number of free replication slots.
     slots: i64,
+    /// The number of free WAL senders.
     senders: i64,
     /// The objects that replication leaves out, which are copied while writes pause.
     paused: Vec<String>,
@@ -271,8 +278,8 @@ fn check_availability(readiness: &LogicalReadiness, major: u32) -> MigrationChec
             REPLICATION_HINT,
         )
     } else {
-        let found = "available: applications can keep writing during the copy, and pause for about a second at the end";
-        return MigrationCheck::ok("live replication", found);
+        let finding = "available: applications can keep writing during the copy, and pause for about a second at the end";
+        return MigrationCheck::ok("live replication", finding);
     };
     MigrationCheck::warning(
         "live replication",
@@ -287,31 +294,31 @@ const REPLICATION_HINT: &str = "accept the longer pause; a logged table is repli
 fn delay_warnings(readiness: &LogicalReadiness) -> Vec<MigrationCheck> {
     let mut checks = vec![];
     if !readiness.paused.is_empty() {
-        let found = format!(
+        let finding = format!(
             "{} MB are copied while writes pause: {}",
             readiness.paused_bytes.div_ceil(1 << 20),
             readiness.paused.join(", ")
         );
-        checks.push(MigrationCheck::warning("not replicated", found, REPLICATION_HINT));
+        checks.push(MigrationCheck::warning("not replicated", finding, REPLICATION_HINT));
     }
     if !readiness.keyless.is_empty() {
         let names: Vec<&str> =
             readiness.keyless.iter().take(10).map(|table| table.name.as_str()).collect();
-        let found = format!(
+        let finding = format!(
             "updates and deletes are replicated slowly in tables without a primary key: {}",
             names.join(", ")
         );
         checks.push(MigrationCheck::warning(
             "primary keys",
-            found,
+            finding,
             "add a primary key if such a table is large and its rows change",
         ));
     }
     if readiness.long_transactions > 0 {
-        let found = "the copy cannot begin until transactions end that have been open for more than a minute";
+        let finding = "the copy cannot begin until transactions end that have been open for more than a minute";
         checks.push(MigrationCheck::warning(
             "long transactions",
-            found,
+            finding,
             "find them in pg_stat_activity, and end them",
         ));
     }
