@@ -18,12 +18,17 @@ use mainstay_drivers::{
     engine::{AccountManager, Exposure, Node},
     wait::Wait,
 };
-use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::DbAccount};
+use mainstay_model::{
+    ClusterName, Error, ErrorCode, Secret, credentials::Credentials, db_user::DbAccount,
+    text::pluralize,
+};
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 
 const REPLICATION_PRIVILEGES: &str =
     "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
+/// How long killed sessions may take to end. Each first rolls back its transaction.
+const SESSION_END_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl AccountManager for MariaDb {
@@ -50,8 +55,8 @@ impl AccountManager for MariaDb {
         ensure_all(node, &mut session).await
     }
 
-    /// Locks the clients' accounts on this node only, not on its replicas. Returns when their
-    /// sessions have ended, or after 10 s.
+    /// Locks the clients' accounts on this node only, not on its replicas. Fails with a transient
+    /// error if sessions remain: callers take a last backup next, which must have every write.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         const ACTION: &str = "refusing clients";
         let mut session = admin(node).await?;
@@ -65,14 +70,26 @@ impl AccountManager for MariaDb {
                 .await?;
         }
         // The first sleep lets logins that began before the lock appear in the process list.
-        let mut wait = Wait::new(Duration::from_secs(10), Duration::from_millis(100));
+        let mut wait = Wait::new(SESSION_END_TIMEOUT, Duration::from_millis(100));
+        let mut remaining = 0;
         while wait.tick().await {
-            if session.end_clients().await? == 0 {
-                break;
+            remaining = session.end_clients().await?;
+            if remaining == 0 {
+                return Ok(());
             }
         }
-        Ok(())
+        Err(sessions_remain(&node.plan.name, remaining))
     }
+}
+
+fn sessions_remain(node_name: &str, count: usize) -> Error {
+    let message = format!(
+        "{node_name} could not end {} within {} s; try again when large transactions \
+         have rolled back",
+        pluralize(count, "client session"),
+        SESSION_END_TIMEOUT.as_secs()
+    );
+    Error::unavailable(ErrorCode::WritersBusy, message)
 }
 
 /// Restarts replication at its position with the current password, if that has changed.
@@ -217,6 +234,13 @@ pub(super) async fn ensure_database(node: &Node, session: &mut Session) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sessions_that_remain_are_a_transient_error() {
+        let error = sessions_remain("shop-1", 2);
+        assert!(error.is_transient());
+        assert!(error.message.starts_with("shop-1 could not end 2 client sessions"), "{error}");
+    }
 
     #[test]
     fn passwords_are_stored_as_the_server_stores_them() {
