@@ -16,9 +16,16 @@ use mainstay_model::{
 /// database, and the cluster's user as a member. A user with only one of these got it through SQL,
 /// and keeps it.
 const FORMERLY_OWNED_DATABASES: &str = "
-SELECT textsend(d.datname::text) FROM pg_database d, pg_roles r
- WHERE r.rolname = $1 AND d.datname <> ALL ($3) AND d.datallowconn AND d.datconnlimit <> -2 AND pg_has_role($2, r.oid, 'USAGE')
-   AND EXISTS (SELECT FROM aclexplode(d.datacl) a WHERE a.grantee = r.oid AND a.privilege_type = 'CREATE')";
+SELECT textsend(d.datname::text)
+FROM pg_database d, pg_roles r
+WHERE r.rolname = $1
+    AND d.datname <> ALL ($3)
+    AND d.datallowconn
+    AND d.datconnlimit <> -2
+    AND pg_has_role($2, r.oid, 'USAGE')
+    AND EXISTS (
+        SELECT FROM aclexplode(d.datacl) a WHERE a.grantee = r.oid AND a.privilege_type = 'CREATE'
+    )";
 
 /// Reassigns the objects, as the owner of a table can always alter and drop it. `SECURITY DEFINER`
 /// functions keep their owner, or their author would get the rights of the cluster's user.

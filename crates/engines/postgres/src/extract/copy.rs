@@ -321,8 +321,12 @@ async fn copy_privileges(
     stage: &str,
     user: &str,
 ) -> Result<Vec<String>> {
-    const TABLES: &str = "SELECT c.oid::regclass::text, format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, pg_get_userbyid(c.relowner))
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p')";
+    const TABLES: &str = "
+        SELECT
+            c.oid::regclass::text,
+            format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, pg_get_userbyid(c.relowner))
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p')";
     // The cluster's default privileges are for new tables, and are revoked. Mainstay's own grants
     // follow the cluster, and not the backup.
     const DEFAULTS: &str = "SELECT DISTINCT format(
@@ -334,13 +338,29 @@ async fn copy_privileges(
          WHERE c.relnamespace = $1::text::regnamespace
              AND a.grantee <> c.relowner
              AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
-    const GRANTS: &str =
-        "WITH tables AS (SELECT * FROM pg_class WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'S'))
-        SELECT format('GRANT %s %s ON %s TO %s%s', a.privilege_type, o.columns, c.oid::regclass,
-               coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'), CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' END)
-          FROM tables c, LATERAL (SELECT '', c.relacl UNION ALL SELECT format('(%I)', attname), attacl FROM pg_attribute
-                                   WHERE attrelid = c.oid AND NOT attisdropped) o (columns, acl), aclexplode(o.acl) a
-         WHERE (a.grantee <> c.relowner OR o.columns <> '') AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
+    const GRANTS: &str = "
+         WITH tables AS (
+             SELECT *
+             FROM pg_class
+             WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'S')
+         )
+         SELECT format(
+             'GRANT %s %s ON %s TO %s%s',
+             a.privilege_type, o.columns, c.oid::regclass,
+             coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'),
+             CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' END
+         )
+         FROM tables c,
+             LATERAL (
+                 SELECT '', c.relacl
+                 UNION ALL
+                 SELECT format('(%I)', attname), attacl
+                 FROM pg_attribute
+                 WHERE attrelid = c.oid AND NOT attisdropped
+             ) o (columns, acl),
+             aclexplode(o.acl) a
+         WHERE (a.grantee <> c.relowner OR o.columns <> '')
+             AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
     // An owner may have revoked privileges from itself.
     const OWNER_REVOKES: &str = "
         SELECT format(

@@ -197,15 +197,30 @@ async fn check_droppable(session: &Session, table: u32, full_name: &str) -> Resu
 /// Returns the statements that rename the copy's indexes, sequences, partitions and statistics
 /// objects whose names are taken in the final schema.
 async fn rename_statements(session: &Session, stage: &str, schema: &str) -> Result<Vec<String>> {
-    const TAKEN: &str =
-        "SELECT format('ALTER TABLE %s RENAME TO %I', c.oid::regclass, left(c.relname::text, 50) || '_' || right($1::text, 6))
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-        JOIN pg_class t ON t.relname = c.relname JOIN pg_namespace s ON s.oid = t.relnamespace
-       WHERE n.nspname = $1::text AND s.nspname = $2::text AND c.relkind IN ('r', 'p', 'i', 'I', 'S')
-       UNION ALL SELECT format('ALTER STATISTICS %I.%I RENAME TO %I', $1::text, c.stxname, left(c.stxname::text, 50) || '_' || right($1::text, 6))
-        FROM pg_statistic_ext c JOIN pg_namespace n ON n.oid = c.stxnamespace
-        JOIN pg_statistic_ext t ON t.stxname = c.stxname JOIN pg_namespace s ON s.oid = t.stxnamespace
-       WHERE n.nspname = $1::text AND s.nspname = $2::text";
+    const TAKEN: &str = "
+         SELECT format(
+             'ALTER TABLE %s RENAME TO %I',
+             c.oid::regclass,
+             left(c.relname::text, 50) || '_' || right($1::text, 6)
+         )
+         FROM pg_class c
+         JOIN pg_namespace n ON n.oid = c.relnamespace
+         JOIN pg_class t ON t.relname = c.relname
+         JOIN pg_namespace s ON s.oid = t.relnamespace
+         WHERE n.nspname = $1::text
+             AND s.nspname = $2::text
+             AND c.relkind IN ('r', 'p', 'i', 'I', 'S')
+         UNION ALL
+         SELECT format(
+             'ALTER STATISTICS %I.%I RENAME TO %I',
+             $1::text, c.stxname,
+             left(c.stxname::text, 50) || '_' || right($1::text, 6)
+         )
+         FROM pg_statistic_ext c
+         JOIN pg_namespace n ON n.oid = c.stxnamespace
+         JOIN pg_statistic_ext t ON t.stxname = c.stxname
+         JOIN pg_namespace s ON s.oid = t.stxnamespace
+         WHERE n.nspname = $1::text AND s.nspname = $2::text";
     let rows =
         session.query(TAKEN, &[&stage, &schema]).await.map_err(sql("looking for names in use"))?;
     first_column(&rows)

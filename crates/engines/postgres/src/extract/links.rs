@@ -138,11 +138,23 @@ pub(super) async fn publish_like(
     stage: &str,
 ) -> Result<Vec<String>> {
     let memberships = format!(
-        "SELECT p.pubname::text, format('ALTER PUBLICATION %I ADD TABLE ONLY %I.%I %s %s', p.pubname, $2::text, c.relname,
-        (SELECT '(' || string_agg(quote_ident(attname), ', ') || ')' FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (r.prattrs)),
-        'WHERE (' || pg_get_expr(r.prqual, c.oid) || ')')
-  FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid JOIN pg_class c ON c.oid = r.prrelid
- WHERE c.oid IN ({TREE}) ORDER BY 1"
+        "SELECT
+             p.pubname::text,
+             format(
+                 'ALTER PUBLICATION %I ADD TABLE ONLY %I.%I %s %s',
+                 p.pubname, $2::text, c.relname,
+                 (
+                     SELECT '(' || string_agg(quote_ident(attname), ', ') || ')'
+                     FROM pg_attribute
+                     WHERE attrelid = c.oid AND attnum = ANY (r.prattrs)
+                 ),
+                 'WHERE (' || pg_get_expr(r.prqual, c.oid) || ')'
+             )
+         FROM pg_publication_rel r
+         JOIN pg_publication p ON p.oid = r.prpubid
+         JOIN pg_class c ON c.oid = r.prrelid
+         WHERE c.oid IN ({TREE})
+         ORDER BY 1"
     );
     let mut notes = vec![];
     for row in from

@@ -37,9 +37,15 @@ fn database<'a>(node: &'a Node, spec: &'a ExtractSpec) -> &'a str {
 /// schema. Indexes and sequences move with them.
 async fn move_statements(session: &Session, table: u32, schema: &str) -> Result<Vec<String>> {
     let query = format!(
-        "WITH tree AS ({TREE}) SELECT format('ALTER TABLE %s SET SCHEMA %I', id::regclass, $2::text) FROM tree
-         UNION ALL SELECT format('ALTER STATISTICS %s.%I SET SCHEMA %I', stxnamespace::regnamespace, stxname, $2::text)
-                     FROM pg_statistic_ext WHERE stxrelid IN (TABLE tree)"
+        "WITH tree AS ({TREE})
+         SELECT format('ALTER TABLE %s SET SCHEMA %I', id::regclass, $2::text)
+         FROM tree
+         UNION ALL
+         SELECT format(
+             'ALTER STATISTICS %s.%I SET SCHEMA %I', stxnamespace::regnamespace, stxname, $2::text
+         )
+         FROM pg_statistic_ext
+         WHERE stxrelid IN (TABLE tree)"
     );
     let rows =
         session.query(&query, &[&table, &schema]).await.map_err(sql("listing the partitions"))?;

@@ -98,15 +98,36 @@ WHERE attrelid = c.oid
 
 /// Selects the constraints, indexes and triggers of the table `c`.
 const PARTS: &str = "
-SELECT conname AS name, CASE WHEN conislocal AND conparentid = 0 AND contype IN ('p', 'u', 'f', 'c', 'x') THEN
-       format('ALTER TABLE %s ADD CONSTRAINT %I %s;', c.oid::regclass, conname, pg_get_constraintdef(oid)) END AS statement
-  FROM pg_constraint WHERE conrelid = c.oid
+SELECT
+    conname AS name,
+    CASE
+        WHEN conislocal AND conparentid = 0 AND contype IN ('p', 'u', 'f', 'c', 'x')
+            THEN format(
+                'ALTER TABLE %s ADD CONSTRAINT %I %s;',
+                c.oid::regclass, conname, pg_get_constraintdef(oid)
+            )
+    END AS statement
+FROM pg_constraint
+WHERE conrelid = c.oid
 UNION ALL
-SELECT x.relname, CASE WHEN i.indisvalid AND NOT x.relispartition AND NOT EXISTS (
-           SELECT FROM pg_constraint WHERE conrelid = c.oid AND conindid = x.oid AND contype <> 'f') THEN pg_get_indexdef(x.oid) || ';' END
-  FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid
+SELECT
+    x.relname,
+    CASE
+        WHEN i.indisvalid
+            AND NOT x.relispartition
+            AND NOT EXISTS (
+                SELECT
+                FROM pg_constraint
+                WHERE conrelid = c.oid AND conindid = x.oid AND contype <> 'f'
+            )
+            THEN pg_get_indexdef(x.oid) || ';'
+    END
+FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid
+WHERE i.indrelid = c.oid
 UNION ALL
-SELECT tgname, CASE WHEN tgparentid = 0 THEN pg_get_triggerdef(oid) || ';' END FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal";
+SELECT tgname, CASE WHEN tgparentid = 0 THEN pg_get_triggerdef(oid) || ';' END
+FROM pg_trigger
+WHERE tgrelid = c.oid AND NOT tgisinternal";
 
 /// Returns the statements that give the cluster the source's definitions, or `None` if it has them.
 pub(super) async fn missing_statements(sides: &mut SessionPair) -> Result<Option<String>> {
