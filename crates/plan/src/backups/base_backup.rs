@@ -8,28 +8,31 @@
 use mainstay_model::{BackupId, StorageId, backup::Backup};
 
 /// Older backups are ignored, as they have little in common with the current data.
-const LOOKED_AT: usize = 20;
+const MAX_CANDIDATES: usize = 20;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct BaseChoice {
     pub backup: BackupId,
-    /// Its snapshot in each of the storages, in the same order.
+    /// The backup's snapshot in each of the storages, in the same order.
     pub snapshots: Vec<Option<String>>,
 }
 
 /// `backups` are the cluster's, newest first; `node` is the name of the node to read from.
 pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<BaseChoice> {
-    let of_the_node = |b: &&Backup| {
-        b.metadata.as_ref().is_some_and(|f| f.incremental.is_some() && f.node == node)
+    let is_from_node = |b: &&Backup| {
+        b.metadata
+            .as_ref()
+            .is_some_and(|metadata| metadata.incremental.is_some() && metadata.node == node)
     };
-    let good = backups.iter().take(LOOKED_AT).filter(|b| b.is_good()).filter(of_the_node);
+    let candidates =
+        backups.iter().take(MAX_CANDIDATES).filter(|b| b.is_good()).filter(is_from_node);
     let mut best: Option<(usize, BaseChoice)> = None;
-    for backup in good {
+    for backup in candidates {
         let snapshots: Vec<_> =
             storages.iter().map(|storage| snapshot_in(backup, storage)).collect();
-        let held = snapshots.iter().flatten().count();
-        if held > best.as_ref().map_or(0, |(most, _)| *most) {
-            best = Some((held, BaseChoice { backup: backup.id.clone(), snapshots }));
+        let storage_count = snapshots.iter().flatten().count();
+        if storage_count > best.as_ref().map_or(0, |(most, _)| *most) {
+            best = Some((storage_count, BaseChoice { backup: backup.id.clone(), snapshots }));
         }
     }
     best.map(|(_, choice)| choice)
@@ -38,7 +41,7 @@ pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<
 /// The backups that reuse data of `from`, directly or not. A newer backup whose own base is no
 /// longer known counts too, as it may be one of them.
 pub fn built_on(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
-    let mut tainted = vec![from.clone()];
+    let mut dependents = vec![from.clone()];
     let mut oldest_first: Vec<&Backup> = backups.iter().filter(|b| b.id != *from).collect();
     oldest_first.sort_by(|a, b| a.id.cmp(&b.id));
     for backup in oldest_first {
@@ -50,12 +53,12 @@ pub fn built_on(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
         else {
             continue;
         };
-        let forgotten = base > from && backups.iter().all(|b| b.id != *base);
-        if tainted.contains(base) || forgotten {
-            tainted.push(backup.id.clone());
+        let is_base_unknown = base > from && backups.iter().all(|b| b.id != *base);
+        if dependents.contains(base) || is_base_unknown {
+            dependents.push(backup.id.clone());
         }
     }
-    tainted.split_off(1)
+    dependents.split_off(1)
 }
 
 fn snapshot_in(backup: &Backup, storage: &StorageId) -> Option<String> {

@@ -17,7 +17,7 @@ pub struct CountForecast {
     pub oldest: Option<Time>,
 }
 
-/// The state a year from now. The size of backups is unknown, so a size limit is ignored.
+/// Predicts which backups exist a year from now. Their size is unknown, so a size limit is ignored.
 pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<CountForecast> {
     let at = now.plus_days(365);
     let schedule = ScheduleId::new();

@@ -7,7 +7,7 @@ use mainstay_model::backup::{Backup, BackupMetadata, DamagedTable, UnloggedTable
 pub const PAGES: &str = "page_checksums";
 
 /// How many objects are listed by name.
-const NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Whether the backup contains damaged pages. A restore of it fails its checks.
 pub fn is_damaged(backup: &Backup) -> bool {
@@ -15,53 +15,53 @@ pub fn is_damaged(backup: &Backup) -> bool {
 }
 
 /// Lists the damaged pages.
-pub fn damaged(facts: &BackupMetadata) -> Option<String> {
-    let all = &facts.damaged;
-    let pages: u64 = all.iter().map(|d| d.count).sum();
+pub fn damaged(metadata: &BackupMetadata) -> Option<String> {
+    let tables = &metadata.damaged;
+    let pages: u64 = tables.iter().map(|d| d.count).sum();
     let verb = if pages == 1 { "page is" } else { "pages are" };
     (pages > 0).then(|| {
         format!(
             "{pages} {verb} damaged on the disk of {}: {}",
-            facts.node,
-            listed(all, damaged_pages)
+            metadata.node,
+            format_list(tables, damaged_pages)
         )
     })
 }
 
-fn damaged_pages(d: &DamagedTable) -> String {
-    let blocks: Vec<String> = d.blocks.iter().map(u32::to_string).collect();
-    let noun = if d.count == 1 { "block" } else { "blocks" };
-    let more = if d.count > blocks.len() as u64 {
-        format!(" and {} more", d.count - blocks.len() as u64)
+fn damaged_pages(table: &DamagedTable) -> String {
+    let blocks: Vec<String> = table.blocks.iter().map(u32::to_string).collect();
+    let noun = if table.count == 1 { "block" } else { "blocks" };
+    let more = if table.count > blocks.len() as u64 {
+        format!(" and {} more", table.count - blocks.len() as u64)
     } else {
         String::new()
     };
-    format!("{}, {noun} {}{more}", d.name, blocks.join(", "))
+    format!("{}, {noun} {}{more}", table.name, blocks.join(", "))
 }
 
 /// Lists the tables that are empty after a restore or a promotion.
 pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
     let bytes: u64 = tables.iter().map(|t| t.bytes).sum();
     let noun = if tables.len() == 1 { "unlogged table is" } else { "unlogged tables are" };
-    let names = listed(tables, |t| format!("{} ({})", t.name, size(t.bytes)));
+    let names = format_list(tables, |t| format!("{} ({})", t.name, format_size(t.bytes)));
     let sentence = || {
         format!(
             "{} {noun} empty afterwards, up to {}: {names}; these rows are in no backup and on no replica",
             tables.len(),
-            size(bytes)
+            format_size(bytes)
         )
     };
     (!tables.is_empty()).then(sentence)
 }
 
 /// Lists the tables whose rows a backup lacks.
-pub fn emptied_by_restore(facts: &BackupMetadata) -> Option<String> {
-    emptied(&facts.unlogged).or_else(|| emptied_by_restart(facts))
+pub fn emptied_by_restore(metadata: &BackupMetadata) -> Option<String> {
+    emptied(&metadata.unlogged).or_else(|| emptied_by_restart(metadata))
 }
 
 /// Lists the tables whose rows a clean stop of the server loses.
-pub fn emptied_by_restart(facts: &BackupMetadata) -> Option<String> {
-    let names = listed(&facts.memory_tables, String::clone);
+pub fn emptied_by_restart(metadata: &BackupMetadata) -> Option<String> {
+    let names = format_list(&metadata.memory_tables, String::clone);
     let sentence = || {
         format!(
             "MEMORY tables are empty afterwards: {names}; their rows are in no backup, and no undo brings them back"
@@ -71,25 +71,27 @@ pub fn emptied_by_restart(facts: &BackupMetadata) -> Option<String> {
 }
 
 /// Names the tables that a backup has without their rows.
-pub fn left_out(facts: &BackupMetadata) -> Option<String> {
-    match (&facts.unlogged[..], &facts.memory_tables[..]) {
+pub fn left_out(metadata: &BackupMetadata) -> Option<String> {
+    match (&metadata.unlogged[..], &metadata.memory_tables[..]) {
         ([], []) => None,
-        ([], memory) => Some(format!("rows of MEMORY tables: {}", listed(memory, String::clone))),
+        ([], memory) => {
+            Some(format!("rows of MEMORY tables: {}", format_list(memory, String::clone)))
+        }
         (unlogged, _) => {
-            Some(format!("rows of unlogged tables: {}", listed(unlogged, |t| t.name.clone())))
+            Some(format!("rows of unlogged tables: {}", format_list(unlogged, |t| t.name.clone())))
         }
     }
 }
 
-fn listed<T>(all: &[T], say: impl Fn(&T) -> String) -> String {
-    let mut said: Vec<String> = all.iter().take(NAMED).map(say).collect();
-    if all.len() > NAMED {
-        said.push(format!("and {} more", all.len() - NAMED));
+fn format_list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    let mut descriptions: Vec<String> = items.iter().take(MAX_LISTED).map(describe).collect();
+    if items.len() > MAX_LISTED {
+        descriptions.push(format!("and {} more", items.len() - MAX_LISTED));
     }
-    said.join("; ")
+    descriptions.join("; ")
 }
 
-fn size(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KB", "MB", "GB", "TB"];
     let power = (bytes.max(1).ilog2() / 10).clamp(1, 4);
     let value = bytes as f64 / f64::from(1u32 << 10).powi(power as i32);
@@ -129,17 +131,17 @@ mod tests {
             }),
             emptied(&unlogged)
         );
-        let facts = BackupMetadata {
+        let metadata = BackupMetadata {
             memory_tables: vec!["shop.cache".into(), "shop.carts".into()],
             ..BackupMetadata::default()
         };
         assert!(
-            emptied_by_restore(&facts)
+            emptied_by_restore(&metadata)
                 .unwrap()
                 .starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;")
         );
         assert_eq!(emptied_by_restore(&BackupMetadata::default()), None);
-        assert_eq!(left_out(&facts).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
+        assert_eq!(left_out(&metadata).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
         assert_eq!(left_out(&BackupMetadata::default()), None);
         assert_eq!(
             emptied_by_restart(&BackupMetadata { unlogged, ..BackupMetadata::default() }),
@@ -152,7 +154,7 @@ mod tests {
         use crate::backups::test_schedule;
         use mainstay_model::{StorageId, backup::Verification};
         use mainstay_testkit::backups;
-        let facts = BackupMetadata {
+        let metadata = BackupMetadata {
             damaged: vec![DamagedTable {
                 name: "q".into(),
                 file: "f".into(),
@@ -162,13 +164,13 @@ mod tests {
             ..BackupMetadata::default()
         };
         let copies = vec![backups::good_copy(&StorageId::new())];
-        let doubtful = |facts| Backup {
+        let doubtful = |metadata| Backup {
             verification: Verification::Suspicious,
             copies: copies.clone(),
-            ..backups::backup(1, facts)
+            ..backups::backup(1, metadata)
         };
-        assert!(is_damaged(&doubtful(facts.clone())));
-        assert!(!test_schedule::is_doubtful(&doubtful(facts)));
+        assert!(is_damaged(&doubtful(metadata.clone())));
+        assert!(!test_schedule::is_doubtful(&doubtful(metadata)));
         assert!(test_schedule::is_doubtful(&doubtful(BackupMetadata::default())));
     }
 
@@ -180,16 +182,16 @@ mod tests {
             blocks: blocks.into(),
             count,
         };
-        let facts = |damaged| BackupMetadata {
+        let metadata = |damaged| BackupMetadata {
             node: "shop-1".into(),
             damaged,
             ..BackupMetadata::default()
         };
-        assert_eq!(damaged(&facts(vec![])), None);
-        let one = damaged(&facts(vec![damaged_of(&[40], 1)])).unwrap();
+        assert_eq!(damaged(&metadata(vec![])), None);
+        let one = damaged(&metadata(vec![damaged_of(&[40], 1)])).unwrap();
         assert_eq!(one, "1 page is damaged on the disk of shop-1: table shop.public.q, block 40");
         assert!(
-            damaged(&facts(vec![damaged_of(&[1, 2], 9)]))
+            damaged(&metadata(vec![damaged_of(&[1, 2], 9)]))
                 .unwrap()
                 .ends_with("blocks 1, 2 and 7 more")
         );

@@ -1,4 +1,6 @@
-//! Decides which backups have data of the live history, and which histories compete.
+//! Decides which backups have data of the live history, and which histories compete. A new
+//! *history* begins whenever a restore, undo, upgrade or recovery replaces a cluster's data. The
+//! *lineage* is the list of a cluster's histories.
 
 #[cfg(test)]
 mod tests;
@@ -13,7 +15,7 @@ use mainstay_model::{
 use std::{cmp::Reverse, sync::LazyLock};
 
 /// A recovery that left newer data out may have been a trial or a mistake. Once its history has
-/// lasted this long, it was meant.
+/// lasted this long, the recovery counts as intended.
 pub const PROBATION_SECONDS: f64 = 86_400.0;
 
 /// A backup of an earlier release counts as one of the first history, by the first control plane.
@@ -26,7 +28,9 @@ pub fn provenance(facts: &BackupMetadata) -> &Provenance {
 /// earlier release, the time decides.
 pub fn number_in(lineage: &Lineage, facts: Option<&BackupMetadata>, made_at: Time) -> Option<u32> {
     match facts.and_then(|facts| facts.provenance.as_ref()) {
-        Some(made) => lineage.descends_from(&made.lineage).then(|| made.lineage.live_number()),
+        Some(recorded) => {
+            lineage.descends_from(&recorded.lineage).then(|| recorded.lineage.live_number())
+        }
         None => Some(lineage.number_at(made_at)),
     }
 }
@@ -99,26 +103,26 @@ pub fn data_as_of(backup: &DiscoveredBackup) -> Time {
 }
 
 /// Leaves out the backups of control planes that a later one has overruled.
-fn without_overruled<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
-    let mut sorted = found.to_vec();
+fn without_overruled<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    let mut sorted = backups.to_vec();
     sorted.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
     let mut verdicts = Provenance::default();
     sorted.retain(|backup| {
-        let made = provenance(&backup.facts);
-        let stands = !verdicts.overrules(&made.claim);
-        for numbers in made.overruled.iter().filter(|_| stands && !made.is_attempt) {
+        let recorded = provenance(&backup.facts);
+        let is_valid = !verdicts.overrules(&recorded.claim);
+        for numbers in recorded.overruled.iter().filter(|_| is_valid && !recorded.is_attempt) {
             if !verdicts.overruled.contains(numbers) {
                 verdicts.overruled.push(numbers.clone());
             }
         }
-        stands
+        is_valid
     });
     sorted
 }
 
 /// The newest backup of each history that no other one has followed.
-pub fn tips<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
-    let mut sorted = without_overruled(found);
+pub fn tips<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    let mut sorted = without_overruled(backups);
     sorted.sort_by_key(|backup| Reverse((lineage_of(backup).live_number(), backup.created_at)));
     let mut tips: Vec<&DiscoveredBackup> = vec![];
     for backup in sorted {
@@ -131,10 +135,10 @@ pub fn tips<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
 
 /// The newest backup of each history that may be the live one, that of the latest control plane
 /// first. If there are several, the user has to choose.
-pub fn candidates<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
-    let standing = without_overruled(found);
-    let mut all = tips(found);
-    for tip in all.clone() {
+pub fn candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    let not_overruled = without_overruled(backups);
+    let mut choices = tips(backups);
+    for tip in choices.clone() {
         for recovery in on_probation(lineage_of(tip), tip.created_at) {
             let is_left_out = |backup: &&DiscoveredBackup| {
                 let number = number_in(lineage_of(tip), Some(&backup.facts), backup.created_at);
@@ -143,14 +147,15 @@ pub fn candidates<'a>(found: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBacku
                     history.saturating_add(1) == recovery.number && lacks(recovery, point)
                 })
             };
-            let left_out = standing.iter().copied().filter(is_left_out);
+            let left_out = not_overruled.iter().copied().filter(is_left_out);
             let rival = left_out.max_by_key(|backup| backup.created_at);
-            let rival = rival.filter(|rival| all.iter().all(|known| known.backup != rival.backup));
-            all.extend(rival);
+            let rival =
+                rival.filter(|rival| choices.iter().all(|known| known.backup != rival.backup));
+            choices.extend(rival);
         }
     }
-    all.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
-    all
+    choices.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
+    choices
 }
 
 /// The recoveries that may have been trials, if the lineage's newest data is of that time. The
@@ -162,7 +167,7 @@ pub fn on_probation(lineage: &Lineage, newest: Time) -> impl Iterator<Item = &Hi
     })
 }
 
-/// Whether the history began with older data than this.
+/// Whether the history began with data that is older than `data`.
 pub fn lacks(history: &History, data: HistoryPoint) -> bool {
     history.origin.is_none_or(|origin| (origin.history, origin.at) < (data.history, data.at))
 }
@@ -170,14 +175,14 @@ pub fn lacks(history: &History, data: HistoryPoint) -> bool {
 /// The refusal that asks the user to choose among the [`candidates`].
 pub fn ask_to_choose(subject: &str, candidates: &[&DiscoveredBackup]) -> Error {
     let option = |backup: &&DiscoveredBackup| {
-        let made = provenance(&backup.facts);
-        let history = match made.lineage.live() {
+        let recorded = provenance(&backup.facts);
+        let history = match recorded.lineage.live() {
             Some(history) => format!("the history since {}", describe(history)),
             None => "the original history".into(),
         };
-        let machine = match made.claim.is_original() {
+        let machine = match recorded.claim.is_original() {
             true => String::new(),
-            false => format!(" on machine {}", sanitize(&made.claim.machine)),
+            false => format!(" on machine {}", sanitize(&recorded.claim.machine)),
         };
         let made_at = backup.created_at;
         format!("--backup {} for {history}, last backed up at {made_at}{machine}", backup.backup)

@@ -108,25 +108,27 @@ pub enum StopRemedy {
     CheckStorage,
     /// This backup has the last writes.
     Copy(BackupId),
-    /// This backup has them, but is suspicious.
+    /// This backup has the last writes, but is suspicious.
     Test(BackupId),
     BackUp,
 }
 
 impl Stop {
-    /// `None` if the storages `offsite` have the last writes. `archives` are those of them that the
-    /// WAL is archived to.
+    /// Returns `None` if the storages `offsite` have the last writes. `archives` are the off-site
+    /// storages that the WAL is archived to.
     pub fn unsaved(
         self,
         inventory: &Inventory,
         offsite: &[StorageId],
         archives: &[StorageId],
     ) -> Option<UnsavedStop> {
-        let has_all = |backup: &&Backup| backup.is_restorable() && backup.created_at >= self.at;
-        let there = inventory.clone().within(offsite);
-        let replayed = there.newest().filter(|point| point.replays_wal).map(|point| point.at);
-        if there.backups.iter().filter(has_all).any(Backup::is_good)
-            || self.wal_until.is_some_and(|until| replayed >= Some(until))
+        let has_last_writes =
+            |backup: &&Backup| backup.is_restorable() && backup.created_at >= self.at;
+        let offsite_inventory = inventory.clone().within(offsite);
+        let replayed_until =
+            offsite_inventory.newest().filter(|point| point.replays_wal).map(|point| point.at);
+        if offsite_inventory.backups.iter().filter(has_last_writes).any(Backup::is_good)
+            || self.wal_until.is_some_and(|until| replayed_until >= Some(until))
         {
             return None;
         }
@@ -134,7 +136,8 @@ impl Stop {
             let parts = inventory.parts.iter().filter(|part| part.storage == *storage);
             parts.map(|part| part.until).max() < self.wal_until
         };
-        let best = inventory.backups.iter().filter(has_all).max_by_key(|backup| backup.is_good());
+        let best =
+            inventory.backups.iter().filter(has_last_writes).max_by_key(|backup| backup.is_good());
         let remedy = match best {
             Some(backup) if backup.is_good() => StopRemedy::Copy(backup.id.clone()),
             Some(backup) => StopRemedy::Test(backup.id.clone()),

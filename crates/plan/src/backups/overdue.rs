@@ -37,15 +37,15 @@ pub const KINDS: [AlertKind; 12] = [
 ];
 
 /// A good backup is overdue after this many intervals of the schedule.
-const INTERVALS: f64 = 2.0;
+const OVERDUE_AFTER_INTERVALS: f64 = 2.0;
 /// Restore tests are weekly. One more day is not late.
-const DRILL_DAYS: i64 = 8;
-/// Long enough for every weekday to follow every other one.
+const RESTORE_TEST_OVERDUE_DAYS: i64 = 8;
+/// Intervals are computed over this many days, so that every weekday follows every other one.
 const WINDOW_DAYS: i64 = 15;
 
 pub struct WatchedCluster {
     pub cluster: Cluster,
-    /// With the latest run if it was missed.
+    /// Each schedule, with its latest run if that was missed.
     pub schedules: Vec<(Schedule, Option<ScheduleRun>)>,
     /// An error if the backups are unknown.
     pub backups: Result<BackupSummary>,
@@ -56,7 +56,7 @@ pub struct WatchedCluster {
 /// A group that has schedules.
 pub struct WatchedGroup {
     pub group: Group,
-    /// With the latest run if it was missed.
+    /// Each schedule, with its latest run if that was missed.
     pub schedules: Vec<(Schedule, Option<ScheduleRun>)>,
     /// An error if the backups are unknown.
     pub backups: Result<GroupSummary>,
@@ -97,12 +97,13 @@ pub struct WatchedStorage {
 
 /// The longest time between two runs in seconds; `None` without runs.
 pub fn interval(timings: &[&Timing], now: Time) -> Result<Option<f64>> {
-    let mut all = Vec::new();
+    let mut run_times = Vec::new();
     for timing in timings {
-        all.extend(slots(timing, now)?.take_while(|slot| *slot <= now.plus_days(WINDOW_DAYS)));
+        run_times
+            .extend(slots(timing, now)?.take_while(|slot| *slot <= now.plus_days(WINDOW_DAYS)));
     }
-    all.sort();
-    let gaps = all.windows(2).map(|pair| pair[1].seconds_since(pair[0]));
+    run_times.sort();
+    let gaps = run_times.windows(2).map(|pair| pair[1].seconds_since(pair[0]));
     Ok(gaps.reduce(f64::max))
 }
 
@@ -113,10 +114,12 @@ pub fn conditions(
     now: Time,
 ) -> Vec<AlertCondition> {
     let mut intervals = Intervals::default();
-    let mut all: Vec<AlertCondition> =
-        clusters.iter().flat_map(|watched| of_cluster(watched, &mut intervals, now)).collect();
-    all.extend(partial(clusters));
-    all.extend(storages.iter().filter_map(unwell));
+    let mut all: Vec<AlertCondition> = clusters
+        .iter()
+        .flat_map(|watched| cluster_conditions(watched, &mut intervals, now))
+        .collect();
+    all.extend(missing_copy_conditions(clusters));
+    all.extend(storages.iter().filter_map(unhealthy_storage_condition));
     all
 }
 
@@ -130,102 +133,127 @@ impl Intervals {
     }
 }
 
-fn of_cluster(
+fn cluster_conditions(
     watched: &WatchedCluster,
     intervals: &mut Intervals,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let c = &watched.cluster;
-    let condition = |kind, sentence: String| AlertCondition::for_cluster(c, kind, sentence);
-    let advising = |kind, message: Message| AlertCondition::for_cluster(c, kind, message);
-    let found = watched.backups.as_ref().ok();
+    let cluster = &watched.cluster;
+    let condition = |kind, sentence: String| AlertCondition::for_cluster(cluster, kind, sentence);
+    let with_actions = |kind, message: Message| AlertCondition::for_cluster(cluster, kind, message);
+    let summary = watched.backups.as_ref().ok();
     let mut all = vec![];
-    all.extend(overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
-    all.extend(found.and_then(|f| failed(c, f)).map(|s| advising(AlertKind::BackupFailed, s)));
-    all.extend(found.and_then(|f| drill_failed(c, f)).map(|s| advising(AlertKind::DrillFailed, s)));
     all.extend(
-        found.and_then(|f| drill_overdue(c, f, now)).map(|s| advising(AlertKind::DrillOverdue, s)),
+        cluster_overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)),
     );
-    all.extend(found.and_then(|f| damaged(c, f)).map(|s| condition(AlertKind::DataDamaged, s)));
     all.extend(
-        found.and_then(|f| clock_behind(c, f, now)).map(|s| advising(AlertKind::ClockBehind, s)),
+        summary.and_then(|f| failed(cluster, f)).map(|s| with_actions(AlertKind::BackupFailed, s)),
+    );
+    all.extend(
+        summary
+            .and_then(|f| restore_test_failed(cluster, f))
+            .map(|s| with_actions(AlertKind::DrillFailed, s)),
+    );
+    all.extend(
+        summary
+            .and_then(|f| restore_test_overdue(cluster, f, now))
+            .map(|s| with_actions(AlertKind::DrillOverdue, s)),
+    );
+    all.extend(
+        summary.and_then(|f| damaged(cluster, f)).map(|s| condition(AlertKind::DataDamaged, s)),
+    );
+    all.extend(
+        summary
+            .and_then(|f| clock_behind(cluster, f, now))
+            .map(|s| with_actions(AlertKind::ClockBehind, s)),
     );
     all.extend(watched.log.clone().map(|s| condition(AlertKind::LogBehind, s)));
-    let of_schedule = |schedule: &Schedule, kind, sentence| AlertCondition {
+    let schedule_condition = |schedule: &Schedule, kind, sentence| AlertCondition {
         object_kind: "schedule".into(),
         object: schedule.id.to_string(),
-        object_name: format!("{} {}", c.name, schedule.name),
+        object_name: format!("{} {}", cluster.name, schedule.name),
         ..condition(kind, sentence)
     };
-    let behind = all.iter().any(|c| c.kind == AlertKind::BackupOverdue);
+    let is_cluster_overdue = all.iter().any(|cluster| cluster.kind == AlertKind::BackupOverdue);
     for (schedule, _) in &watched.schedules {
-        let late =
-            found.filter(|_| !behind).and_then(|f| schedule_overdue(schedule, f, intervals, now));
-        all.extend(late.map(|s| of_schedule(schedule, AlertKind::BackupOverdue, s)));
+        let sentence_if_late = summary
+            .filter(|_| !is_cluster_overdue)
+            .and_then(|f| schedule_overdue(schedule, f, intervals, now));
+        all.extend(
+            sentence_if_late.map(|s| schedule_condition(schedule, AlertKind::BackupOverdue, s)),
+        );
     }
-    all.extend(missed_of(&watched.schedules, condition));
+    all.extend(missed_run_conditions(&watched.schedules, condition));
     all
 }
 
 /// All conditions that hold for groups now. Their members have alerts of their own.
 pub fn of_groups(groups: &[WatchedGroup], now: Time) -> Vec<AlertCondition> {
     let mut intervals = Intervals::default();
-    groups.iter().flat_map(|watched| of_group(watched, &mut intervals, now)).collect()
+    groups.iter().flat_map(|watched| group_conditions(watched, &mut intervals, now)).collect()
 }
 
-fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec<AlertCondition> {
-    let g = &watched.group;
+fn group_conditions(
+    watched: &WatchedGroup,
+    intervals: &mut Intervals,
+    now: Time,
+) -> Vec<AlertCondition> {
+    let group = &watched.group;
     let condition = |kind, sentence| AlertCondition {
-        project: g.project.clone(),
+        project: group.project.clone(),
         kind,
         object_kind: "group".into(),
-        object: g.id.to_string(),
-        object_name: g.name.to_string(),
+        object: group.id.to_string(),
+        object_name: group.name.to_string(),
         cluster: None,
         cluster_name: None,
         clusters: vec![],
         sentence,
         actions: vec![],
     };
-    let what = format!("group {}", g.name);
-    let last_good = watched.backups.as_ref().map(|found| found.last_good);
-    let failed = watched.backups.as_ref().ok().and_then(|found| found.failed.as_ref());
+    let subject = format!("group {}", group.name);
+    let last_good = watched.backups.as_ref().map(|summary| summary.last_good);
+    let failed = watched.backups.as_ref().ok().and_then(|summary| summary.failed.as_ref());
     let mut all = vec![];
     all.extend(
-        late(&what, &watched.schedules, last_good, intervals, now)
+        overdue_sentence(&subject, &watched.schedules, last_good, intervals, now)
             .map(|s| condition(AlertKind::BackupOverdue, s)),
     );
     all.extend(failed.map(|(id, why)| {
         condition(
             AlertKind::BackupFailed,
-            format!("the newest backup of {what} ({id}) failed: {why}"),
+            format!("the newest backup of {subject} ({id}) failed: {why}"),
         )
     }));
-    all.extend(missed_of(&watched.schedules, condition));
+    all.extend(missed_run_conditions(&watched.schedules, condition));
     all
 }
 
 /// One condition for each schedule whose latest run was missed.
-fn missed_of(
+fn missed_run_conditions(
     schedules: &[(Schedule, Option<ScheduleRun>)],
     condition: impl Fn(AlertKind, String) -> AlertCondition,
 ) -> Vec<AlertCondition> {
-    let of = |(schedule, run): &(Schedule, Option<ScheduleRun>)| {
-        let of_owner = condition(AlertKind::RunMissed, missed(schedule, run.as_ref())?);
-        let object_name = format!("{} {}", of_owner.object_name, schedule.name);
+    let to_condition = |(schedule, run): &(Schedule, Option<ScheduleRun>)| {
+        let owner_condition = condition(AlertKind::RunMissed, missed(schedule, run.as_ref())?);
+        let object_name = format!("{} {}", owner_condition.object_name, schedule.name);
         Some(AlertCondition {
             object_kind: "schedule".into(),
             object: schedule.id.to_string(),
             object_name,
-            ..of_owner
+            ..owner_condition
         })
     };
-    schedules.iter().filter_map(of).collect()
+    schedules.iter().filter_map(to_condition).collect()
 }
 
-fn overdue(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) -> Option<String> {
-    let last_good = watched.backups.as_ref().map(|found| found.last_good);
-    late(
+fn cluster_overdue(
+    watched: &WatchedCluster,
+    intervals: &mut Intervals,
+    now: Time,
+) -> Option<String> {
+    let last_good = watched.backups.as_ref().map(|summary| summary.last_good);
+    overdue_sentence(
         &format!("cluster {}", watched.cluster.name),
         &watched.schedules,
         last_good,
@@ -235,8 +263,8 @@ fn overdue(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) -> Op
 }
 
 /// A sentence if the last good backup is older than the schedules allow.
-fn late(
-    what: &str,
+fn overdue_sentence(
+    subject: &str,
     schedules: &[(Schedule, Option<ScheduleRun>)],
     last_good: Result<Option<Time>, &Error>,
     intervals: &mut Intervals,
@@ -245,39 +273,43 @@ fn late(
     let enabled: Vec<&Schedule> = schedules.iter().map(|(s, _)| s).filter(|s| s.enabled).collect();
     let since = enabled.iter().map(|s| s.created_at).min()?;
     let timings: Vec<&Timing> = enabled.iter().map(|s| &s.timing).collect();
-    let unknown = |e: &Error| Some(format!("it is unknown whether {what} has a good backup: {e}"));
+    let unknown =
+        |e: &Error| Some(format!("it is unknown whether {subject} has a good backup: {e}"));
     let (last_good, interval) = match (last_good, intervals.of(&timings, now)) {
         (Err(e), _) => return unknown(e),
         (_, Err(e)) => return unknown(&e),
         (Ok(last_good), Ok(interval)) => (last_good, interval?),
     };
     let reference = last_good.map_or(since, |t| t.max(since));
-    if now.seconds_since(reference) <= INTERVALS * interval {
+    if now.seconds_since(reference) <= OVERDUE_AFTER_INTERVALS * interval {
         return None;
     }
     let last = match last_good {
         Some(t) => format!("the last good one is from {t}"),
         None => "there is none".into(),
     };
-    Some(format!("{what} should have a good backup every {}, but {last}", span(interval)))
+    Some(format!(
+        "{subject} should have a good backup every {}, but {last}",
+        format_interval(interval)
+    ))
 }
 
 /// Checks one schedule, as another one may use other storages. Not called if the whole cluster has
 /// no good backup, which is an alert of its own.
 fn schedule_overdue(
     schedule: &Schedule,
-    found: &BackupSummary,
+    summary: &BackupSummary,
     intervals: &mut Intervals,
     now: Time,
 ) -> Option<String> {
     // An invalid schedule is already part of the cluster's alert.
     let interval = intervals.of(&[&schedule.timing], now).ok()?.filter(|_| schedule.enabled)?;
-    if !stays_for(&schedule.retention, INTERVALS * interval) {
+    if !keeps_latest_for(&schedule.retention, OVERDUE_AFTER_INTERVALS * interval) {
         return None;
     }
-    let last = found.last_whole.get(&schedule.id).copied();
+    let last = summary.last_whole.get(&schedule.id).copied();
     if now.seconds_since(last.map_or(schedule.created_at, |t| t.max(schedule.created_at)))
-        <= INTERVALS * interval
+        <= OVERDUE_AFTER_INTERVALS * interval
     {
         return None;
     }
@@ -286,19 +318,20 @@ fn schedule_overdue(
     let owner = &schedule.owner;
     Some(format!(
         "schedule {name} of {owner} should make a good backup in all its storages every {}, but {last}",
-        span(interval)
+        format_interval(interval)
     ))
 }
 
 /// Whether the latest backup is kept at least this long. Otherwise it is no surprise that it is
 /// gone.
-fn stays_for(kept: &Retention, seconds: f64) -> bool {
-    let by_rank =
-        kept.keep_last.is_some_and(|n| n > 0) || kept.gfs.is_some() || kept.max_bytes.is_some();
-    by_rank || kept.days.is_none_or(|days| (days * 86_400) as f64 >= seconds)
+fn keeps_latest_for(retention: &Retention, seconds: f64) -> bool {
+    let by_rank = retention.keep_last.is_some_and(|n| n > 0)
+        || retention.gfs.is_some()
+        || retention.max_bytes.is_some();
+    by_rank || retention.days.is_none_or(|days| (days * 86_400) as f64 >= seconds)
 }
 
-fn span(seconds: f64) -> String {
+fn format_interval(seconds: f64) -> String {
     let hours = (seconds / 3600.0).ceil() as i64;
     match hours {
         1 => "hour".into(),
@@ -307,35 +340,38 @@ fn span(seconds: f64) -> String {
     }
 }
 
-/// A cancelled backup did not fail.
-fn failed(c: &Cluster, found: &BackupSummary) -> Option<Message> {
-    let b = found.newest.as_ref().filter(|b| b.status == BackupStatus::Failed)?;
-    let why = b.error.as_deref().unwrap_or("no copy was stored");
-    let sentence = format!("the newest backup of cluster {} ({}) failed: {why}", c.name, b.id);
+/// Returns a message if the newest backup failed. A cancelled backup does not count as failed.
+fn failed(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
+    let backup = summary.newest.as_ref().filter(|backup| backup.status == BackupStatus::Failed)?;
+    let why = backup.error.as_deref().unwrap_or("no copy was stored");
+    let sentence =
+        format!("the newest backup of cluster {} ({}) failed: {why}", cluster.name, backup.id);
     (!matches!(why, "cancelled" | "abandoned"))
-        .then(|| Message::quoting(sentence, &b.error_actions))
+        .then(|| Message::quoting(sentence, &backup.error_actions))
 }
 
 /// No backup is made if the clock is earlier than the end of the last one.
-fn clock_behind(c: &Cluster, found: &BackupSummary, now: Time) -> Option<Message> {
-    let (backup, finished) =
-        found.last_finished.as_ref().filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
+fn clock_behind(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option<Message> {
+    let (backup, finished) = summary
+        .last_finished
+        .as_ref()
+        .filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
     let delete = ActionKind::DeleteBackup.target(backup);
     let sentence = format!(
         "no backup of cluster {} can be made: its latest backup, {backup}, was finished at \
          {finished}, which is in the future for this host's clock. Check the clock with \
          `timedatectl`. If it is behind, set it with NTP. If it was ahead when the backup was \
          made, delete that backup: {delete}",
-        c.name
+        cluster.name
     );
     Some(Message::new(sentence, [delete]))
 }
 
-/// The damage is on the node's disk, not only in the backup.
-fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
-    let backup = found.doubtful.as_ref()?;
+/// Describes damaged pages. They are on the node's disk, not only in the backup.
+fn damaged(cluster: &Cluster, summary: &BackupSummary) -> Option<String> {
+    let backup = summary.doubtful.as_ref()?;
     let damage = damage::damaged(backup.metadata.as_ref()?)?;
-    let good = match found.last_good {
+    let advice = match summary.last_good {
         Some(at) => format!(
             "restore the last good backup, from {at}, as a new cluster and copy the damaged tables from there"
         ),
@@ -343,37 +379,37 @@ fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
     };
     Some(format!(
         "the data of cluster {} is damaged: {damage}. New backups contain the damage and are not \
-         considered good (the latest: {}). Promote a replica if there is one, or {good}; repair a \
+         considered good (the latest: {}). Promote a replica if there is one, or {advice}; repair a \
          damaged index with REINDEX. Then check the disk and the memory of the host",
-        c.name, backup.id
+        cluster.name, backup.id
     ))
 }
 
-fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<Message> {
-    let at = found.last_failed_drill?;
-    let list = ActionKind::ShowBackups.on(&c.name).without_program();
+fn restore_test_failed(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
+    let at = summary.last_failed_drill?;
+    let list = ActionKind::ShowBackups.on(&cluster.name).without_program();
     let sentence = format!(
         "a restore or restore test of cluster {} found at {at} that a backup cannot be \
          restored; see {list}",
-        c.name
+        cluster.name
     );
     Some(Message::new(sentence, [list]))
 }
 
-fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<Message> {
+fn restore_test_overdue(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option<Message> {
     // Mainstay cannot start the backup of an attached cluster.
-    let good = found.last_good.filter(|_| !c.setup.attached)?;
-    let limit = now.plus_days(-DRILL_DAYS);
-    let problem = match found.last_passed_drill {
+    let last_good = summary.last_good.filter(|_| !cluster.setup.attached)?;
+    let limit = now.plus_days(-RESTORE_TEST_OVERDUE_DAYS);
+    let problem = match summary.last_passed_drill {
         Some(at) if at < limit => {
-            format!("no restore test of cluster {} has passed since {at}", c.name)
+            format!("no restore test of cluster {} has passed since {at}", cluster.name)
         }
-        None if c.created_at < limit && good.max(c.created_at) <= now => {
-            format!("no backup of cluster {} has passed a restore test yet", c.name)
+        None if cluster.created_at < limit && last_good.max(cluster.created_at) <= now => {
+            format!("no backup of cluster {} has passed a restore test yet", cluster.name)
         }
         _ => return None,
     };
-    let test = ActionKind::TestRestore.on(&c.name);
+    let test = ActionKind::TestRestore.on(&cluster.name);
     Some(Message::new(format!("{problem}; run one with {test}"), [test]))
 }
 
@@ -387,7 +423,7 @@ fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
 }
 
 /// One condition for each storage that is missing copies, however many clusters are affected.
-fn partial(clusters: &[WatchedCluster]) -> Vec<AlertCondition> {
+fn missing_copy_conditions(clusters: &[WatchedCluster]) -> Vec<AlertCondition> {
     let mut storages: BTreeMap<String, (AlertCondition, Vec<String>)> = BTreeMap::new();
     for watched in clusters {
         let newest = watched
@@ -398,34 +434,35 @@ fn partial(clusters: &[WatchedCluster]) -> Vec<AlertCondition> {
             .filter(|b| b.status == BackupStatus::Partial);
         let Some(backup) = newest else { continue };
         for copy in backup.copies.iter().filter(|c| c.status == BackupStatus::Failed) {
-            let (_, lacking) = storages
+            let (_, cluster_names) = storages
                 .entry(copy.storage.to_string())
-                .or_insert_with(|| (of_storage(watched, copy), vec![]));
-            lacking.push(watched.cluster.name.to_string());
+                .or_insert_with(|| (missing_copy_condition(watched, copy), vec![]));
+            cluster_names.push(watched.cluster.name.to_string());
         }
     }
-    let said = |(mut condition, lacking): (AlertCondition, Vec<String>)| {
+    let with_cluster_names = |(mut condition, cluster_names): (AlertCondition, Vec<String>)| {
         let why = std::mem::take(&mut condition.sentence);
         condition.sentence = format!(
             "storage {} is missing the latest backup of {}: {why}",
             condition.object_name,
-            lacking.join(", ")
+            cluster_names.join(", ")
         );
         condition
     };
-    storages.into_values().map(said).collect()
+    storages.into_values().map(with_cluster_names).collect()
 }
 
-/// A new storage is checked within minutes.
-fn unwell(storage: &WatchedStorage) -> Option<AlertCondition> {
+/// Returns a condition if the latest check failed. A new storage is checked within minutes.
+fn unhealthy_storage_condition(storage: &WatchedStorage) -> Option<AlertCondition> {
     let last = storage.last_check.as_ref().filter(|l| !l.ok)?;
-    let bad: Vec<_> = last
+    let failures: Vec<_> = last
         .rows
         .iter()
         .filter(|r| r.failed())
         .map(|r| format!("{}: {}", r.name, r.detail))
         .collect();
-    let why = if bad.is_empty() { "the storage check failed".into() } else { bad.join("; ") };
+    let why =
+        if failures.is_empty() { "the storage check failed".into() } else { failures.join("; ") };
     Some(AlertCondition {
         project: storage.project.clone(),
         kind: AlertKind::StorageUnwell,
@@ -443,26 +480,28 @@ fn unwell(storage: &WatchedStorage) -> Option<AlertCondition> {
 /// Merges the two conditions of a storage that fails its check and is missing copies, so that there
 /// is one alert. It keeps the kind that is already open.
 pub fn one_matter_each(
-    holding: Vec<AlertCondition>,
+    active: Vec<AlertCondition>,
     is_open: impl Fn(&AlertCondition) -> bool,
 ) -> Vec<AlertCondition> {
-    let (mut unwell, mut rest): (Vec<_>, Vec<_>) =
-        holding.into_iter().partition(|c| c.kind == AlertKind::StorageUnwell);
+    let (mut unhealthy, mut rest): (Vec<_>, Vec<_>) =
+        active.into_iter().partition(|c| c.kind == AlertKind::StorageUnwell);
     for lacking in rest.iter_mut().filter(|c| c.kind == AlertKind::BackupPartial) {
-        let Some(at) = unwell.iter().position(|c| c.object == lacking.object) else { continue };
-        let (first, second) = if is_open(&unwell[at]) && !is_open(lacking) {
-            (unwell.swap_remove(at), lacking.message())
+        let Some(index) = unhealthy.iter().position(|c| c.object == lacking.object) else {
+            continue;
+        };
+        let (first, second) = if is_open(&unhealthy[index]) && !is_open(lacking) {
+            (unhealthy.swap_remove(index), lacking.message())
         } else {
-            (lacking.clone(), unwell.swap_remove(at).message())
+            (lacking.clone(), unhealthy.swap_remove(index).message())
         };
         let both = Message::join(&[first.message(), second], "; ");
         *lacking = AlertCondition { sentence: both.text, actions: both.actions, ..first };
     }
-    rest.extend(unwell);
+    rest.extend(unhealthy);
     rest
 }
 
-fn of_storage(
+fn missing_copy_condition(
     watched: &WatchedCluster,
     copy: &mainstay_model::backup::StoredCopy,
 ) -> AlertCondition {

@@ -18,7 +18,8 @@ use mainstay_model::{
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Consecutive parts without a gap, from one storage and line, oldest first.
+/// Consecutive parts without a gap, from one storage and line, oldest first. A *line* is one
+/// uninterrupted run of archiving (a `WalChain`).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stretch<'a> {
     pub storage: &'a StorageId,
@@ -30,7 +31,7 @@ pub struct Stretch<'a> {
     pub until: Time,
 }
 
-/// Any time in it can be restored.
+/// A recovery window: the cluster can be restored to any time in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Span {
     pub from: Time,
@@ -44,9 +45,9 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
     sorted.sort_by(|a, b| {
         (&a.storage, &a.chain_id, a.from, a.to).cmp(&(&b.storage, &b.chain_id, b.from, b.to))
     });
-    let mut all: Vec<Stretch<'_>> = Vec::new();
+    let mut result: Vec<Stretch<'_>> = Vec::new();
     for part in sorted {
-        match all.last_mut() {
+        match result.last_mut() {
             // The last piece of a part is incomplete, and must not replace the same piece of a part
             // that goes further.
             Some(last)
@@ -59,9 +60,10 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
                     && part.from <= last.to =>
             {
                 last.parts.push(part);
-                (last.to, last.until) = (last.to.max(part.to), last.until.max(part.until));
+                last.to = last.to.max(part.to);
+                last.until = last.until.max(part.until);
             }
-            _ => all.push(Stretch {
+            _ => result.push(Stretch {
                 storage: &part.storage,
                 line: &part.chain_id,
                 parts: vec![part],
@@ -71,11 +73,11 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
             }),
         }
     }
-    all
+    result
 }
 
-/// The parts of another storage that have the log of a damaged one, if one has it all. None are
-/// needed if its own storage has.
+/// Returns the parts of another storage that cover all WAL of a damaged part, if there are such
+/// parts. The list is empty if the damaged part's own storage still covers it.
 pub fn replacements<'a>(parts: &'a [WalPart], damaged: &WalPart) -> Option<Vec<&'a WalPart>> {
     let mut covering = stretches(parts);
     covering.retain(|s| s.line == damaged.chain_id && s.from <= damaged.from && s.to >= damaged.to);
@@ -89,8 +91,8 @@ pub fn replacements<'a>(parts: &'a [WalPart], damaged: &WalPart) -> Option<Vec<&
 }
 
 /// The part of the history that a promotion does not change, for example without the timeline.
-fn system(history: &str) -> &str {
-    history.split_once('/').map_or(history, |(system, _)| system)
+fn system_id(history: &str) -> &str {
+    history.split_once('/').map_or(history, |(system_id, _)| system_id)
 }
 
 /// When the backup became consistent. Earlier points in time are not possible.
@@ -129,23 +131,24 @@ impl Stretch<'_> {
     pub fn continues(&self, base: &Backup) -> bool {
         let Some(stop) = base.metadata.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
         let Some(first) = self.parts.first() else { return false };
-        let fits = system(&stop.history) == system(&first.history)
+        let contains_stop = system_id(&stop.history) == system_id(&first.history)
             && (self.from..=self.to).contains(&stop.bytes);
-        fits && is_made_during(base, first) && base.created_at <= self.until
+        contains_stop && is_made_during(base, first) && base.created_at <= self.until
     }
 
-    /// The same for the current line: the backup may end after the last stored WAL.
+    /// Whether the WAL of the current line will continue from this backup, which may end after the
+    /// last stored WAL.
     fn will_continue(&self, base: &Backup) -> bool {
         let Some(stop) = base.metadata.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
         let Some(first) = self.parts.first() else { return false };
-        system(&stop.history) == system(&first.history)
+        system_id(&stop.history) == system_id(&first.history)
             && self.from <= stop.bytes
             && is_made_during(base, first)
     }
 
     /// The parts from the end of the backup to `until`, and one more: writes of that last moment
     /// may be in the next part.
-    fn needed(&self, base: &Backup, until: Time) -> Vec<WalPart> {
+    fn parts_to_replay(&self, base: &Backup, until: Time) -> Vec<WalPart> {
         const LATE_SECONDS: i64 = 1;
         let stop = base.metadata.as_ref().and_then(|f| f.stop.as_ref()).map_or(0, |p| p.bytes);
         let from = self.parts.iter().rposition(|p| p.from <= stop).unwrap_or(0);
@@ -162,19 +165,19 @@ impl Stretch<'_> {
 /// The recovery windows, oldest first, with gaps in between.
 pub fn spans(bases: &[Backup], parts: &[WalPart]) -> Vec<Span> {
     let stretches = stretches(parts);
-    let mut all: Vec<Span> = Vec::new();
+    let mut unmerged: Vec<Span> = Vec::new();
     for base in bases.iter().filter(|b| b.is_good()) {
         let Some(from) = consistent_at(base) else { continue };
-        all.extend(
+        unmerged.extend(
             stretches
                 .iter()
                 .filter(|s| s.continues(base) && s.until > from)
                 .map(|s| Span { from, to: s.until }),
         );
     }
-    all.sort_by_key(|s| (s.from, s.to));
+    unmerged.sort_by_key(|s| (s.from, s.to));
     let mut merged: Vec<Span> = Vec::new();
-    for span in all {
+    for span in unmerged {
         match merged.last_mut() {
             Some(last) if span.from <= last.to => last.to = last.to.max(span.to),
             _ => merged.push(span),
@@ -207,8 +210,8 @@ pub fn lacks_base(bases: &[Backup], parts: &[WalPart], storage: &StorageId) -> O
     Some(!bases.iter().any(|b| fits(&b)))
 }
 
-/// The newest base of the storage's latest WAL, if the storage has none, and gets none at the
-/// moment.
+/// Returns the newest base backup of the storage's latest WAL, unless the storage has a copy of
+/// such a backup or is receiving one.
 pub fn base_to_copy<'a>(
     bases: &'a [Backup],
     parts: &[WalPart],
@@ -217,12 +220,12 @@ pub fn base_to_copy<'a>(
     let stretches = stretches(parts);
     let newest = stretches.iter().filter(|s| s.storage == storage).max_by_key(|s| s.until)?;
     let fitting = || bases.iter().filter(|b| b.is_good() && newest.will_continue(b));
-    let is_there = |b: &Backup| {
+    let has_copy_in_storage = |b: &Backup| {
         b.copies
             .iter()
             .any(|c| c.storage == *storage && (c.is_good() || c.status == BackupStatus::Running))
     };
-    fitting().max_by_key(|b| b.created_at).filter(|_| !fitting().any(is_there))
+    fitting().max_by_key(|b| b.created_at).filter(|_| !fitting().any(has_copy_in_storage))
 }
 
 /// A suspicious backup that would start a window if a restore test cleared it.
@@ -231,9 +234,9 @@ pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a B
     let newest = stretches.iter().max_by_key(|s| s.until)?;
     let fitting = |b: &&Backup| newest.continues(b) && b.is_restorable();
     let newest_base = bases.iter().filter(fitting).max_by_key(|b| b.created_at)?;
-    let judged =
+    let is_decided =
         newest_base.restore_test.is_some() || bases.iter().filter(fitting).any(Backup::is_good);
-    (newest_base.verification == Verification::Suspicious && !judged).then_some(newest_base)
+    (newest_base.verification == Verification::Suspicious && !is_decided).then_some(newest_base)
 }
 
 /// Whether the current line of the archive continues from this backup. Before the first WAL of the
@@ -255,31 +258,31 @@ fn will_reach(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>, unti
 
 /// Why the latest moments cannot be restored yet, and when that changes. `None` if they can.
 pub fn awaited(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>) -> Option<String> {
-    const FOLLOWS: &str = "the recovery window starts with the next good backup, which Mainstay makes by itself within minutes";
-    let Some(line) = line else { return Some(FOLLOWS.into()) };
+    const AFTER_NEXT_BACKUP: &str = "the recovery window starts with the next good backup, which Mainstay makes by itself within minutes";
+    let Some(line) = line else { return Some(AFTER_NEXT_BACKUP.into()) };
     let stretches = stretches(parts);
-    let ours: Vec<&Backup> = bases.iter().filter(|b| is_base(b, &stretches, line)).collect();
-    let opens = |s: &Stretch<'_>| {
+    let line_bases: Vec<&Backup> = bases.iter().filter(|b| is_base(b, &stretches, line)).collect();
+    let starts_window = |s: &Stretch<'_>| {
         s.line == line.id
-            && ours
+            && line_bases
                 .iter()
                 .any(|b| b.is_good() && s.continues(b) && consistent_at(b) < Some(s.until))
     };
-    if stretches.iter().any(opens) {
+    if stretches.iter().any(starts_window) {
         return None;
     }
     let running = |b: &Backup| b.status == BackupStatus::Running && b.created_at >= line.started_at;
-    Some(if ours.iter().any(|b| b.is_good()) {
+    Some(if line_bases.iter().any(|b| b.is_good()) {
         "the base backup is ready; the recovery window starts in some seconds, when the WAL after it is archived".into()
     } else if bases.iter().any(running) {
         "the recovery window starts when the running backup is complete".into()
-    } else if let Some(doubtful) = ours.iter().find(|b| b.is_restorable()) {
+    } else if let Some(doubtful) = line_bases.iter().find(|b| b.is_restorable()) {
         format!(
             "backup {} is suspicious; the recovery window starts if its restore test succeeds",
             doubtful.id
         )
     } else {
-        FOLLOWS.into()
+        AFTER_NEXT_BACKUP.into()
     })
 }
 
@@ -297,7 +300,7 @@ pub struct Chosen {
 pub fn choose(
     bases: &[Backup],
     parts: &[WalPart],
-    named: Option<&Backup>,
+    requested: Option<&Backup>,
     line: Option<&WalChain>,
     until: Time,
     now: Time,
@@ -309,19 +312,20 @@ pub fn choose(
             format!("{until} is in the future; the current time is {now}"),
         );
     }
-    if let Some(base) = named {
-        may_begin(base, until)?;
+    if let Some(base) = requested {
+        check_base(base, until)?;
     }
     let stretches = stretches(parts);
-    let candidates = bases.iter().filter(|b| b.is_good() && named.is_none_or(|n| n.id == b.id));
-    let mut found: Vec<(&Backup, &Stretch<'_>)> = Vec::new();
+    let candidates = bases.iter().filter(|b| b.is_good() && requested.is_none_or(|n| n.id == b.id));
+    let mut matches: Vec<(&Backup, &Stretch<'_>)> = Vec::new();
     for base in candidates.filter(|b| consistent_at(b).is_some_and(|at| at <= until)) {
-        found.extend(
+        matches.extend(
             stretches.iter().filter(|s| s.continues(base) && s.until >= until).map(|s| (base, s)),
         );
     }
-    if let Some((base, stretch)) = found.into_iter().max_by_key(|(b, s)| (b.created_at, s.until)) {
-        let parts = stretch.needed(base, until);
+    if let Some((base, stretch)) = matches.into_iter().max_by_key(|(b, s)| (b.created_at, s.until))
+    {
+        let parts = stretch.parts_to_replay(base, until);
         // Otherwise less would be replayed without an error, as missing WAL looks like the end.
         if parts.iter().all(|p| p.until < until) {
             return refuse(
@@ -332,9 +336,9 @@ pub fn choose(
         return Ok(Chosen { base: base.clone(), storage: stretch.storage.clone(), parts });
     }
     let spans = spans(bases, parts);
-    let comes = will_reach(bases, parts, line, until);
+    let is_coming = will_reach(bases, parts, line, until);
     let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
-        if comes {
+        if is_coming {
             return Err(not_archived(format!("the WAL of {until} is not archived yet")));
         }
         let enable = ActionKind::EnablePitr.action().with_args("CLUSTER");
@@ -350,7 +354,7 @@ pub fn choose(
     if until < first.from {
         return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }
-    if until > last.to && comes {
+    if until > last.to && is_coming {
         return Err(not_archived(format!("the WAL archive does not reach {until} yet: {range}")));
     }
     if until > last.to {
@@ -381,7 +385,7 @@ fn not_archived(why: String) -> Error {
     Error::invalid("until", why).with_code(ErrorCode::UntilAfterWindow).with_action(show)
 }
 
-fn may_begin(base: &Backup, until: Time) -> Result<()> {
+fn check_base(base: &Backup, until: Time) -> Result<()> {
     if !base.is_good() {
         let test = ActionKind::TestRestore.target(&base.id).short();
         let why = format!(
@@ -414,28 +418,29 @@ pub fn behind(
     archive: Option<&WalArchiveState>,
     now: Time,
 ) -> Option<String> {
-    const PATIENCE_SECONDS: i64 = 300;
-    let keeping =
+    const MAX_LAG_SECONDS: i64 = 300;
+    let settings =
         cluster.pitr.as_ref().filter(|_| cluster.desired_state == DesiredState::Running)?;
     let archive = archive?;
-    let late = now.plus_seconds(-PATIENCE_SECONDS);
+    let cutoff = now.plus_seconds(-MAX_LAG_SECONDS);
     let name = &cluster.name;
-    let of_storages = keeping
+    let storage_errors = settings
         .storages
         .iter()
         .filter_map(|storage| archive.storages.get(storage)?.last_error.as_ref());
-    let trouble = archive.last_error.iter().chain(of_storages).min_by_key(|t| t.since);
-    let why = trouble.map(|t| format!(": since {} {}", t.since, t.sentence)).unwrap_or_default();
-    let begun = archive.chain.as_ref().map_or(late, |l| l.started_at);
+    let oldest_error = archive.last_error.iter().chain(storage_errors).min_by_key(|t| t.since);
+    let why =
+        oldest_error.map(|t| format!(": since {} {}", t.since, t.sentence)).unwrap_or_default();
+    let started_at = archive.chain.as_ref().map_or(cutoff, |l| l.started_at);
     match spans(bases, parts).last() {
-        Some(span) if span.to > late => trouble.filter(|t| t.since <= late).map(|_| {
+        Some(span) if span.to > cutoff => oldest_error.filter(|t| t.since <= cutoff).map(|_| {
             format!("the WAL archive of {name} is incomplete in at least one storage{why}")
         }),
         Some(span) => Some(format!(
             "cluster {name} can only be restored to {}, not to a later time{why}",
             span.to
         )),
-        None if begun > late => None,
+        None if started_at > cutoff => None,
         None => Some(format!(
             "point-in-time recovery of {name} is not possible: no good backup has a matching \
              WAL archive{why}"

@@ -4,10 +4,10 @@ use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, backup::Backup};
 
 /// How much earlier than the end of the latest backup the clock may be. Hosts with NTP differ by
 /// less.
-const BEHIND_SECONDS: f64 = 300.0;
+const MAX_CLOCK_SKEW_SECONDS: f64 = 300.0;
 
-/// For the repository's own files, and for other writers.
-const FLOOR: u64 = 64 << 20;
+/// This much space is left for the repository's own files, and for other writers.
+const SPARE_BYTES: u64 = 64 << 20;
 
 /// The bytes that the next backup will add to the storage: one and a half times what the last one
 /// added, or a tenth of the first one, which added everything. `None` without a previous backup.
@@ -24,14 +24,14 @@ pub fn expected(newest_first: &[Backup], storage: &StorageId) -> Option<u64> {
     })
 }
 
-/// The free space that a later copy of a backup of `data` bytes needs.
-pub fn room_for_copy(newest_first: &[Backup], storage: &StorageId, data: u64) -> u64 {
-    expected(newest_first, storage).unwrap_or(data / 2).saturating_add(FLOOR)
+/// The free space that a later copy of a backup of `data_bytes` bytes needs.
+pub fn room_for_copy(newest_first: &[Backup], storage: &StorageId, data_bytes: u64) -> u64 {
+    expected(newest_first, storage).unwrap_or(data_bytes / 2).saturating_add(SPARE_BYTES)
 }
 
 /// Whether the backup was finished in the future.
 pub fn is_ahead(finished: Time, now: Time) -> bool {
-    finished.seconds_since(now) > BEHIND_SECONDS
+    finished.seconds_since(now) > MAX_CLOCK_SKEW_SECONDS
 }
 
 /// An error if the clock is earlier than the end of the latest good backup. A backup with too early
@@ -86,8 +86,8 @@ mod tests {
         assert_eq!(expected(&all, &a), Some(60));
         assert_eq!(expected(&all, &b), Some(90), "what failed there says nothing");
         let huge = stored(&[(&a, Some(u64::MAX), Completed)]);
-        assert_eq!(room_for_copy(&[], &a, 1000), 500 + FLOOR);
-        assert_eq!(room_for_copy(std::slice::from_ref(&first), &a, 1000), 100 + FLOOR);
+        assert_eq!(room_for_copy(&[], &a, 1000), 500 + SPARE_BYTES);
+        assert_eq!(room_for_copy(std::slice::from_ref(&first), &a, 1000), 100 + SPARE_BYTES);
         assert_eq!(expected(&[huge, second], &a), Some(u64::MAX));
     }
 

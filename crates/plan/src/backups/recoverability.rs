@@ -15,7 +15,7 @@ pub struct Recoverability {
     pub copies: u32,
     pub last_drill_at: Option<Time>,
     pub last_drill_seconds: Option<f64>,
-    /// Of the latest good backup, where backups differ in that.
+    /// What the latest good backup contains, for engines whose backups differ in that.
     pub contents: Option<String>,
     pub sentence: String,
     /// What is missing for the 3-2-1 rule: three copies, on two kinds of storage, one on another
@@ -56,9 +56,9 @@ pub fn recoverability(
     storages: &[CopyLocation],
     moment: Option<Time>,
 ) -> Recoverability {
-    let places: Vec<&CopyLocation> =
+    let locations: Vec<&CopyLocation> =
         storages.iter().filter(|s| recent.contains(&s.storage)).collect();
-    let drill = drills.passed.as_ref();
+    let passed_test = drills.passed.as_ref();
     let to = newest_good.map(Backup::data_as_of).max(moment);
     let verified =
         newest_good.map_or(0, |b| b.copies.iter().filter(|c| c.is_good()).count() as u32);
@@ -69,9 +69,9 @@ pub fn recoverability(
         to,
         copies_verified: verified,
         copies,
-        last_drill_at: drill.map(|d| d.at),
-        last_drill_seconds: drill.and_then(|d| d.seconds),
-        three_two_one: three_two_one(&places),
+        last_drill_at: passed_test.map(|d| d.at),
+        last_drill_seconds: passed_test.and_then(|d| d.seconds),
+        three_two_one: three_two_one(&locations),
         sentence: sentence(to, contents.as_deref(), verified, copies, drills),
         contents,
     }
@@ -90,77 +90,81 @@ fn sentence(
     let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
     format!(
         "The latest restore point is {to}{contents}. {verified} of {copies} copies verified; {}.",
-        drilled(drills)
+        describe_restore_tests(drills)
     )
 }
 
 /// If a later test did not pass, the sentence says so.
-fn drilled(drills: &Drills) -> String {
-    let restored = |d: &RestoreTestRecord| format!("{:.0} s", d.seconds.unwrap_or_default());
-    let why = |d: &RestoreTestRecord| {
-        d.reason
+fn describe_restore_tests(drills: &Drills) -> String {
+    let duration = |test: &RestoreTestRecord| format!("{:.0} s", test.seconds.unwrap_or_default());
+    let why = |test: &RestoreTestRecord| {
+        test.reason
             .as_deref()
             .and_then(|r| r.split([':', ';']).next())
             .unwrap_or("it could not run")
             .to_string()
     };
     match (&drills.newest, &drills.passed) {
-        (Some(n), _) if n.result == RestoreTestOutcome::Failed => {
-            format!("the last restore or restore test, at {}, failed", n.at)
+        (Some(newest), _) if newest.result == RestoreTestOutcome::Failed => {
+            format!("the last restore or restore test, at {}, failed", newest.at)
         }
-        (Some(n), Some(p)) if n.result == RestoreTestOutcome::NotDone => {
+        (Some(newest), Some(passed)) if newest.result == RestoreTestOutcome::NotDone => {
             format!(
                 "restore not tested since {} ({}); the last successful test took {}",
-                p.at,
-                why(n),
-                restored(p)
+                passed.at,
+                why(newest),
+                duration(passed)
             )
         }
-        (Some(n), None) => format!("restore not tested yet ({})", why(n)),
-        (_, Some(p)) => format!("restore tested in {}", restored(p)),
+        (Some(newest), None) => format!("restore not tested yet ({})", why(newest)),
+        (_, Some(passed)) => format!("restore tested in {}", duration(passed)),
         (None, None) => "restore not tested yet".into(),
     }
 }
 
 /// Counts the live data as one copy. Storages in a directory are on this host, whatever their
 /// region label says. Snapshots are on the same disk as the data and are no additional copy.
-fn three_two_one(all: &[&CopyLocation]) -> String {
-    const HERE: &str = "local";
+fn three_two_one(locations: &[&CopyLocation]) -> String {
+    const LOCAL_KIND: &str = "local";
     let copies: Vec<&CopyLocation> =
-        all.iter().copied().filter(|c| c.kind != REFLINK_KIND).collect();
-    let elsewhere: Vec<&&CopyLocation> = copies.iter().filter(|c| !c.is_here).collect();
-    if copies.is_empty() && !all.is_empty() {
+        locations.iter().copied().filter(|c| c.kind != REFLINK_KIND).collect();
+    let offsite: Vec<&&CopyLocation> = copies.iter().filter(|c| !c.is_here).collect();
+    if copies.is_empty() && !locations.is_empty() {
         return "There are only snapshots on the same disk as the data. Add off-site storage."
             .into();
     }
     if copies.is_empty() {
         return "No good backup yet.".into();
     }
-    if elsewhere.is_empty() {
+    if offsite.is_empty() {
         return format!(
             "All backups of the last {RECENT_DAYS} days are on this host. Add off-site storage."
         );
     }
-    let far = elsewhere.iter().find_map(|c| c.region.as_deref());
+    let offsite_region = offsite.iter().find_map(|c| c.region.as_deref());
     let count = copies.len() + 1;
-    let kinds = copies.iter().map(|c| c.kind.as_str()).chain([HERE]).collect::<BTreeSet<_>>();
+    let kinds = copies.iter().map(|c| c.kind.as_str()).chain([LOCAL_KIND]).collect::<BTreeSet<_>>();
     let missing = [
         (count < 3).then_some("one more copy"),
-        far.is_none().then_some("a region label on the off-site storage (`storage set --region`)"),
+        offsite_region
+            .is_none()
+            .then_some("a region label on the off-site storage (`storage set --region`)"),
     ];
     let missing: Vec<&str> = missing.into_iter().flatten().collect();
-    let has = format!(
+    let summary = format!(
         "{count} copies including the live data, on {} ({})",
-        kinds_of(kinds.len()),
+        format_kind_count(kinds.len()),
         Vec::from_iter(kinds).join(", ")
     );
-    match far.filter(|_| missing.is_empty()) {
-        Some(region) => format!("3-2-1: {has}, one in {region}."),
-        None => format!("The 3-2-1 rule is not met: {has}; missing: {}.", missing.join(" and ")),
+    match offsite_region.filter(|_| missing.is_empty()) {
+        Some(region) => format!("3-2-1: {summary}, one in {region}."),
+        None => {
+            format!("The 3-2-1 rule is not met: {summary}; missing: {}.", missing.join(" and "))
+        }
     }
 }
 
-fn kinds_of(count: usize) -> String {
+fn format_kind_count(count: usize) -> String {
     if count == 1 { "1 storage type".into() } else { format!("{count} storage types") }
 }
 

@@ -46,7 +46,8 @@ pub struct RestorePoint {
 }
 
 impl Inventory {
-    /// Only what these storages hold. A backup without a good copy there is left out.
+    /// Keeps only the copies and WAL parts in these storages. A backup without a good copy there is
+    /// left out.
     pub fn within(mut self, storages: &[StorageId]) -> Inventory {
         for backup in &mut self.backups {
             backup.copies.retain(|copy| copy.is_good() && storages.contains(&copy.storage));
@@ -62,8 +63,9 @@ impl Inventory {
         self.points_in(&Descent::new(&self.lineage, until), Time(i64::MAX))
     }
 
-    /// A restore of which nothing else is known may have replaced the data of a safety backup. So
-    /// that comes last in its history, unless WAL continues it.
+    /// Returns the restore points in `descent`, the best first. An unrecorded restore may have
+    /// replaced the data of a safety backup, so a safety backup comes last in its history, unless
+    /// WAL continues it.
     fn points_in(&self, descent: &Descent, latest: Time) -> Vec<RestorePoint> {
         let stretches = pitr::stretches(&self.parts);
         let mut ranked = vec![];
@@ -188,16 +190,16 @@ impl Inventory {
 
     /// A warning for a restore of `chosen`, if that has no messages and an older backup has them.
     pub fn older_with_messages(&self, chosen: &Backup) -> Option<String> {
-        let has = |backup: &Backup, contents: &str| {
+        let has_contents = |backup: &Backup, contents: &str| {
             backup.metadata.as_ref().and_then(|facts| facts.contents.as_deref()) == Some(contents)
         };
-        if !has(chosen, DEFINITIONS_ONLY) {
+        if !has_contents(chosen, DEFINITIONS_ONLY) {
             return None;
         }
         let older = self
             .backups
             .iter()
-            .filter(|backup| backup.is_restorable() && has(backup, WITH_MESSAGES))
+            .filter(|backup| backup.is_restorable() && has_contents(backup, WITH_MESSAGES))
             .filter(|backup| backup.data_as_of() <= chosen.data_as_of())
             .max_by_key(|backup| backup.data_as_of())?;
         Some(format!(
@@ -245,15 +247,18 @@ pub fn consistent(
     let by_wal = common_moments(members, until)
         .into_iter()
         .rev()
-        .find_map(|moment| at_moment(members, moment, until));
-    let by_backup = group_backups.iter().filter_map(|whole| of_group_backup(members, whole, until));
+        .find_map(|moment| points_at_moment(members, moment, until));
+    let by_backup = group_backups
+        .iter()
+        .filter_map(|group_backup| points_of_group_backup(members, group_backup, until));
     by_wal
         .into_iter()
         .chain(by_backup)
-        .max_by_key(|points| points.values().map(|of_member| of_member[0].at).min())
+        .max_by_key(|points| points.values().map(|member_points| member_points[0].at).min())
 }
 
-/// They are whole seconds, as some engines log no fractions.
+/// Returns the times that all members can be restored to. They are whole seconds, as some engines
+/// log no fractions.
 fn common_moments(members: &BTreeMap<ClusterId, Inventory>, until: Option<Time>) -> BTreeSet<Time> {
     let windows: Vec<Vec<pitr::Span>> =
         members.values().map(|member| pitr::spans(&member.backups, &member.parts)).collect();
@@ -268,29 +273,29 @@ fn common_moments(members: &BTreeMap<ClusterId, Inventory>, until: Option<Time>)
         .collect()
 }
 
-fn at_moment(
+fn points_at_moment(
     members: &BTreeMap<ClusterId, Inventory>,
     moment: Time,
     until: Option<Time>,
 ) -> Option<BTreeMap<ClusterId, Vec<RestorePoint>>> {
-    let of_member = |(id, member): (&ClusterId, &Inventory)| {
+    let member_points = |(id, member): (&ClusterId, &Inventory)| {
         let mut points = member.points_in(&Descent::new(&member.lineage, until), moment);
         points.retain(|point| point.at == moment);
         (!points.is_empty()).then(|| (id.clone(), points))
     };
-    members.iter().map(of_member).collect()
+    members.iter().map(member_points).collect()
 }
 
-fn of_group_backup(
+fn points_of_group_backup(
     members: &BTreeMap<ClusterId, Inventory>,
-    whole: &GroupBackup,
+    group_backup: &GroupBackup,
     until: Option<Time>,
 ) -> Option<BTreeMap<ClusterId, Vec<RestorePoint>>> {
-    if !whole.is_consistent && whole.status != GroupBackupStatus::Completed {
+    if !group_backup.is_consistent && group_backup.status != GroupBackupStatus::Completed {
         return None;
     }
-    let of_member = |(id, member): (&ClusterId, &Inventory)| {
-        let part = whole.parts.iter().find(|part| part.cluster == *id)?;
+    let member_points = |(id, member): (&ClusterId, &Inventory)| {
+        let part = group_backup.parts.iter().find(|part| part.cluster == *id)?;
         let backup =
             member.backups.iter().find(|backup| backup.id == part.backup && backup.is_good())?;
         let at = Some(backup.data_as_of()).filter(|_| member.is_live(backup, until))?;
@@ -305,5 +310,5 @@ fn of_group_backup(
         });
         Some((id.clone(), points.collect()))
     };
-    members.iter().map(of_member).collect()
+    members.iter().map(member_points).collect()
 }

@@ -138,14 +138,15 @@ pub struct DeletionLimit {
 }
 
 impl DeletionLimit {
-    /// This few are deleted without a confirmation, whatever their share is.
+    /// Up to this many backups are deleted without a confirmation, whatever their share is.
     pub const FEW: usize = 3;
-    /// This many always need a confirmation.
+    /// Deleting more backups than this always needs a confirmation.
     pub const MANY: usize = 50;
 
     fn of(going: usize, of: usize) -> Option<DeletionLimit> {
-        let much = going > DeletionLimit::FEW && going * 4 > of || going > DeletionLimit::MANY;
-        much.then_some(DeletionLimit { going, of })
+        let needs_confirmation =
+            going > DeletionLimit::FEW && going * 4 > of || going > DeletionLimit::MANY;
+        needs_confirmation.then_some(DeletionLimit { going, of })
     }
 }
 
@@ -156,18 +157,18 @@ pub fn plan(
     pins: &Pins,
     clock: Clock,
 ) -> RetentionPlan {
-    let mut decision = RetentionPass::new(policy, catalogue, clock.now);
-    decision.stages();
-    decision.holds(pins);
-    decision.bin();
-    decision.rules();
-    decision.newest_good();
-    decision.floors();
-    decision.windows();
-    decision.doubts(pins, clock);
-    decision.groups(pins);
-    decision.parents();
-    decision.decided()
+    let mut pass = RetentionPass::new(policy, catalogue, clock.now);
+    pass.keep_in_progress();
+    pass.keep_held(pins);
+    pass.keep_in_recycle_bin();
+    pass.keep_by_rules();
+    pass.keep_newest();
+    pass.keep_minimum();
+    pass.keep_pitr_bases();
+    pass.keep_if_deletion_is_unsafe(pins, clock);
+    pass.keep_group_members(pins);
+    pass.keep_parents();
+    pass.into_plan()
 }
 
 /// The backups, newest first, and the reason to keep each.
@@ -185,20 +186,20 @@ impl<'a> RetentionPass<'a> {
         RetentionPass { policy, now, kept: vec![None; items.len()], items }
     }
 
-    /// The first reason counts.
-    fn keep(&mut self, at: usize, why: KeepReason) {
-        self.kept[at].get_or_insert(why);
+    /// Keeps the backup at `index`. If it is kept already, the earlier reason stays.
+    fn keep(&mut self, index: usize, reason: KeepReason) {
+        self.kept[index].get_or_insert(reason);
     }
 
-    fn keep_where(&mut self, why: impl Fn(&RetentionItem) -> Option<KeepReason>) {
-        for at in 0..self.items.len() {
-            if let Some(why) = why(self.items[at]) {
-                self.keep(at, why);
+    fn keep_where(&mut self, reason: impl Fn(&RetentionItem) -> Option<KeepReason>) {
+        for index in 0..self.items.len() {
+            if let Some(reason) = reason(self.items[index]) {
+                self.keep(index, reason);
             }
         }
     }
 
-    fn stages(&mut self) {
+    fn keep_in_progress(&mut self) {
         self.keep_where(|i| match i.lane {
             RetentionStatus::Running => Some(KeepReason::Running),
             RetentionStatus::Leaving => Some(KeepReason::Leaving),
@@ -206,12 +207,12 @@ impl<'a> RetentionPass<'a> {
         });
     }
 
-    fn bin(&mut self) {
+    fn keep_in_recycle_bin(&mut self) {
         let bin = self.policy.bin;
         self.keep_where(|_| bin.map(|Bin(until)| KeepReason::Bin(until)));
     }
 
-    fn holds(&mut self, pins: &Pins) {
+    fn keep_held(&mut self, pins: &Pins) {
         let now = self.now;
         self.keep_where(|i| match pins.held.get(&i.id) {
             Some(Hold::Pinned) => Some(KeepReason::Pinned),
@@ -224,19 +225,20 @@ impl<'a> RetentionPass<'a> {
         });
     }
 
-    /// Applies the rules to each class and lane separately.
-    fn rules(&mut self) {
+    /// Applies the rules separately to each combination of class and status.
+    fn keep_by_rules(&mut self) {
         let mut lanes: HashMap<(&Class, RetentionStatus), Vec<usize>> = HashMap::new();
-        for (at, item) in self.items.iter().enumerate() {
-            lanes.entry((&item.class, item.lane)).or_default().push(at);
+        for (index, item) in self.items.iter().enumerate() {
+            lanes.entry((&item.class, item.lane)).or_default().push(index);
         }
-        for ((class, lane), at) in lanes {
-            let items: Vec<&RetentionItem> = at.iter().map(|at| self.items[*at]).collect();
+        for ((class, lane), indexes) in lanes {
+            let items: Vec<&RetentionItem> =
+                indexes.iter().map(|index| self.items[*index]).collect();
             let facts = class.schedule().and_then(|s| self.policy.schedules.get(s));
             let kept = rules::apply(&items, lane, facts.map(|f| f.time_zone.as_str()), self.now);
-            for (at, why) in at.into_iter().zip(kept) {
-                if let Some(why) = why {
-                    self.keep(at, why);
+            for (index, reason) in indexes.into_iter().zip(kept) {
+                if let Some(reason) = reason {
+                    self.keep(index, reason);
                 }
             }
         }
@@ -244,51 +246,52 @@ impl<'a> RetentionPass<'a> {
 
     /// Keeps the latest good backup, the latest one that passed a restore test, and a newer
     /// doubtful one.
-    fn newest_good(&mut self) {
-        let first = |of: &dyn Fn(&RetentionItem) -> bool| self.items.iter().position(|i| of(i));
+    fn keep_newest(&mut self) {
+        let first =
+            |matches: &dyn Fn(&RetentionItem) -> bool| self.items.iter().position(|i| matches(i));
         let good = first(&|i| i.lane == RetentionStatus::Good);
         let drilled = first(&|i| i.lane == RetentionStatus::Good && i.drilled);
         let doubtful =
             first(&|i| i.lane == RetentionStatus::Doubtful).filter(|d| good.is_none_or(|g| *d < g));
-        for (at, why) in [
+        for (index, reason) in [
             (good, KeepReason::NewestGood),
             (drilled, KeepReason::NewestDrilled),
             (doubtful, KeepReason::NewestDoubtful),
         ] {
-            if let Some(at) = at {
-                self.keep(at, why);
+            if let Some(index) = index {
+                self.keep(index, reason);
             }
         }
     }
 
     /// Keeps the minimum number. Only full backups count, as others depend on them.
-    fn floors(&mut self) {
+    fn keep_minimum(&mut self) {
         let min_keep = self.policy.min_keep.max(1);
         let full: Vec<usize> =
-            (0..self.items.len()).filter(|at| self.items[*at].is_full()).collect();
-        for at in full.iter().take(min_keep as usize) {
-            self.keep(*at, KeepReason::MinKeep(min_keep));
+            (0..self.items.len()).filter(|index| self.items[*index].is_full()).collect();
+        for index in full.iter().take(min_keep as usize) {
+            self.keep(*index, KeepReason::MinKeep(min_keep));
         }
-        let mut idle: BTreeMap<&ScheduleId, u32> = BTreeMap::new();
-        for at in full {
-            let Some(schedule) = self.items[at].class.schedule() else { continue };
+        let mut kept_per_idle_schedule: BTreeMap<&ScheduleId, u32> = BTreeMap::new();
+        for index in full {
+            let Some(schedule) = self.items[index].class.schedule() else { continue };
             if self.policy.schedules.get(schedule).is_some_and(|f| f.enabled) {
                 continue;
             }
-            let taken = idle.entry(schedule).or_default();
+            let taken = kept_per_idle_schedule.entry(schedule).or_default();
             *taken += 1;
             if *taken <= min_keep {
-                self.keep(at, KeepReason::LastOfIdle(min_keep));
+                self.keep(index, KeepReason::LastOfIdle(min_keep));
             }
         }
     }
 
-    fn windows(&mut self) {
+    fn keep_pitr_bases(&mut self) {
         let Some(from) = self.policy.window_from else { return };
         let base = self.items.iter().position(|i| i.is_full() && i.created_at <= from);
         let base = base.or_else(|| self.items.iter().rposition(|i| i.is_full()));
-        if let Some(at) = base {
-            self.keep(at, KeepReason::Window(from));
+        if let Some(index) = base {
+            self.keep(index, KeepReason::Window(from));
         }
         let first_bases = &self.policy.first_bases;
         self.keep_where(|i| {
@@ -297,7 +300,7 @@ impl<'a> RetentionPass<'a> {
     }
 
     /// Keeps what must not be deleted now.
-    fn doubts(&mut self, pins: &Pins, clock: Clock) {
+    fn keep_if_deletion_is_unsafe(&mut self, pins: &Pins, clock: Clock) {
         let doubt = clock.doubt();
         let frozen = pins.frozen.then_some(KeepReason::Frozen);
         self.keep_where(|i| {
@@ -309,23 +312,24 @@ impl<'a> RetentionPass<'a> {
     }
 
     /// Keeps members of a group backup that is kept.
-    fn groups(&mut self, pins: &Pins) {
+    fn keep_group_members(&mut self, pins: &Pins) {
         self.keep_where(|i| {
             i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(KeepReason::PartOf)
         });
     }
 
     /// Keeps the backups that a kept one depends on, directly or not.
-    fn parents(&mut self) {
+    fn keep_parents(&mut self) {
         if self.items.iter().all(|i| i.parent.is_none()) {
             return;
         }
-        let places: HashMap<&BackupId, usize> =
-            self.items.iter().enumerate().map(|(at, i)| (&i.id, at)).collect();
+        let index_by_id: HashMap<&BackupId, usize> =
+            self.items.iter().enumerate().map(|(index, i)| (&i.id, index)).collect();
         let mut todo: Vec<usize> =
-            (0..self.items.len()).filter(|at| self.kept[*at].is_some()).collect();
+            (0..self.items.len()).filter(|index| self.kept[*index].is_some()).collect();
         while let Some(child) = todo.pop() {
-            let parent = self.items[child].parent.as_ref().and_then(|p| places.get(p)).copied();
+            let parent =
+                self.items[child].parent.as_ref().and_then(|p| index_by_id.get(p)).copied();
             if let Some(parent) = parent.filter(|p| self.kept[*p].is_none()) {
                 self.keep(parent, KeepReason::NeededBy(self.items[child].id.clone()));
                 todo.push(parent);
@@ -333,26 +337,26 @@ impl<'a> RetentionPass<'a> {
         }
     }
 
-    fn decided(self) -> RetentionPlan {
+    fn into_plan(self) -> RetentionPlan {
         let mut plan = RetentionPlan::default();
-        let mut going = 0;
-        let mut good = 0;
+        let mut deleted_good = 0;
+        let mut total_good = 0;
         for (item, kept) in self.items.into_iter().zip(self.kept) {
-            good += usize::from(item.lane == RetentionStatus::Good);
+            total_good += usize::from(item.lane == RetentionStatus::Good);
             match kept {
-                Some(why) => {
+                Some(reason) => {
                     if item.is_full() {
                         plan.log_from = Some(item.created_at);
                     }
-                    plan.keep.push((item.id.clone(), why));
+                    plan.keep.push((item.id.clone(), reason));
                 }
                 None => {
-                    going += usize::from(item.lane == RetentionStatus::Good);
+                    deleted_good += usize::from(item.lane == RetentionStatus::Good);
                     plan.delete.push((item.id.clone(), item.gone()));
                 }
             }
         }
-        plan.to_confirm = DeletionLimit::of(going, good);
+        plan.to_confirm = DeletionLimit::of(deleted_good, total_good);
         plan
     }
 }
@@ -366,8 +370,8 @@ impl Pins {
     }
 }
 
-/// The IDs of the backups to delete.
 impl RetentionPlan {
+    /// The IDs of the backups to delete.
     pub fn going(&self) -> HashSet<&BackupId> {
         self.delete.iter().map(|(id, _)| id).collect()
     }

@@ -21,11 +21,11 @@ use mainstay_model::{
 use std::collections::{BTreeSet, VecDeque};
 
 /// How many missed slots are recorded one by one; older ones are only counted.
-const MISSED: usize = 48;
+const MAX_MISSED_RECORDED: usize = 48;
 /// How far back missed slots are searched.
 const LOOK_BACK_DAYS: i64 = 366;
 /// The longest name of a time zone.
-const LONGEST_NAME: usize = 64;
+const MAX_ZONE_NAME_BYTES: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
@@ -53,7 +53,7 @@ pub fn zone(name: &str) -> Result<TimeZone> {
         );
         Error::invalid("time_zone", why)
     };
-    let name = if name.len() > LONGEST_NAME { "" } else { name };
+    let name = if name.len() > MAX_ZONE_NAME_BYTES { "" } else { name };
     TimeZone::get(name).map_err(unknown)
 }
 
@@ -64,7 +64,7 @@ pub struct Slots<'a> {
     zone: TimeZone,
     date: Option<Date>,
     last: Time,
-    of_day: VecDeque<Time>,
+    pending: VecDeque<Time>,
 }
 
 pub fn slots(timing: &Timing, after: Time) -> Result<Slots<'_>> {
@@ -79,7 +79,7 @@ pub fn slots(timing: &Timing, after: Time) -> Result<Slots<'_>> {
         zone,
         date: Some(date),
         last: after,
-        of_day: VecDeque::new(),
+        pending: VecDeque::new(),
     })
 }
 
@@ -87,25 +87,25 @@ impl Iterator for Slots<'_> {
     type Item = Time;
 
     fn next(&mut self) -> Option<Time> {
-        while self.of_day.is_empty() {
+        while self.pending.is_empty() {
             let date = self.date?;
             self.date = date.tomorrow().ok();
             if self.days.contains(&Weekday::from_date(date)) {
-                self.read(date);
+                self.queue_slots_of(date);
             }
         }
-        self.of_day.pop_front()
+        self.pending.pop_front()
     }
 }
 
 impl Slots<'_> {
-    fn read(&mut self, date: Date) {
+    fn queue_slots_of(&mut self, date: Date) {
         for at in &self.times {
             if let Some(slot) =
                 instant(&self.zone, at.on_date(date)).filter(|slot| *slot > self.last)
             {
                 self.last = slot;
-                self.of_day.push_back(slot);
+                self.pending.push_back(slot);
             }
         }
     }
@@ -113,19 +113,19 @@ impl Slots<'_> {
 
 /// The instant of a local time.
 pub(crate) fn instant(zone: &TimeZone, at: DateTime) -> Option<Time> {
-    let by = |offset: Offset| offset.to_timestamp(at).ok();
-    let found = match zone.to_ambiguous_timestamp(at).offset() {
-        AmbiguousOffset::Unambiguous { offset } => by(offset),
-        AmbiguousOffset::Fold { before, .. } => by(before),
+    let with_offset = |offset: Offset| offset.to_timestamp(at).ok();
+    let timestamp = match zone.to_ambiguous_timestamp(at).offset() {
+        AmbiguousOffset::Unambiguous { offset } => with_offset(offset),
+        AmbiguousOffset::Fold { before, .. } => with_offset(before),
         // With the offset after the change, the time is before the change; so the change is the
         // next one.
         AmbiguousOffset::Gap { before, after } => {
-            let changed =
-                by(after).and_then(|t| zone.following(t).next().map(|change| change.timestamp()));
-            changed.or_else(|| by(before))
+            let changed = with_offset(after)
+                .and_then(|t| zone.following(t).next().map(|change| change.timestamp()));
+            changed.or_else(|| with_offset(before))
         }
     };
-    found.map(Time::from)
+    timestamp.map(Time::from)
 }
 
 /// The next `count` slots after an instant.
@@ -138,8 +138,8 @@ pub fn window(window: &RecurringWindow, now: Time) -> Result<Option<Time>> {
     Ok(slots(&window.begins, now.plus_seconds(-60 * window.minutes))?.next())
 }
 
-/// Whether work that takes so many seconds ends in the window if it begins now. What takes about as
-/// long as the window has the first two minutes to begin.
+/// Whether work that takes `seconds` ends inside the window if it begins now. Work that takes about
+/// as long as the window may begin in its first two minutes.
 pub fn has_time(window: &RecurringWindow, now: Time, seconds: f64) -> Result<bool> {
     let spare = (60.0 * window.minutes as f64 - seconds).max(120.0);
     Ok(self::window(window, now)?
@@ -147,24 +147,24 @@ pub fn has_time(window: &RecurringWindow, now: Time, seconds: f64) -> Result<boo
 }
 
 /// How many seconds after its slots this schedule runs. Always the same for a schedule.
-pub fn jitter(schedule: &ScheduleId, most: i64) -> i64 {
+pub fn jitter(schedule: &ScheduleId, max_seconds: i64) -> i64 {
     // FNV-1a: spread well enough, and the same in every version.
     let hash = schedule
         .as_str()
         .bytes()
         .fold(0xcbf2_9ce4_8422_2325u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x100_0000_01b3));
-    ((hash >> 11) % (most.max(0) as u64 + 1)) as i64
+    ((hash >> 11) % (max_seconds.max(0) as u64 + 1)) as i64
 }
 
 /// Resets a schedule that was created, changed or resumed: earlier slots do not count.
 pub fn afresh(schedule: &mut Schedule, now: Time, rules: Rules) -> Result<()> {
     schedule.done_until = now;
     schedule.waiting = None;
-    schedule.next_at = if schedule.enabled { next_look(schedule, now, rules)? } else { None };
+    schedule.next_at = if schedule.enabled { next_run_at(schedule, now, rules)? } else { None };
     Ok(())
 }
 
-fn next_look(schedule: &Schedule, after: Time, rules: Rules) -> Result<Option<Time>> {
+fn next_run_at(schedule: &Schedule, after: Time, rules: Rules) -> Result<Option<Time>> {
     let next = slots(&schedule.timing, after)?.next();
     Ok(next.map(|slot| slot.plus_seconds(jitter(&schedule.id, rules.jitter_seconds))))
 }
@@ -179,41 +179,41 @@ pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<ScheduleDe
             next_at: None,
         });
     }
-    let late = jitter(&schedule.id, rules.jitter_seconds);
-    let (mut due, uncounted) = due(schedule, after, now.plus_seconds(-late))?;
+    let delay = jitter(&schedule.id, rules.jitter_seconds);
+    let (mut due, older_count) = due_slots(schedule, after, now.plus_seconds(-delay))?;
     let newest = due.back().copied();
     let run =
-        newest.filter(|slot| now.seconds_since(*slot) <= (rules.catch_up_seconds + late) as f64);
+        newest.filter(|slot| now.seconds_since(*slot) <= (rules.catch_up_seconds + delay) as f64);
     if run.is_some() {
         due.pop_back();
     }
     let mut missed: Vec<_> =
         due.into_iter().map(|slot| (slot, why_missed(schedule, run, rules))).collect();
-    if let Some((_, why)) = missed.first_mut().filter(|_| uncounted > 0) {
-        why.push_str(&format!("; {uncounted} earlier runs were missed too"));
+    if let Some((_, why)) = missed.first_mut().filter(|_| older_count > 0) {
+        why.push_str(&format!("; {older_count} earlier runs were missed too"));
     }
     let done_until = newest.unwrap_or(after);
     Ok(ScheduleDecision {
         missed,
         run,
         done_until,
-        next_at: next_look(schedule, done_until, rules)?,
+        next_at: next_run_at(schedule, done_until, rules)?,
     })
 }
 
 /// The latest slots that are due, and how many older ones there are.
-fn due(schedule: &Schedule, after: Time, until: Time) -> Result<(VecDeque<Time>, u64)> {
+fn due_slots(schedule: &Schedule, after: Time, until: Time) -> Result<(VecDeque<Time>, u64)> {
     let from = after.max(until.plus_days(-LOOK_BACK_DAYS));
     let mut newest = VecDeque::new();
-    let mut uncounted = 0;
+    let mut older_count = 0;
     for slot in slots(&schedule.timing, from)?.take_while(|slot| *slot <= until) {
         newest.push_back(slot);
-        if newest.len() > MISSED + 1 {
+        if newest.len() > MAX_MISSED_RECORDED + 1 {
             newest.pop_front();
-            uncounted += 1;
+            older_count += 1;
         }
     }
-    Ok((newest, uncounted))
+    Ok((newest, older_count))
 }
 
 fn why_missed(schedule: &Schedule, run: Option<Time>, rules: Rules) -> String {

@@ -26,34 +26,44 @@ pub fn suspicious(
     if facts.is_unverified {
         return Some(unverified(facts));
     }
-    let previous = previous
-        .filter(|p| p.metadata.as_ref().is_none_or(|was| was.contents == facts.contents))?;
-    let was = previous.metadata.as_ref();
+    let previous = previous.filter(|p| {
+        p.metadata.as_ref().is_none_or(|previous_facts| previous_facts.contents == facts.contents)
+    })?;
+    let previous_facts = previous.metadata.as_ref();
     // The backup that was restored comes without its version, and may be of another cluster.
-    let is_restored = was.is_some_and(|was| was.engine_version.is_empty());
-    let since = facts.provenance.as_ref().filter(|_| !is_restored).and_then(|made| {
-        let history = histories::number_of(&made.lineage, previous);
-        made.lineage.live().filter(|live| history != Some(live.number)).map(|live| (live, history))
+    let is_restored =
+        previous_facts.is_some_and(|previous_facts| previous_facts.engine_version.is_empty());
+    let new_history = facts.provenance.as_ref().filter(|_| !is_restored).and_then(|provenance| {
+        let history = histories::number_of(&provenance.lineage, previous);
+        provenance
+            .lineage
+            .live()
+            .filter(|live| history != Some(live.number))
+            .map(|live| (live, history))
     });
-    if let Some((live, history)) = since {
+    if let Some((live, history)) = new_history {
         live.origin.filter(|origin| {
             Some(origin.history) == history && previous.data_as_of() <= origin.at
         })?;
     }
-    let smaller = previous
+    let size_reason = previous
         .data_bytes
-        .filter(|_| was.is_none_or(|was| are_sizes_comparable(facts, was)))
+        .filter(|_| {
+            previous_facts.is_none_or(|previous_facts| are_sizes_comparable(facts, previous_facts))
+        })
         .and_then(|before| fewer_bytes(data_bytes, before));
-    let other = || {
+    let version_reason = || {
         // An upgrade or its undo explains another version.
-        let is_explained = is_restored || since.is_some();
-        let was = was.filter(|was| !is_explained && was.engine_version != facts.engine_version)?;
+        let is_explained = is_restored || new_history.is_some();
+        let previous_facts = previous_facts.filter(|previous_facts| {
+            !is_explained && previous_facts.engine_version != facts.engine_version
+        })?;
         Some(format!(
             "made by version {}, the previous one by {}",
-            facts.engine_version, was.engine_version
+            facts.engine_version, previous_facts.engine_version
         ))
     };
-    smaller.or_else(other).or_else(|| fewer(facts, was?))
+    size_reason.or_else(version_reason).or_else(|| fewer_items(facts, previous_facts?))
 }
 
 fn unverified(facts: &BackupMetadata) -> String {
@@ -72,10 +82,10 @@ pub fn measure(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backup
 
 /// The restore that the data of a cluster comes from.
 pub fn source(restores: &[Restore]) -> Option<&Restore> {
-    let ended = restores
+    let finished = restores
         .iter()
         .filter(|r| matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone));
-    ended.max_by_key(|r| r.finished_at).filter(|r| r.status == RestoreStatus::Completed)
+    finished.max_by_key(|r| r.finished_at).filter(|r| r.status == RestoreStatus::Completed)
 }
 
 pub use mainstay_model::backup::SIZE_CHECK;
@@ -84,13 +94,13 @@ pub use mainstay_model::backup::SIZE_CHECK;
 const REVISIONED_KEYS: &str = "keys.all";
 
 /// A compaction shrinks such a store without any loss, so only its keys are compared.
-fn are_sizes_comparable(facts: &BackupMetadata, was: &BackupMetadata) -> bool {
-    counts(facts, REVISIONED_KEYS).is_empty() || counts(was, REVISIONED_KEYS).is_empty()
+fn are_sizes_comparable(facts: &BackupMetadata, previous_facts: &BackupMetadata) -> bool {
+    counts(facts, REVISIONED_KEYS).is_empty() || counts(previous_facts, REVISIONED_KEYS).is_empty()
 }
 
 fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
-    let much = bytes.saturating_mul(2) < before;
-    much.then(|| {
+    let is_less_than_half = bytes.saturating_mul(2) < before;
+    is_less_than_half.then(|| {
         format!("{bytes} bytes, less than half of the {before} bytes of the previous backup")
     })
 }
@@ -99,25 +109,27 @@ fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
 const COUNTED: [(&str, &str, bool); 3] =
     [("keys.", "keys", true), ("tables.", "tables", false), ("live_rows.", "rows", false)];
 
-fn fewer(facts: &BackupMetadata, was: &BackupMetadata) -> Option<String> {
-    COUNTED.iter().find_map(|(prefix, noun, none_is_zero)| {
-        let now = counts(facts, prefix);
-        let then = counts(was, prefix);
-        let mut rows = 0u64;
-        let mut before = 0u64;
-        for (name, count) in &then {
-            let Some(now) = now.get(name).copied().or(none_is_zero.then_some(0)) else { continue };
-            (rows, before) = (rows.saturating_add(now), before.saturating_add(*count));
+fn fewer_items(facts: &BackupMetadata, previous_facts: &BackupMetadata) -> Option<String> {
+    COUNTED.iter().find_map(|(prefix, noun, missing_is_zero)| {
+        let current_counts = counts(facts, prefix);
+        let previous_counts = counts(previous_facts, prefix);
+        let mut total = 0u64;
+        let mut previous_total = 0u64;
+        for (name, count) in &previous_counts {
+            let current = current_counts.get(name).copied().or(missing_is_zero.then_some(0));
+let Some(current) = current else { continue };
+            total = total.saturating_add(current);
+previous_total = previous_total.saturating_add(*count);
         }
         // The keys may have moved to a database that had none.
-        let new = now
+        let moved_counts = current_counts
             .iter()
-            .filter(|(name, _)| *none_is_zero && !then.contains_key(*name))
+            .filter(|(name, _)| *missing_is_zero && !previous_counts.contains_key(*name))
             .map(|(_, n)| n);
-        let rows = rows.saturating_add(new.sum());
-        let much = before > 0 && rows.saturating_mul(2) < before;
-        much.then(|| {
-            format!("about {rows} {noun}, less than half of the {before} of the previous backup")
+        let total = total.saturating_add(moved_counts.sum());
+        let is_less_than_half = previous_total > 0 && total.saturating_mul(2) < previous_total;
+        is_less_than_half.then(|| {
+            format!("about {total} {noun}, less than half of the {previous_total} of the previous backup")
         })
     })
 }
@@ -135,40 +147,42 @@ fn counts<'a>(facts: &'a BackupMetadata, prefix: &str) -> BTreeMap<&'a str, u64>
 /// The suspicious backups among those found in a storage, oldest first: they failed a restore test,
 /// or are much smaller than the previous backup that is not suspicious, and no restore test has
 /// cleared them.
-pub fn doubts(found: &[DiscoveredBackup]) -> BTreeMap<BackupId, String> {
+pub fn doubts(backups: &[DiscoveredBackup]) -> BTreeMap<BackupId, String> {
     let mut doubts = BTreeMap::new();
-    let mut measure: Option<&DiscoveredBackup> = None;
-    for backup in found.iter().filter(|b| is_a_clusters(b)) {
-        measure = measure.filter(|m| histories::lineage_of(m) == histories::lineage_of(backup));
+    let mut baseline: Option<&DiscoveredBackup> = None;
+    for backup in backups.iter().filter(|b| is_cluster_backup(b)) {
+        baseline = baseline.filter(|m| histories::lineage_of(m) == histories::lineage_of(backup));
         let smaller = |m: &DiscoveredBackup| {
             fewer_bytes(backup.data_bytes, m.data_bytes)
                 .filter(|_| are_sizes_comparable(&backup.facts, &m.facts))
-                .or_else(|| fewer(&backup.facts, &m.facts))
+                .or_else(|| fewer_items(&backup.facts, &m.facts))
         };
         let doubt = match &backup.tested {
             Some(TestVerdict::Passed) => None,
             Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => Some(why.clone()),
             None if backup.facts.is_unverified => Some(unverified(&backup.facts)),
-            None => measure.filter(|m| m.facts.contents == backup.facts.contents).and_then(smaller),
+            None => {
+                baseline.filter(|m| m.facts.contents == backup.facts.contents).and_then(smaller)
+            }
         };
         match doubt {
             Some(why) => drop(doubts.insert(backup.backup.clone(), why)),
-            None => measure = Some(backup),
+            None => baseline = Some(backup),
         }
-        if is_of(backup, BackupKind::PreRestore) {
+        if has_kind(backup, BackupKind::PreRestore) {
             // The backups after it contain other data.
-            measure = None;
+            baseline = None;
         }
     }
     doubts
 }
 
-fn is_a_clusters(backup: &DiscoveredBackup) -> bool {
+fn is_cluster_backup(backup: &DiscoveredBackup) -> bool {
     backup.error.is_none()
         && ![CONTROL_PLANE_KIND, WAL_KIND, TEST_RESULTS_KIND].contains(&backup.kind.as_str())
 }
 
-fn is_of(backup: &DiscoveredBackup, kind: BackupKind) -> bool {
+fn has_kind(backup: &DiscoveredBackup, kind: BackupKind) -> bool {
     serde_json::from_value::<BackupKind>(backup.kind.clone().into()).is_ok_and(|k| k == kind)
 }
 
@@ -182,28 +196,30 @@ pub enum DefaultBackup<'a> {
 }
 
 /// `None` if no backup is complete.
-pub fn choose(found: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
-    let mut doubts = doubts(found);
-    let mut whole: Vec<&DiscoveredBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
-    let lineage = histories::lineage_of(histories::candidates(&whole).first().copied()?);
+pub fn choose(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
+    let mut doubts = doubts(backups);
+    let mut complete: Vec<&DiscoveredBackup> =
+        backups.iter().filter(|b| is_cluster_backup(b)).collect();
+    let lineage = histories::lineage_of(histories::candidates(&complete).first().copied()?);
     let descent = Descent::new(lineage, None);
     let history =
         |b: &DiscoveredBackup| histories::number_in(lineage, Some(&b.facts), b.created_at);
-    whole.retain(|b| history(b).is_some_and(|n| descent.contains(n, histories::data_as_of(b))));
-    whole.sort_by_key(|b| history(b));
-    let newest = *whole.last()?;
+    complete.retain(|b| history(b).is_some_and(|n| descent.contains(n, histories::data_as_of(b))));
+    complete.sort_by_key(|b| history(b));
+    let newest = *complete.last()?;
     // A safety backup contains the data that a restore replaced. A final backup counts only if it
     // is the latest one.
-    let aside = |b: &DiscoveredBackup| {
-        is_of(b, BackupKind::PreRestore) || is_of(b, BackupKind::Final) && b.backup != newest.backup
+    let is_set_aside = |b: &DiscoveredBackup| {
+        has_kind(b, BackupKind::PreRestore)
+            || has_kind(b, BackupKind::Final) && b.backup != newest.backup
     };
     let sound = |b: &&&DiscoveredBackup| !doubts.contains_key(&b.backup);
-    let sound = whole
+    let sound = complete
         .iter()
         .rev()
         .filter(sound)
-        .find(|b| !aside(b))
-        .or_else(|| whole.iter().rev().find(sound));
+        .find(|b| !is_set_aside(b))
+        .or_else(|| complete.iter().rev().find(sound));
     let Some(older) = sound.copied().filter(|b| b.backup != newest.backup) else {
         return Some(DefaultBackup::Newest(newest));
     };
@@ -219,37 +235,38 @@ const REPLAY_HINT: &str =
 /// The backup to restore, or an error that names both and says how to choose. A newer backup that
 /// could not be checked is never skipped.
 pub fn chosen<'a>(
-    found: &'a [DiscoveredBackup],
+    backups: &'a [DiscoveredBackup],
     cluster: &str,
 ) -> Result<Option<&'a DiscoveredBackup>> {
-    let whole: Vec<&DiscoveredBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
-    let candidates = histories::candidates(&whole);
+    let complete: Vec<&DiscoveredBackup> =
+        backups.iter().filter(|b| is_cluster_backup(b)).collect();
+    let candidates = histories::candidates(&complete);
     if candidates.len() > 1 {
         let subject = format!("cluster {}", mainstay_model::error::sanitize(cluster));
         let question = histories::ask_to_choose(&subject, &candidates);
         return Err(Error { message: format!("{}. {REPLAY_HINT}", question.message), ..question });
     }
-    let (newest, why, older) = match choose(found) {
+    let (newest, why, older) = match choose(backups) {
         None => {
-            found.iter().rev().try_for_each(DiscoveredBackup::refuse_unchecked)?;
+            backups.iter().rev().try_for_each(DiscoveredBackup::refuse_unchecked)?;
             return Ok(None);
         }
         Some(DefaultBackup::Newest(newest)) => {
-            newest.refuse_newer_unchecked(found)?;
+            newest.refuse_newer_unchecked(backups)?;
             return Ok(Some(newest));
         }
         Some(DefaultBackup::Asks { newest, why, older }) => (newest, why, older),
     };
-    older.refuse_newer_unchecked(found.iter().filter(|b| b.created_at > newest.created_at))?;
-    let made = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
+    older.refuse_newer_unchecked(backups.iter().filter(|b| b.created_at > newest.created_at))?;
+    let whole_seconds = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
     let why = format!(
         "the latest backup of {}, {} from {}, may not be the right one: {why}. The latest earlier one without this problem is {} from \
          {}. Choose one of them with --backup {} or --backup {}. {REPLAY_HINT}",
         mainstay_model::error::sanitize(cluster),
         newest.backup,
-        made(newest.created_at),
+        whole_seconds(newest.created_at),
         older.backup,
-        made(older.created_at),
+        whole_seconds(older.created_at),
         newest.backup,
         older.backup,
     );
@@ -294,27 +311,30 @@ mod tests {
             &[("tables.shop", 4)],
             &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)],
         );
-        let fewer = |now: &BackupMetadata, was: &BackupMetadata| {
-            suspicious(1, now, Some(&backup(1, was.clone()))).is_some()
+        let fewer_items = |now: &BackupMetadata, previous_facts: &BackupMetadata| {
+            suspicious(1, now, Some(&backup(1, previous_facts.clone()))).is_some()
         };
-        assert!(!fewer(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
-        assert!(!fewer(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
-        assert!(fewer(
+        assert!(!fewer_items(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
+        assert!(!fewer_items(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
+        assert!(fewer_items(
             &counted(&[], &[("live_rows.shop.public.a", 0), ("live_rows.shop.public.b", 10)]),
             &whole
         ));
-        assert!(fewer(&counted(&[("tables.shop", 1)], &[]), &whole));
+        assert!(fewer_items(&counted(&[("tables.shop", 1)], &[]), &whole));
         // Earlier versions recorded 0 if PostgreSQL did not know the number.
         let earlier = |rows| {
             counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)])
         };
-        assert!(!fewer(&earlier(0), &earlier(5000)));
+        assert!(!fewer_items(&earlier(0), &earlier(5000)));
         // The numbers of a busy server are estimates, those of a quiet one are exact too.
         let quiet = counted(&[("keys.db0", 100)], &[("keys.db0", 100)]);
         let busy = counted(&[], &[("keys.db0", 60)]);
-        assert!(!fewer(&busy, &quiet));
-        assert!(fewer(&counted(&[], &[]), &quiet));
-        assert!(!fewer(&counted(&[], &[("keys.db1", 100)]), &quiet), "moved to another database");
+        assert!(!fewer_items(&busy, &quiet));
+        assert!(fewer_items(&counted(&[], &[]), &quiet));
+        assert!(
+            !fewer_items(&counted(&[], &[("keys.db1", 100)]), &quiet),
+            "moved to another database"
+        );
     }
 
     #[test]
@@ -324,7 +344,7 @@ mod tests {
         assert_eq!(suspicious(10, &keys(100), Some(&full)), None);
         assert!(suspicious(10, &keys(10), Some(&full)).is_some());
         let stored = [1000, 10]
-            .map(|bytes| DiscoveredBackup { facts: keys(100), ..found(bytes, "1", None) });
+            .map(|bytes| DiscoveredBackup { facts: keys(100), ..backups(bytes, "1", None) });
         assert!(doubts(&stored).is_empty());
     }
 
@@ -376,7 +396,7 @@ mod tests {
         );
     }
 
-    fn found(bytes: u64, version: &str, error: Option<&str>) -> DiscoveredBackup {
+    fn backups(bytes: u64, version: &str, error: Option<&str>) -> DiscoveredBackup {
         DiscoveredBackup {
             snapshot: "s".into(),
             backup: BackupId::new(),
@@ -404,13 +424,13 @@ mod tests {
     #[test]
     fn an_older_one_is_never_taken_by_itself() {
         let control_plane =
-            DiscoveredBackup { kind: CONTROL_PLANE_KIND.into(), ..found(1, "1", None) };
+            DiscoveredBackup { kind: CONTROL_PLANE_KIND.into(), ..backups(1, "1", None) };
         let mut all = vec![
-            found(1000, "7.0", None),
-            found(900, "7.2", None),
-            found(2000, "7.2", Some("torn")),
-            found(300, "7.2", None),
-            found(350, "7.2", None),
+            backups(1000, "7.0", None),
+            backups(900, "7.2", None),
+            backups(2000, "7.2", Some("torn")),
+            backups(300, "7.2", None),
+            backups(350, "7.2", None),
             control_plane,
         ];
         assert_eq!(asks(&all), Some((&all[4].backup, &all[1].backup)));
@@ -434,7 +454,7 @@ mod tests {
     #[test]
     fn what_a_restore_replaced_does_not_come_back_by_itself() {
         let of =
-            |kind: &str, bytes| DiscoveredBackup { kind: kind.into(), ..found(bytes, "1", None) };
+            |kind: &str, bytes| DiscoveredBackup { kind: kind.into(), ..backups(bytes, "1", None) };
         let all = [of("manual", 100), of("pre_restore", 1000), of("manual", 100)];
         assert_eq!(choose(&all), Some(DefaultBackup::Newest(&all[2])), "it is measured by nothing");
         assert_eq!(
@@ -459,9 +479,10 @@ mod tests {
 
     #[test]
     fn a_newer_backup_that_could_not_be_checked_is_not_skipped() {
-        let good = |at, bytes| DiscoveredBackup { created_at: Time(at), ..found(bytes, "1", None) };
+        let good =
+            |at, bytes| DiscoveredBackup { created_at: Time(at), ..backups(bytes, "1", None) };
         let damaged =
-            |at| DiscoveredBackup { created_at: Time(at), ..found(0, "1", Some("no answer")) };
+            |at| DiscoveredBackup { created_at: Time(at), ..backups(0, "1", Some("no answer")) };
         let unchecked = |at| DiscoveredBackup { unchecked: true, ..damaged(at) };
         for all in [vec![good(1, 900), unchecked(3)], vec![good(1, 900), good(2, 9), unchecked(3)]]
         {

@@ -25,13 +25,13 @@ pub struct Rules {
 /// are compared with the one before it, and only a test can clear it. Else the latest good one that
 /// is old enough.
 pub fn candidate(now: Time, newest_first: &[Backup], rules: Rules) -> Option<&Backup> {
-    let rested = |b: &&Backup| {
+    let is_old_enough = |b: &&Backup| {
         b.finished_at.is_some_and(|t| now.seconds_since(t) >= rules.quiet_seconds as f64)
     };
     let newest = newest_first.iter().find(|b| b.is_good() || is_doubtful(b));
     newest
         .filter(|b| is_doubtful(b))
-        .or_else(|| newest_first.iter().filter(|b| b.is_good()).find(rested))
+        .or_else(|| newest_first.iter().filter(|b| b.is_good()).find(is_old_enough))
 }
 
 /// Whether the backup is suspicious, and a restore test can clear it. A backup with damaged pages
@@ -53,29 +53,31 @@ pub fn due(
         return None;
     }
     if is_doubtful(backup) {
-        let tried = newest_first.iter().find(|d| d.backup == backup.id && d.at <= now);
-        let waits = tried.is_some_and(|d| now.seconds_since(d.at) < rules.again_seconds as f64);
-        return (!waits).then_some(
+        let last_attempt =
+            newest_first.iter().find(|test| test.backup == backup.id && test.at <= now);
+        let must_wait = last_attempt
+            .is_some_and(|test| now.seconds_since(test.at) < rules.again_seconds as f64);
+        return (!must_wait).then_some(
             "it is very different from the previous backup and must pass a restore test first",
         );
     }
     // Tests with a date in the future were recorded with a wrong clock.
-    let Some(last) = newest_first.iter().find(|d| d.at <= now) else {
+    let Some(last) = newest_first.iter().find(|test| test.at <= now) else {
         return Some("the first restore test of this cluster");
     };
-    let since = now.seconds_since(last.at);
+    let seconds_since_last = now.seconds_since(last.at);
     if keys_changed.is_some_and(|t| last.at < t && t <= now)
         && last.result == RestoreTestOutcome::Passed
     {
         return Some("the encryption keys changed since the last restore test");
     }
-    if since < rules.again_seconds as f64 {
+    if seconds_since_last < rules.again_seconds as f64 {
         return None;
     }
     match last.result {
         RestoreTestOutcome::NotDone => Some("the last restore test could not run"),
         RestoreTestOutcome::Failed => Some("the last restore test failed"),
-        _ if since >= (rules.interval_days * 86_400) as f64 => {
+        _ if seconds_since_last >= (rules.interval_days * 86_400) as f64 => {
             Some("the next regular restore test is due")
         }
         _ if last.engine_version != backup.engine_version => {
@@ -90,13 +92,13 @@ pub fn turn<'a>(backup: &'a Backup, newest_first: &[RestoreTestRecord]) -> Optio
     turn_among(backup, newest_first, |_| true)
 }
 
-/// The same among the copies that `is_allowed` selects.
+/// Like [`turn`], but only among the copies that `is_allowed` selects.
 pub fn turn_among<'a>(
     backup: &'a Backup,
     newest_first: &[RestoreTestRecord],
     is_allowed: impl Fn(&StoredCopy) -> bool,
 ) -> Option<&'a StoredCopy> {
-    let last = |copy: &StoredCopy| {
+    let last_test_index = |copy: &StoredCopy| {
         newest_first
             .iter()
             .position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage))
@@ -106,7 +108,7 @@ pub fn turn_among<'a>(
         .copies
         .iter()
         .filter(|c| c.is_good() && is_allowed(c))
-        .min_by_key(|c| last(c).map_or(0, |n| usize::MAX - n))
+        .min_by_key(|c| last_test_index(c).map_or(0, |n| usize::MAX - n))
 }
 
 /// Why retention deletes nothing after a failed restore test.
@@ -124,17 +126,17 @@ pub fn frozen(failed: &RestoreTestRecord) -> String {
 /// Whether a cluster needs a new backup after a failed restore test: there is no good or running
 /// one since, and the last attempt is long enough ago.
 pub fn needs_another(now: Time, failed: &RestoreTestRecord, newest_first: &[Backup]) -> bool {
-    const AGAIN_SECONDS: f64 = 3600.0;
-    let mut since = newest_first.iter().take_while(|b| b.created_at >= failed.at);
-    since.all(|b| {
+    const RETRY_SECONDS: f64 = 3600.0;
+    let mut later_backups = newest_first.iter().take_while(|b| b.created_at >= failed.at);
+    later_backups.all(|b| {
         b.status != BackupStatus::Running
             && !b.is_good()
-            && now.seconds_since(b.created_at) >= AGAIN_SECONDS
+            && now.seconds_since(b.created_at) >= RETRY_SECONDS
     })
 }
 
 /// Space that a restore test leaves free on the host.
-const SPARE: u64 = 512 << 20;
+const SPARE_BYTES: u64 = 512 << 20;
 
 /// `None` if there is space for a second copy of the data; else a sentence that also names the last
 /// passed test.
@@ -145,7 +147,7 @@ pub fn no_room(
     newest_first: &[RestoreTestRecord],
 ) -> Option<String> {
     let data = backup.data_bytes.unwrap_or_default();
-    let needed = data.saturating_add(data / 10).saturating_add(SPARE);
+    let needed = data.saturating_add(data / 10).saturating_add(SPARE_BYTES);
     if free >= needed {
         return None;
     }
@@ -168,18 +170,20 @@ pub type ShardResult = (u32, Vec<Check>, BTreeMap<String, String>);
 
 /// One check of each name, which passes if it did in all shards.
 pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Check> {
-    let mut all: Vec<Check> = vec![];
+    let mut merged: Vec<Check> = vec![];
     for (number, checks, _) in &results {
         for check in checks {
             let detail = format!("shard {number}: {}", check.detail);
-            match all.iter_mut().find(|known| known.name == check.name) {
-                None => all.push(Check { detail, ..check.clone() }),
-                Some(known) if (known.ok, known.failed()) == (check.ok, check.failed()) => {
-                    known.detail += &format!("; {detail}");
-                    known.actions.extend(check.actions.clone());
+            match merged.iter_mut().find(|existing| existing.name == check.name) {
+                None => merged.push(Check { detail, ..check.clone() }),
+                Some(existing)
+                    if (existing.ok, existing.failed()) == (check.ok, check.failed()) =>
+                {
+                    existing.detail += &format!("; {detail}");
+                    existing.actions.extend(check.actions.clone());
                 }
-                Some(known) if known.ok || check.failed() => {
-                    *known = Check { detail, ..check.clone() }
+                Some(existing) if existing.ok || check.failed() => {
+                    *existing = Check { detail, ..check.clone() }
                 }
                 Some(_) => {}
             }
@@ -190,11 +194,11 @@ pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Che
             .iter()
             .map(|(_, _, answers)| answers.get(assertion.name.as_str()).cloned())
             .collect();
-        all.extend(
+        merged.extend(
             answers
                 .map(|answers| assertion.expect.evaluate(&combine_results(&answers)))
                 .map(|(ok, detail)| Check::new(&assertion.check_name(), ok, detail)),
         );
     }
-    all
+    merged
 }

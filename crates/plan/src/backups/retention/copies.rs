@@ -105,110 +105,113 @@ pub fn copies(
 ) -> CopyPlan {
     let mut items: Vec<&RetentionItem> = catalogue.iter().collect();
     items.sort_unstable_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
-    let mut out = CopyPlan::default();
+    let mut copy_plan = CopyPlan::default();
     if !items.iter().any(|i| i.places.iter().any(|p| p.is_over(clock.now))) {
-        return out;
+        return copy_plan;
     }
-    let reasons =
-        Reasons { pins, clock, policy, floors: floors(policy, &items), going: plan.going() };
-    let mut going: BTreeSet<CopyId> = BTreeSet::new();
+    let rules =
+        KeepRules { pins, clock, policy, minimums: minimums(policy, &items), going: plan.going() };
+    let mut to_delete: BTreeSet<CopyId> = BTreeSet::new();
     for item in &items {
-        for place in item.places.iter().filter(|p| p.is_over(clock.now)) {
-            let id = (item.id.clone(), place.storage.clone());
-            match reasons.kept(item, place) {
-                Some(why) => out.keep.push((id, why)),
-                None => drop(going.insert(id)),
+        for copy in item.places.iter().filter(|p| p.is_over(clock.now)) {
+            let id = (item.id.clone(), copy.storage.clone());
+            match rules.keep_reason(item, copy) {
+                Some(why) => copy_plan.keep.push((id, why)),
+                None => drop(to_delete.insert(id)),
             }
         }
     }
-    needed(&items, &reasons.going, &mut going, &mut out.keep);
+    keep_parents(&items, &rules.going, &mut to_delete, &mut copy_plan.keep);
     for item in &items {
-        for place in &item.places {
-            let id = (item.id.clone(), place.storage.clone());
-            match place.leaving {
-                _ if !going.contains(&id) => {}
-                None => out.delete.push(id),
-                Some(until) if until <= clock.now => out.due.push(id),
+        for copy in &item.places {
+            let id = (item.id.clone(), copy.storage.clone());
+            match copy.leaving {
+                _ if !to_delete.contains(&id) => {}
+                None => copy_plan.delete.push(id),
+                Some(until) if until <= clock.now => copy_plan.due.push(id),
                 Some(_) => {}
             }
         }
     }
-    out.to_confirm = to_confirm(&items, &out.delete);
-    out
+    copy_plan.to_confirm = to_confirm(&items, &copy_plan.delete);
+    copy_plan
 }
 
-struct Reasons<'a> {
+struct KeepRules<'a> {
     policy: &'a Policy,
     pins: &'a Pins,
     clock: Clock,
-    floors: HashMap<(&'a BackupId, &'a StorageId), CopyKept>,
+    minimums: HashMap<(&'a BackupId, &'a StorageId), CopyKept>,
     /// Backups that are deleted completely.
     going: HashSet<&'a BackupId>,
 }
 
-impl Reasons<'_> {
-    fn kept(&self, item: &RetentionItem, place: &CopyItem) -> Option<CopyKept> {
-        let held = match self.pins.held.get(&item.id) {
+impl KeepRules<'_> {
+    fn keep_reason(&self, item: &RetentionItem, copy: &CopyItem) -> Option<CopyKept> {
+        let hold = match self.pins.held.get(&item.id) {
             Some(Hold::Pinned) => Some(CopyKept::Pinned),
             Some(Hold::InUse) => Some(CopyKept::InUse),
             // A lock applies to a single copy and is checked there.
             Some(Hold::Locked(_)) | None => None,
         };
         let now = self.clock.now;
-        held.or_else(|| {
+        hold.or_else(|| {
             (self.going.contains(&item.id) || item.lane == RetentionStatus::Leaving)
                 .then_some(CopyKept::WithBackup)
         })
         .or_else(|| {
-            (item.lane != RetentionStatus::Good || !place.good).then_some(CopyKept::Doubtful)
+            (item.lane != RetentionStatus::Good || !copy.good).then_some(CopyKept::Doubtful)
         })
         .or_else(|| item.is_final().then_some(CopyKept::Final))
         .or_else(|| self.policy.bin.map(|_| CopyKept::Bin))
-        .or_else(|| place.locked.filter(|t| *t > now).map(CopyKept::Locked))
-        .or_else(|| self.floors.get(&(&item.id, &place.storage)).cloned())
+        .or_else(|| copy.locked.filter(|t| *t > now).map(CopyKept::Locked))
+        .or_else(|| self.minimums.get(&(&item.id, &copy.storage)).cloned())
         .or_else(|| self.clock.doubt().map(CopyKept::Clock))
         .or_else(|| self.pins.frozen.then_some(CopyKept::Frozen))
-        .or_else(|| self.pins.suspended.contains_key(&place.storage).then_some(CopyKept::Suspended))
-        .or_else(|| (!self.bears_without(item, place)).then_some(CopyKept::OnlyOne))
+        .or_else(|| self.pins.suspended.contains_key(&copy.storage).then_some(CopyKept::Suspended))
+        .or_else(|| (!self.has_other_reliable_copy(item, copy)).then_some(CopyKept::OnlyOne))
     }
 
     /// Whether the backup has another good copy, in a storage that can be relied on.
-    fn bears_without(&self, item: &RetentionItem, place: &CopyItem) -> bool {
-        let doubted =
+    fn has_other_reliable_copy(&self, item: &RetentionItem, copy: &CopyItem) -> bool {
+        let is_unreliable =
             |s: &StorageId| self.pins.suspended.contains_key(s) || self.pins.silent.contains(s);
         let stays = |p: &&CopyItem| {
             p.good && !p.beside && p.leaving.is_none() && p.until.is_none_or(|t| t > self.clock.now)
         };
-        item.places.iter().filter(stays).any(|p| p.storage != place.storage && !doubted(&p.storage))
+        item.places
+            .iter()
+            .filter(stays)
+            .any(|p| p.storage != copy.storage && !is_unreliable(&p.storage))
     }
 }
 
 /// What each storage keeps to be useful alone. `items` are newest first.
-fn floors<'a>(
+fn minimums<'a>(
     policy: &Policy,
     items: &[&'a RetentionItem],
 ) -> HashMap<(&'a BackupId, &'a StorageId), CopyKept> {
-    let mut floors = HashMap::new();
-    let mut there: BTreeMap<&StorageId, Vec<&RetentionItem>> = BTreeMap::new();
+    let mut minimums = HashMap::new();
+    let mut by_storage: BTreeMap<&StorageId, Vec<&RetentionItem>> = BTreeMap::new();
     for item in items.iter().copied().filter(|i| i.is_full()) {
-        for place in item.places.iter().filter(|p| p.good) {
-            there.entry(&place.storage).or_default().push(item);
+        for copy in item.places.iter().filter(|p| p.good) {
+            by_storage.entry(&copy.storage).or_default().push(item);
         }
     }
     let drilled =
         items.iter().find(|i| i.lane == RetentionStatus::Good && i.drilled).map(|i| &i.id);
-    for (storage, newest_first) in there {
+    for (storage, newest_first) in by_storage {
         let min_keep = policy.min_keep.max(1);
         let mut idle: BTreeMap<&ScheduleId, u32> = BTreeMap::new();
         let window = window(policy, storage, &newest_first);
-        for (at, item) in newest_first.iter().enumerate() {
+        for (index, item) in newest_first.iter().enumerate() {
             let last_of_idle = idle_schedule(policy, item).is_some_and(|schedule| {
                 let taken = idle.entry(schedule).or_default();
                 *taken += 1;
                 *taken <= min_keep
             });
             let why = match () {
-                () if at < min_keep as usize => CopyKept::NewestThere(min_keep),
+                () if index < min_keep as usize => CopyKept::NewestThere(min_keep),
                 () if drilled == Some(&item.id) => CopyKept::NewestDrilled,
                 () if last_of_idle => CopyKept::LastOfIdle(min_keep),
                 () => match window {
@@ -216,10 +219,10 @@ fn floors<'a>(
                     _ => continue,
                 },
             };
-            floors.insert((&item.id, storage), why);
+            minimums.insert((&item.id, storage), why);
         }
     }
-    floors
+    minimums
 }
 
 /// The schedule of the backup, if it is disabled or deleted.
@@ -241,20 +244,21 @@ fn window(
 }
 
 /// Keeps the copies in the same storage that a kept one depends on, directly or not.
-fn needed(
+fn keep_parents(
     items: &[&RetentionItem],
-    whole: &HashSet<&BackupId>,
-    going: &mut BTreeSet<CopyId>,
+    deleted_backups: &HashSet<&BackupId>,
+    to_delete: &mut BTreeSet<CopyId>,
     keep: &mut Vec<(CopyId, CopyKept)>,
 ) {
     let children: Vec<(&RetentionItem, &BackupId)> =
         items.iter().filter_map(|i| Some((*i, i.parent.as_ref()?))).collect();
     let mut changed = !children.is_empty();
     while std::mem::take(&mut changed) {
-        for (child, parent) in children.iter().filter(|(c, _)| !whole.contains(&c.id)) {
-            for place in &child.places {
-                let id = ((*parent).clone(), place.storage.clone());
-                if !going.contains(&(child.id.clone(), place.storage.clone())) && going.remove(&id)
+        for (child, parent) in children.iter().filter(|(c, _)| !deleted_backups.contains(&c.id)) {
+            for copy in &child.places {
+                let id = ((*parent).clone(), copy.storage.clone());
+                if !to_delete.contains(&(child.id.clone(), copy.storage.clone()))
+                    && to_delete.remove(&id)
                 {
                     keep.push((id, CopyKept::NeededBy(child.id.clone())));
                     changed = true;
@@ -267,15 +271,15 @@ fn needed(
 /// The storage with the most deletions, if a user has to confirm them.
 fn to_confirm(items: &[&RetentionItem], going: &[CopyId]) -> Option<(StorageId, DeletionLimit)> {
     let mut counts: BTreeMap<&StorageId, (usize, usize)> = BTreeMap::new();
-    for place in items.iter().filter(|i| i.lane == RetentionStatus::Good).flat_map(|i| &i.places) {
-        counts.entry(&place.storage).or_default().1 +=
-            usize::from(place.good && place.leaving.is_none());
+    for copy in items.iter().filter(|i| i.lane == RetentionStatus::Good).flat_map(|i| &i.places) {
+        counts.entry(&copy.storage).or_default().1 +=
+            usize::from(copy.good && copy.leaving.is_none());
     }
     for (_, storage) in going {
         counts.entry(storage).or_default().0 += 1;
     }
-    let much = counts.into_iter().filter_map(|(storage, (going, of))| {
+    let over_limit = counts.into_iter().filter_map(|(storage, (going, of))| {
         Some((storage.clone(), DeletionLimit::of(going, of)?))
     });
-    much.max_by_key(|(_, limit)| limit.going)
+    over_limit.max_by_key(|(_, limit)| limit.going)
 }

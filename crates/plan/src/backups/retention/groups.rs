@@ -22,34 +22,35 @@ pub struct RetentionInput<'a> {
 }
 
 /// One plan for each cluster, in the same order.
-pub fn together(asked: &[RetentionInput], clock: Clock) -> Vec<RetentionPlan> {
-    let mut staying: BTreeSet<GroupBackupId> = BTreeSet::new();
+pub fn together(inputs: &[RetentionInput], clock: Clock) -> Vec<RetentionPlan> {
+    let mut kept_groups: BTreeSet<GroupBackupId> = BTreeSet::new();
     loop {
-        let plans: Vec<RetentionPlan> = asked.iter().map(|a| planned(a, &staying, clock)).collect();
-        let now: BTreeSet<GroupBackupId> =
-            asked.iter().zip(&plans).flat_map(|(a, p)| stay(a, p)).collect();
-        if now.is_subset(&staying) {
+        let plans: Vec<RetentionPlan> =
+            inputs.iter().map(|a| plan_cluster(a, &kept_groups, clock)).collect();
+        let kept_this_round: BTreeSet<GroupBackupId> =
+            inputs.iter().zip(&plans).flat_map(|(a, p)| kept_group_backups(a, p)).collect();
+        if kept_this_round.is_subset(&kept_groups) {
             return plans;
         }
-        staying.extend(now);
+        kept_groups.extend(kept_this_round);
     }
 }
 
-fn planned(
-    asked: &RetentionInput,
-    staying: &BTreeSet<GroupBackupId>,
+fn plan_cluster(
+    input: &RetentionInput,
+    kept_groups: &BTreeSet<GroupBackupId>,
     clock: Clock,
 ) -> RetentionPlan {
-    let mut pins = asked.pins.clone();
-    pins.groups.extend(staying.iter().cloned());
-    plan(asked.policy, asked.catalogue, &pins, clock)
+    let mut pins = input.pins.clone();
+    pins.groups.extend(kept_groups.iter().cloned());
+    plan(input.policy, input.catalogue, &pins, clock)
 }
 
 /// The group backups that this cluster keeps. Backups that are being deleted do not count.
-fn stay(asked: &RetentionInput, plan: &RetentionPlan) -> Vec<GroupBackupId> {
-    let items: HashMap<_, &RetentionItem> = asked.catalogue.iter().map(|i| (&i.id, i)).collect();
-    let waits = plan.to_confirm.is_some() && !asked.confirmed;
-    let held = plan.delete.iter().filter(|_| waits).map(|(id, _)| id);
+fn kept_group_backups(input: &RetentionInput, plan: &RetentionPlan) -> Vec<GroupBackupId> {
+    let items: HashMap<_, &RetentionItem> = input.catalogue.iter().map(|i| (&i.id, i)).collect();
+    let awaits_confirmation = plan.to_confirm.is_some() && !input.confirmed;
+    let unconfirmed = plan.delete.iter().filter(|_| awaits_confirmation).map(|(id, _)| id);
     let kept = plan.keep.iter().filter(|(_, why)| *why != KeepReason::Leaving).map(|(id, _)| id);
-    kept.chain(held).filter_map(|id| items.get(id)?.group.clone()).collect()
+    kept.chain(unconfirmed).filter_map(|id| items.get(id)?.group.clone()).collect()
 }

@@ -44,7 +44,7 @@ impl fmt::Display for KeepReason {
     }
 }
 
-fn of_schedule(schedule: Option<&str>) -> String {
+fn schedule_suffix(schedule: Option<&str>) -> String {
     schedule.map(|name| format!(" of schedule {name}")).unwrap_or_default()
 }
 
@@ -53,10 +53,10 @@ impl KeepReason {
     pub fn rule(&self, schedule: Option<&str>) -> Option<String> {
         match self {
             KeepReason::Until { days: Some(1), .. } => {
-                Some(format!("1 day{}", of_schedule(schedule)))
+                Some(format!("1 day{}", schedule_suffix(schedule)))
             }
             KeepReason::Until { days: Some(days), .. } => {
-                Some(format!("{days} days{}", of_schedule(schedule)))
+                Some(format!("{days} days{}", schedule_suffix(schedule)))
             }
             KeepReason::Bin(Some(_)) => Some("in the recycle bin".into()),
             KeepReason::Final(Some(_)) => Some("final".into()),
@@ -69,17 +69,17 @@ impl KeepReason {
         if let Some((rule, until)) = self.rule(schedule).zip(self.until()) {
             return format!("{rule}, until {until}");
         }
-        let of = of_schedule(schedule);
+        let suffix = schedule_suffix(schedule);
         match self {
             KeepReason::Until { until, .. } => format!("kept until {until}"),
-            KeepReason::KeepLast(n) => format!("one of the newest {n}{of}"),
+            KeepReason::KeepLast(n) => format!("one of the newest {n}{suffix}"),
             KeepReason::KeepLastFailed(n) => format!(
-                "one of the newest {n} failed{of}: kept so that you can investigate the failure"
+                "one of the newest {n} failed{suffix}: kept so that you can investigate the failure"
             ),
             KeepReason::Generation(period, n) => {
-                format!("newest of its {}{of}, {n} of them are kept", period.noun())
+                format!("newest of its {}{suffix}, {n} of them are kept", period.noun())
             }
-            KeepReason::MaxBytes(n) => format!("within the newest {n} bytes{of}"),
+            KeepReason::MaxBytes(n) => format!("within the newest {n} bytes{suffix}"),
 
             KeepReason::MinKeep(n) => {
                 format!("one of the newest {n} good backups, which are always kept")
@@ -98,12 +98,12 @@ impl KeepReason {
                 format!("part of group backup {group}, which is kept as a whole")
             }
             KeepReason::Clock(why) => format!("nothing is deleted now: {why}"),
-            plain => plain.plain().into(),
+            other => other.fixed_text().into(),
         }
     }
 
     /// The texts without a number or a name.
-    fn plain(&self) -> &'static str {
+    fn fixed_text(&self) -> &'static str {
         match self {
             KeepReason::Running => "running",
             KeepReason::Leaving => "being deleted",
@@ -148,10 +148,10 @@ pub struct DeleteReason {
 
 impl fmt::Display for DeleteReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = if self.failed { " failed" } else { "" };
+        let qualifier = if self.failed { " failed" } else { "" };
         let mut parts: Vec<String> = Vec::new();
         parts.extend(self.until.map(|t| format!("it expired at {t}")));
-        parts.extend(self.keep_last.map(|n| format!("it is not one of the newest {n}{what}")));
+        parts.extend(self.keep_last.map(|n| format!("it is not one of the newest {n}{qualifier}")));
         if self.gfs && !self.failed {
             parts.push("no hourly, daily, weekly, monthly or yearly rule keeps it".into());
         }
@@ -201,13 +201,13 @@ impl Period {
     }
 
     /// Two times with the same key are in the same bucket. Weeks start on Monday, as in ISO 8601.
-    pub(super) fn key(self, wall: civil::DateTime) -> i64 {
-        let date = wall.date();
+    pub(super) fn key(self, local_time: civil::DateTime) -> i64 {
+        let date = local_time.date();
         let year = i64::from(date.year());
         let month = i64::from(date.month());
         let day = i64::from(date.day());
         match self {
-            Period::Hour => ((year * 100 + month) * 100 + day) * 100 + i64::from(wall.hour()),
+            Period::Hour => ((year * 100 + month) * 100 + day) * 100 + i64::from(local_time.hour()),
             Period::Day => (year * 100 + month) * 100 + day,
             Period::Week => {
                 let week = date.iso_week_date();

@@ -157,47 +157,48 @@ pub(crate) fn apply(
     now: Time,
 ) -> Vec<Option<KeepReason>> {
     let mut zone = Zone::new(time_zone);
-    let generations = items.iter().any(|i| i.rules.gfs.is_some());
+    let uses_generations = items.iter().any(|i| i.rules.gfs.is_some());
     let mut buckets = Buckets::default();
-    let mut taken = 0u32;
-    let mut bytes = 0u64;
-    let mut kept = Vec::with_capacity(items.len());
+    let mut kept_count = 0u32;
+    let mut kept_bytes = 0u64;
+    let mut reasons = Vec::with_capacity(items.len());
     for item in items {
-        let rank = taken.saturating_add(1);
-        let together = bytes.saturating_add(item.bytes);
-        let place = generations.then(|| buckets.place(zone.wall(item.created_at)));
+        let rank = kept_count.saturating_add(1);
+        let total_bytes = kept_bytes.saturating_add(item.bytes);
+        let place = uses_generations.then(|| buckets.place(zone.local_time(item.created_at)));
         let why = match lane {
-            RetentionStatus::Failed => failed(item, rank, now),
-            _ => good(item, rank, together, place.as_ref(), now),
+            RetentionStatus::Failed => reason_for_failed(item, rank, now),
+            _ => reason_for_good(item, rank, total_bytes, place.as_ref(), now),
         };
         if why.is_some() {
-            (taken, bytes) = (rank, together);
+            kept_count = rank;
+            kept_bytes = total_bytes;
             place.into_iter().for_each(|p| buckets.take(&p));
         }
-        kept.push(why);
+        reasons.push(why);
     }
-    kept
+    reasons
 }
 
-fn in_time(item: &RetentionItem, now: Time) -> Option<KeepReason> {
+fn keep_until_expiry(item: &RetentionItem, now: Time) -> Option<KeepReason> {
     item.rules
         .until
         .filter(|t| *t > now)
-        .map(|until| KeepReason::Until { until, days: days(item.created_at, until) })
+        .map(|until| KeepReason::Until { until, days: whole_days(item.created_at, until) })
 }
 
 /// The number of days, if it is a whole one.
-fn days(from: Time, until: Time) -> Option<i64> {
+fn whole_days(from: Time, until: Time) -> Option<i64> {
     const DAY: i64 = 86_400_000_000;
     let span = until.micros().saturating_sub(from.micros());
     (span > 0 && span % DAY == 0).then_some(span / DAY)
 }
 
-fn newest(item: &RetentionItem, rank: u32) -> Option<u32> {
+fn within_keep_last(item: &RetentionItem, rank: u32) -> Option<u32> {
     item.rules.keep_last.filter(|n| rank <= *n)
 }
 
-fn good(
+fn reason_for_good(
     item: &RetentionItem,
     rank: u32,
     bytes: u64,
@@ -207,14 +208,16 @@ fn good(
     if item.rules.is_empty() {
         return Some(KeepReason::NoRule);
     }
-    in_time(item, now)
-        .or_else(|| newest(item, rank).map(KeepReason::KeepLast))
-        .or_else(|| item.rules.gfs.zip(place).and_then(|(gfs, place)| generation(gfs, place)))
+    keep_until_expiry(item, now)
+        .or_else(|| within_keep_last(item, rank).map(KeepReason::KeepLast))
+        .or_else(|| {
+            item.rules.gfs.zip(place).and_then(|(gfs, place)| keep_by_generation(gfs, place))
+        })
         .or_else(|| item.rules.max_bytes.filter(|most| bytes <= *most).map(KeepReason::MaxBytes))
 }
 
-/// The longest period counts.
-fn generation(gfs: Gfs, place: &PeriodBuckets) -> Option<KeepReason> {
+/// Returns the reason if an hourly, daily or longer rule keeps the backup. The longest period wins.
+fn keep_by_generation(gfs: Gfs, place: &PeriodBuckets) -> Option<KeepReason> {
     let fits =
         |(period, bucket): (Period, &Bucket)| bucket.is_new && bucket.ordinal < period.count(gfs);
     let found = Period::ALL.into_iter().zip(&place.0).rev().find(|pair| fits(*pair));
@@ -222,19 +225,19 @@ fn generation(gfs: Gfs, place: &PeriodBuckets) -> Option<KeepReason> {
 }
 
 /// Size limits and periods do not apply to failed backups.
-fn failed(item: &RetentionItem, rank: u32, now: Time) -> Option<KeepReason> {
+fn reason_for_failed(item: &RetentionItem, rank: u32, now: Time) -> Option<KeepReason> {
     if item.rules.is_empty() {
         return Some(KeepReason::NoRule);
     }
-    let looked_into = || {
+    let keep_for_investigation = || {
         let until = item.created_at.plus_days(KEEP_FAILED_DAYS);
-        let unnamed = item.rules.until.is_none() && item.rules.keep_last.is_none();
-        (unnamed && until > now)
+        let has_no_applicable_rule = item.rules.until.is_none() && item.rules.keep_last.is_none();
+        (has_no_applicable_rule && until > now)
             .then_some(KeepReason::Until { until, days: Some(KEEP_FAILED_DAYS) })
     };
-    in_time(item, now)
-        .or_else(|| newest(item, rank).map(KeepReason::KeepLastFailed))
-        .or_else(looked_into)
+    keep_until_expiry(item, now)
+        .or_else(|| within_keep_last(item, rank).map(KeepReason::KeepLastFailed))
+        .or_else(keep_for_investigation)
 }
 
 /// A time zone, loaded when it is first needed. An unknown one is replaced by UTC, which only
@@ -249,7 +252,7 @@ impl<'a> Zone<'a> {
         Zone { name, zone: None }
     }
 
-    fn wall(&mut self, time: Time) -> civil::DateTime {
+    fn local_time(&mut self, time: Time) -> civil::DateTime {
         let look_up = || self.name.and_then(|n| TimeZone::get(n).ok()).unwrap_or(TimeZone::UTC);
         let zone = self.zone.get_or_insert_with(look_up);
         zone.to_datetime(
@@ -266,7 +269,7 @@ struct Buckets([Option<Bucket>; 5]);
 #[derive(Clone, Copy)]
 struct Bucket {
     key: i64,
-    /// Its number, counted from the newest.
+    /// The bucket's number, counted from the newest.
     ordinal: u32,
     is_new: bool,
 }
@@ -275,9 +278,9 @@ struct Bucket {
 struct PeriodBuckets([Bucket; 5]);
 
 impl Buckets {
-    fn place(&self, wall: civil::DateTime) -> PeriodBuckets {
+    fn place(&self, local_time: civil::DateTime) -> PeriodBuckets {
         PeriodBuckets(std::array::from_fn(|at| {
-            let key = Period::ALL[at].key(wall);
+            let key = Period::ALL[at].key(local_time);
             match self.0[at] {
                 Some(last) if last.key == key => Bucket { is_new: false, ..last },
                 last => Bucket { key, ordinal: last.map_or(0, |l| l.ordinal + 1), is_new: true },
