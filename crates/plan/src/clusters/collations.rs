@@ -8,31 +8,37 @@ use mainstay_model::{
 };
 
 /// How many collations a sentence names.
-const NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right
 /// for the replicas.
 pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option<Message> {
-    let affected = nodes.iter().filter_map(|(node, seen)| {
-        Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?))
+    let affected = nodes.iter().filter_map(|(node, observation)| {
+        Some((
+            node,
+            observation.changed_collations.as_ref().filter(|collations| !collations.is_empty())?,
+        ))
     });
-    let (node, all) =
+    let (node, collations) =
         affected.min_by_key(|(node, _)| cluster.role_of(&node.id) != NodeRole::Primary)?;
-    let more =
-        if all.len() > NAMED { format!("; and {} more", all.len() - NAMED) } else { String::new() };
+    let more = if collations.len() > MAX_LISTED {
+        format!("; and {} more", collations.len() - MAX_LISTED)
+    } else {
+        String::new()
+    };
     let name = &node.name;
-    let which = format!("{}{more}", all[..all.len().min(NAMED)].join("; "));
+    let list = format!("{}{more}", collations[..collations.len().min(MAX_LISTED)].join("; "));
     Some(match cluster.role_of(&node.id) {
         NodeRole::Primary => {
             let reindex = ActionKind::RebuildIndexes.on(&cluster.name);
             let sentence = format!(
-                "the rules for sorting text have changed on {name} ({which}), so queries may \
+                "the rules for sorting text have changed on {name} ({list}), so queries may \
                  miss rows and unique indexes may accept duplicates; run {reindex}"
             );
             Message::new(sentence, [reindex])
         }
         _ => format!(
-            "the replica {name} sorts text by other rules than its primary ({which}), so its \
+            "the replica {name} sorts text by other rules than its primary ({list}), so its \
              queries may miss rows; install the same versions of ICU and the C library on both \
              hosts and restart it, or remove it"
         )
@@ -40,7 +46,7 @@ pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option
     })
 }
 
-/// An open alert stays while a node cannot say.
+/// Returns the alert's condition. An open alert stays while a node's collations are unknown.
 pub fn condition(
     cluster: &Cluster,
     nodes: &[(&Node, &NodeObservation)],
@@ -49,8 +55,9 @@ pub fn condition(
     if let Some(sentence) = changed(cluster, nodes) {
         return Some(AlertCondition::for_cluster(cluster, AlertKind::CollationChanged, sentence));
     }
-    let is_unknown =
-        nodes.iter().any(|(node, seen)| seen.changed_collations.is_none() && !node.is_fenced());
+    let is_unknown = nodes
+        .iter()
+        .any(|(node, observation)| observation.changed_collations.is_none() && !node.is_fenced());
     open.iter()
         .find(|a| {
             is_unknown && a.condition.is_about(AlertKind::CollationChanged, cluster.id.as_str())

@@ -1,4 +1,4 @@
-//! Whether a migration may start.
+//! Decides whether and how a migration may start.
 
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -7,20 +7,20 @@ use mainstay_model::{
 use sha2::{Digest, Sha256};
 
 /// The check of the tools that read from the source.
-const TOOLS: &str = "tools";
+const TOOLS_CHECK: &str = "tools";
 
-/// Whoever trusts a source does not need tools that are safe from it.
+/// Lowers a failed check of the tools to a warning if the user trusts the source, as that check
+/// guards against a malicious source.
 pub fn judged(mut checks: Vec<MigrationCheck>, trusts_source: bool) -> Vec<MigrationCheck> {
-    for check in checks
-        .iter_mut()
-        .filter(|c| trusts_source && c.name == TOOLS && c.result == MigrationCheckResult::Stop)
-    {
+    for check in checks.iter_mut().filter(|c| {
+        trusts_source && c.name == TOOLS_CHECK && c.result == MigrationCheckResult::Stop
+    }) {
         check.result = MigrationCheckResult::Warning;
     }
     checks
 }
 
-/// How the source is copied. That a chosen way is not possible is one more check.
+/// Chooses how the source is copied. If the user's choice is not possible, a failed check is added.
 pub fn method(
     chosen: Option<MigrationMethod>,
     is_live: bool,
@@ -50,16 +50,16 @@ pub fn may_start(checks: &[MigrationCheck]) -> Result<()> {
     })
 }
 
-/// What a user confirms: where the data comes from and what was found, without numbers that change
-/// all the time.
+/// Hashes what a user confirms: the source and the results of the checks, without numbers that
+/// change all the time.
 pub fn hash(basis: &[&str], checks: &[MigrationCheck]) -> String {
-    let mut h = Sha256::new();
-    let found = checks.iter().map(|c| format!("{}/{:?}", c.name, c.result));
-    for part in basis.iter().map(ToString::to_string).chain(found) {
-        h.update((part.len() as u64).to_be_bytes());
-        h.update(part.as_bytes());
+    let mut hasher = Sha256::new();
+    let results = checks.iter().map(|c| format!("{}/{:?}", c.name, c.result));
+    for part in basis.iter().map(ToString::to_string).chain(results) {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part.as_bytes());
     }
-    hex::encode(h.finalize())
+    hex::encode(hasher.finalize())
 }
 
 #[cfg(test)]
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn trust_replaces_safe_tools_and_nothing_else() {
-        let old = MigrationCheck::stop(TOOLS, "they are old", "update them");
+        let old = MigrationCheck::stop(TOOLS_CHECK, "they are old", "update them");
         assert!(may_start(&judged(vec![old.clone()], false)).is_err());
         assert!(may_start(&judged(vec![old.clone()], true)).is_ok());
         let full = MigrationCheck::stop("disk", "it is full", "free some space");

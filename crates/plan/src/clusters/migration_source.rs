@@ -1,4 +1,4 @@
-//! What the scheme and the options of a source's URL mean for an engine.
+//! Translates the scheme and the options of a migration source's URL for an engine.
 
 use mainstay_model::{
     Error, Result,
@@ -21,7 +21,7 @@ pub struct SourceConnection {
     pub tls: SourceTls,
     /// The options that the engine gets.
     pub options: BTreeMap<String, String>,
-    /// What the user may not expect.
+    /// Warnings about effects that the user may not expect.
     pub warnings: Vec<MigrationCheck>,
 }
 

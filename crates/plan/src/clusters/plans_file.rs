@@ -1,5 +1,5 @@
-//! The operator's file of plans, in TOML: a table for each plan, in the order in which they are
-//! shown.
+//! Parses the operator's file of size plans. It is TOML, with a table for each plan in the order in
+//! which they are shown.
 
 use super::sizes::{MACHINE, sized};
 use mainstay_model::{
@@ -10,72 +10,84 @@ use mainstay_model::{
 use std::ops::{Range, RangeInclusive};
 use toml_edit::{Document, Item, Table};
 
-/// In the data directory.
+/// The file's name in the data directory.
 pub const NAME: &str = "plans.toml";
 
 const FIELDS: [&str; 4] = ["cpus", "memory", "disk", "price_per_month"];
 /// Engines do not start with less.
-const LEAST_BYTES: u64 = 256 << 20;
+const MIN_BYTES: u64 = 256 << 20;
 const CPUS: RangeInclusive<i64> = 1..=1024;
 const PRICE: RangeInclusive<f64> = 0.0..=1e6;
 
 /// What is wrong, and where in the text.
-struct Fault(Option<Range<usize>>, String);
+struct ParseError {
+    span: Option<Range<usize>>,
+    message: String,
+}
 
-impl Fault {
-    fn of(item: &Item, why: impl Into<String>) -> Fault {
-        Fault(item.span(), why.into())
+impl ParseError {
+    fn at(item: &Item, why: impl Into<String>) -> ParseError {
+        ParseError { span: item.span(), message: why.into() }
     }
 
     fn with_line(self, text: &str) -> String {
-        let Some(place) = self.0 else { return self.1 };
-        let before = text.bytes().take(place.start);
-        format!("line {}: {}", before.filter(|b| *b == b'\n').count() + 1, self.1)
+        let Some(span) = self.span else { return self.message };
+        let before = text.bytes().take(span.start);
+        format!("line {}: {}", before.filter(|b| *b == b'\n').count() + 1, self.message)
     }
 }
 
 /// The plans, or the first mistake with its line.
 pub fn read(text: &str) -> Result<Vec<SizePlan>, String> {
-    plans(text).map_err(|fault| fault.with_line(text))
+    parse_plans(text).map_err(|error| error.with_line(text))
 }
 
-fn plans(text: &str) -> Result<Vec<SizePlan>, Fault> {
-    let file = Document::parse(text).map_err(|e| Fault(e.span(), e.message().into()))?;
-    file.iter().map(|(name, item)| plan(name, item)).collect()
+fn parse_plans(text: &str) -> Result<Vec<SizePlan>, ParseError> {
+    let file = Document::parse(text)
+        .map_err(|e| ParseError { span: e.span(), message: e.message().into() })?;
+    file.iter().map(|(name, item)| parse_plan(name, item)).collect()
 }
 
-fn plan(name: &str, item: &Item) -> Result<SizePlan, Fault> {
+fn parse_plan(name: &str, item: &Item) -> Result<SizePlan, ParseError> {
     let Some(table) = item.as_table() else {
         let why = format!(
             "\"{}\" belongs to no plan; a plan begins with its name in brackets, such as [small]",
             sanitize(name)
         );
-        return Err(Fault::of(item, why));
+        return Err(ParseError::at(item, why));
     };
-    Name::parse(name).map_err(|e| Fault::of(item, e.message))?;
+    Name::parse(name).map_err(|e| ParseError::at(item, e.message))?;
     if name == MACHINE {
-        return Err(Fault::of(item, format!("{MACHINE} is always there; choose another name")));
+        return Err(ParseError::at(
+            item,
+            format!("{MACHINE} is always there; choose another name"),
+        ));
     }
     if let Some((field, value)) = table.iter().find(|(field, _)| !FIELDS.contains(field)) {
-        let meant = closest_name(field, FIELDS.into_iter())
+        let suggestion = closest_name(field, FIELDS.into_iter())
             .map(|near| format!("; did you mean {near}?"))
             .unwrap_or_default();
-        return Err(Fault::of(value, format!("a plan has no \"{}\"{meant}", sanitize(field))));
+        return Err(ParseError::at(
+            value,
+            format!("a plan has no \"{}\"{suggestion}", sanitize(field)),
+        ));
     }
     let memory = size(table, "memory")?;
     let disk = size(table, "disk")?;
     Ok(sized(name, cpus(table)?, memory, disk, price(table)?))
 }
 
-fn needed<'a>(table: &'a Table, field: &str) -> Result<&'a Item, Fault> {
-    table.get(field).ok_or_else(|| Fault(table.span(), format!("{field} is missing")))
+fn required_field<'a>(table: &'a Table, field: &str) -> Result<&'a Item, ParseError> {
+    table
+        .get(field)
+        .ok_or_else(|| ParseError { span: table.span(), message: format!("{field} is missing") })
 }
 
-fn cpus(table: &Table) -> Result<u64, Fault> {
-    let value = needed(table, "cpus")?;
+fn cpus(table: &Table) -> Result<u64, ParseError> {
+    let value = required_field(table, "cpus")?;
     let number = value.as_integer().filter(|n| CPUS.contains(n));
     let why = || {
-        Fault::of(
+        ParseError::at(
             value,
             format!("cpus must be a whole number from {} to {}", CPUS.start(), CPUS.end()),
         )
@@ -83,21 +95,21 @@ fn cpus(table: &Table) -> Result<u64, Fault> {
     number.map(i64::unsigned_abs).ok_or_else(why)
 }
 
-fn size(table: &Table, field: &str) -> Result<u64, Fault> {
-    let value = needed(table, field)?;
-    let bytes = value.as_str().and_then(amount::parse_size).filter(|bytes| *bytes >= LEAST_BYTES);
+fn size(table: &Table, field: &str) -> Result<u64, ParseError> {
+    let value = required_field(table, field)?;
+    let bytes = value.as_str().and_then(amount::parse_size).filter(|bytes| *bytes >= MIN_BYTES);
     bytes.ok_or_else(|| {
-        let least = amount::format_size(LEAST_BYTES);
-        Fault::of(value, format!("{field} must be a size in quotes with its unit, such as \"4GB\", and at least {least}"))
+        let least = amount::format_size(MIN_BYTES);
+        ParseError::at(value, format!("{field} must be a size in quotes with its unit, such as \"4GB\", and at least {least}"))
     })
 }
 
-fn price(table: &Table) -> Result<Option<f64>, Fault> {
+fn price(table: &Table) -> Result<Option<f64>, ParseError> {
     let Some(value) = table.get("price_per_month") else { return Ok(None) };
     let number = value.as_float().or_else(|| value.as_integer().map(|n| n as f64));
     match number.filter(|n| PRICE.contains(n)) {
         Some(price) => Ok(Some(price)),
-        None => Err(Fault::of(
+        None => Err(ParseError::at(
             value,
             format!("price_per_month must be a number from {} to {}", PRICE.start(), PRICE.end()),
         )),

@@ -17,14 +17,14 @@ use mainstay_model::{
 use mainstay_operations::AllowedActions;
 
 pub struct RemedyFacts<'a> {
-    /// With the primaries of its shards as they were seen.
+    /// The cluster, with the primaries of its shards as they were observed.
     pub cluster: &'a Cluster,
     pub status: ClusterStatus,
     pub status_reason: Option<&'a str>,
     pub nodes: Vec<NodeFacts<'a>>,
     pub votes: bool,
     pub holder: Option<Holder>,
-    /// Newest first. They are only needed if [`RemedyFacts::has_outage`].
+    /// The restore points, newest first. They are only needed if [`RemedyFacts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
     /// The restore that has closed the cluster.
     pub abandoned_restore: Option<RestoreId>,
@@ -62,7 +62,7 @@ pub struct Holder {
     /// Whether all that it does is to start or restart nodes.
     pub only_starts: bool,
     pub choices: AllowedActions,
-    /// By then it has made progress, or has stalled.
+    /// By this time the operation has either made progress or stalled.
     pub deadline: Time,
 }
 
@@ -76,35 +76,35 @@ pub struct RestorePoint {
     pub is_replaced: bool,
 }
 
-/// Those that lose nothing come first. Otherwise the gentler step comes before the harsher one.
+/// Returns the candidate remedies. Remedies that lose no data come first, and a gentler step comes
+/// before a harsher one.
 pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     if !facts.needs_repair() {
         return vec![];
     }
-    let mut all = vec![];
+    let mut remedies = vec![];
     match &facts.holder {
         Some(holder) if holder.is_stuck => {
-            all.extend(of_state(facts));
+            remedies.extend(remedies_for_state(facts));
             // Most operations fail again until every node has data. The retry of a start is no
             // more than the remedies of its nodes, which also lead further.
             let is_futile =
                 holder.only_starts || facts.nodes.iter().any(|node| !node.seen.is_startable());
-            let at = if is_futile { all.len() } else { 0 };
-            all.splice(at..at, operation::retry(holder));
-            all.extend(operation::abandon(holder));
+            let retry_index = if is_futile { remedies.len() } else { 0 };
+            remedies.splice(retry_index..retry_index, operation::retry(holder));
+            remedies.extend(operation::abandon(holder));
         }
-        Some(holder) if holder.is_exclusive => all.extend(operation::running(facts, holder)),
-        Some(holder) => {
-            all.extend(of_state(facts).into_iter().chain(operation::running(facts, holder)))
-        }
-        None => all.extend(of_state(facts)),
+        Some(holder) if holder.is_exclusive => remedies.extend(operation::running(facts, holder)),
+        Some(holder) => remedies
+            .extend(remedies_for_state(facts).into_iter().chain(operation::running(facts, holder))),
+        None => remedies.extend(remedies_for_state(facts)),
     }
-    all.extend(silent_hosts(facts));
-    all.sort_by_key(|remedy| {
+    remedies.extend(silent_hosts(facts));
+    remedies.sort_by_key(|remedy| {
         (remedy.loss != RemedyLoss::None, remedy.action != RemedyAction::Wait && !is_gentle(remedy))
     });
     let mut unique: Vec<Remedy> = vec![];
-    for remedy in all {
+    for remedy in remedies {
         if !unique.iter().any(|known| {
             (known.action, &known.target, known.until)
                 == (remedy.action, &remedy.target, remedy.until)
@@ -120,30 +120,31 @@ fn is_gentle(remedy: &Remedy) -> bool {
         || remedy.loss != RemedyLoss::None && remedy.action == RemedyAction::RemoveHost
 }
 
-/// What is left if no candidate is accepted: a full disk, for example, or a replica that cannot
-/// keep up.
+/// Returns manual advice for when no candidate is accepted, for example with a full disk or a
+/// replica that cannot keep up.
 pub fn last_resort(facts: &RemedyFacts) -> Option<Remedy> {
     let node = facts
         .nodes
         .iter()
-        .find(|node| !node.is_well())
+        .find(|node| !node.is_healthy())
         .or(facts.nodes.first())
         .filter(|_| facts.needs_repair())?;
     let mut reachable = facts.nodes.iter().filter(|node| node.silent_host.is_none());
-    if let Some(known) = reachable.find_map(|node| of_refusal(&node.node.name, &node.seen)) {
+    if let Some(known) = reachable.find_map(|node| remedy_for_refusal(&node.node.name, &node.seen))
+    {
         return Some(known);
     }
     let reason = facts.status_reason.unwrap_or("the cluster is not healthy");
     let logs = ActionKind::ShowLogs.on(&facts.cluster.name).target(&node.node.name);
     let title = format!("Remove the cause; {logs} may name it");
     let repair = ActionKind::RepairCluster.on(&facts.cluster.name);
-    let of_reason = Message::quoting(reason, &[repair]).with_quoted(&node.seen.all_actions());
-    let actions = [vec![logs], of_reason.actions].concat();
+    let reason_message = Message::quoting(reason, &[repair]).with_quoted(&node.seen.all_actions());
+    let actions = [vec![logs], reason_message.actions].concat();
     Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, reason, None) })
 }
 
 /// A node that refuses its clients reports the cause and what helps, so its log is not needed.
-fn of_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
+fn remedy_for_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     if let Some(why) = &seen.blocked {
         let title = format!("Let {name} accept writes again: {why}");
         let reason = format!("{name} refuses writes");
@@ -163,7 +164,7 @@ fn of_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, &reason, None) })
 }
 
-fn of_state(facts: &RemedyFacts) -> Vec<Remedy> {
+fn remedies_for_state(facts: &RemedyFacts) -> Vec<Remedy> {
     if facts.cluster.desired_state != DesiredState::Running {
         return vec![];
     }
@@ -185,22 +186,22 @@ fn of_state(facts: &RemedyFacts) -> Vec<Remedy> {
 }
 
 fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
-    let mut all = vec![];
+    let mut remedies = vec![];
     for host in facts.nodes.iter().filter_map(|node| node.silent_host.as_ref()) {
         let name = &host.name;
         let reason = format!("host {name} does not answer");
-        all.push(remedy(
+        remedies.push(remedy(
             RemedyAction::Manual,
             Some(name),
             format!("Bring host {name} back"),
             &reason,
             None,
         ));
-        let mut there = facts
+        let mut host_nodes = facts
             .nodes
             .iter()
             .filter(|node| node.silent_host.as_ref().is_some_and(|other| other.name == *name));
-        let is_covered = !host.has_other_clusters && there.all(NodeFacts::is_covered);
+        let is_covered = !host.has_other_clusters && host_nodes.all(NodeFacts::is_covered);
         let title = format!("Give up host {name} and all data on it");
         let removal = remedy(
             RemedyAction::RemoveHost,
@@ -209,9 +210,9 @@ fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
             &reason,
             Some(ActionKind::RemoveGoneHost.target(name)),
         );
-        all.push(if is_covered { removal } else { with_unknown_loss(removal) });
+        remedies.push(if is_covered { removal } else { with_unknown_loss(removal) });
     }
-    all
+    remedies
 }
 
 impl RemedyFacts<'_> {
@@ -261,7 +262,7 @@ impl RemedyFacts<'_> {
         )
     }
 
-    /// Its loss is unknown.
+    /// Returns the remedy that promotes the node, with an unknown loss of data.
     fn promote(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
         let command = ActionKind::PromoteNodeWithDataLoss.on(&self.cluster.name).target(name);
@@ -282,7 +283,7 @@ impl RemedyFacts<'_> {
             ActionKind::RemoveNodeWithDataLoss
         };
         let command = kind.on(&self.cluster.name).target(name);
-        node.with_its_loss(remedy(
+        node.with_loss_if_uncovered(remedy(
             RemedyAction::RemoveNode,
             Some(name),
             format!("Remove {name}"),
@@ -291,7 +292,7 @@ impl RemedyFacts<'_> {
         ))
     }
 
-    /// `None` once the node has been unhealthy for `seconds`.
+    /// Returns the advice to wait, or `None` once the node has been unhealthy for `seconds`.
     fn wait(&self, node: &NodeFacts, seconds: f64, reason: &str) -> Option<Remedy> {
         let until = node.unhealthy_since?.plus_seconds(seconds.ceil() as i64);
         let title = format!("Wait for {}", node.node.name);
@@ -307,7 +308,7 @@ impl NodeFacts<'_> {
         self.coverage.risk(&self.node.name).is_none()
     }
 
-    fn with_its_loss(&self, remedy: Remedy) -> Remedy {
+    fn with_loss_if_uncovered(&self, remedy: Remedy) -> Remedy {
         if self.is_covered() { remedy } else { with_unknown_loss(remedy) }
     }
 
@@ -315,15 +316,15 @@ impl NodeFacts<'_> {
         self.seen.is_serving() && self.seen.role != Some(mainstay_model::node::NodeRole::Replica)
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.seen.is_serving() && self.seen.link_up != Some(false) && self.node.phase.is_none()
     }
 
-    /// Without details that change from probe to probe, as a repair recognises by it what it has
-    /// tried.
+    /// Describes the node's state. It has no details that change from probe to probe, because a
+    /// repair uses this text to recognise what it has tried.
     fn condition(&self) -> String {
         use mainstay_model::node::EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
-        let what = match self.seen.state {
+        let state = match self.seen.state {
             _ if self.silent_host.is_some() => "is on a host that does not answer",
             _ if self.seen.needs_data() => "has no data",
             _ if self.seen.is_held_back() => "has less data than a replica, so it is not started",
@@ -333,11 +334,11 @@ impl NodeFacts<'_> {
             Starting => "is starting",
             Unknown => "does not answer",
         };
-        format!("{} {what}", self.node.name)
+        format!("{} {state}", self.node.name)
     }
 }
 
-/// It loses nothing.
+/// Builds a remedy that loses no data.
 fn remedy(
     action: RemedyAction,
     target: Option<&str>,

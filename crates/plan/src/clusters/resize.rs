@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MIN_MEMORY_BYTES: u64 = 256 << 20;
 const MIN_STORAGE_BYTES: u64 = 1 << 30;
 
-/// A plan by its name, or amounts.
+/// The size that a user asks for: either a plan by its name, or amounts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SizeWish {
     pub plan: Option<String>,
@@ -24,7 +24,8 @@ impl SizeWish {
         *self == SizeWish::default()
     }
 
-    /// `offered` begins with the whole machine. An amount that is left out stays as it is.
+    /// Resolves the request to a size. The first of the `offered` plans is the whole machine. An
+    /// amount that is left out stays as it is.
     pub fn choose(&self, offered: Vec<SizePlan>, current: Option<&SizePlan>) -> Result<SizePlan> {
         let has_amounts = self.cpus.or(self.memory_bytes).or(self.storage_bytes).is_some();
         let base = match (&self.plan, current.or(offered.first())) {
@@ -43,7 +44,7 @@ impl SizeWish {
                 ));
             }
         };
-        let at_least = |field: &str, amount: u64, least: u64| match amount >= least {
+        let at_least = |field: &str, amount: u64, minimum: u64| match amount >= minimum {
             true => Ok(amount),
             false => {
                 let hint = if amount < 1 << 20 { "; add a unit, as in 4GB" } else { "" };
@@ -51,7 +52,7 @@ impl SizeWish {
                     field,
                     format!(
                         "a node needs at least {}, not {}{hint}",
-                        approximate_size(least),
+                        approximate_size(minimum),
                         approximate_size(amount)
                     ),
                 ))
@@ -79,7 +80,7 @@ impl SizeWish {
     }
 }
 
-/// `the plan small (1 CPU, 2 GiB of memory, 20 GiB of disk space)`
+/// Describes a size, such as `the plan small (1 CPU, 2 GiB of memory, 20 GiB of disk space)`.
 pub fn in_words(size: &SizePlan) -> String {
     let cpus = mainstay_model::text::pluralize(size.cpus, "CPU");
     let memory = approximate_size(size.memory_bytes);
@@ -92,9 +93,9 @@ pub fn in_words(size: &SizePlan) -> String {
     format!("the plan {} ({amounts})", size.name)
 }
 
-/// What changes from the recommendations for the `old` size to those for the `new` one; `None` is
-/// the default. What a user chose stays, and so does the lack of a recommendation that is the same
-/// for both.
+/// Returns the settings that change between the recommendations for the `old` size and those for
+/// the `new` one; `None` resets a setting to its default. Values that a user chose stay. A setting
+/// that is unset stays unset if both sizes recommend the same value.
 pub fn changes(
     cluster: &Cluster,
     old: &[RecommendedSetting],
@@ -103,10 +104,10 @@ pub fn changes(
     let names: BTreeSet<&String> =
         old.iter().chain(new).map(|r| &r.name).chain(cluster.setup.reasons.keys()).collect();
     let change = |name: &String| {
-        let [old, new] = [old, new].map(|all| all.iter().find(|r| r.name == *name));
-        let now = cluster.settings.get(name);
+        let [old, new] = [old, new].map(|settings| settings.iter().find(|r| r.name == *name));
+        let current = cluster.settings.get(name);
         let wanted = new.map(|r| &r.value);
-        let is_left_out = now.is_none() && old.map(|r| &r.value) == wanted;
+        let is_left_out = current.is_none() && old.map(|r| &r.value) == wanted;
         (!cluster.is_set_by_user(name) && !is_left_out).then(|| (name.clone(), new.cloned()))
     };
     names.into_iter().filter_map(change).collect()

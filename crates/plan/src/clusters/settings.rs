@@ -37,11 +37,11 @@ pub fn needing_restart(
         .collect()
 }
 
-/// How numbers without a unit are read, where one is meant.
+/// Returns a note for each number that was given without its unit, which says how it is read.
 pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, String>) -> Vec<String> {
     let assumed = |(name, value): (&String, &String)| {
         let number = value.trim().parse::<u64>().ok().filter(|n| *n > 0)?;
-        let (read, more) = match &parameters.iter().find(|p| &p.name == name)?.kind {
+        let (meaning, hint) = match &parameters.iter().find(|p| &p.name == name)?.kind {
             ParameterKind::Duration { .. } if number < 1000 => {
                 (format_duration(number), format!("; for seconds, write {number}s"))
             }
@@ -52,7 +52,7 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
             }
             _ => return None,
         };
-        Some(format!("{name}={number} has no unit and means {read}{more}"))
+        Some(format!("{name}={number} has no unit and means {meaning}{hint}"))
     };
     settings.iter().filter_map(assumed).collect()
 }
@@ -60,12 +60,13 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
 fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String> {
     let field = format!("settings.{}", sanitize(name));
     let Some(parameter) = engine.parameters.iter().find(|p| p.name == name) else {
-        let meant = closest_name(name, engine.parameters.iter().map(|p| p.name.as_str()))
-            .map(|near| format!("did you mean {near}?"));
+        let detail = closest_name(name, engine.parameters.iter().map(|p| p.name.as_str()))
+            .map(|closest| format!("did you mean {closest}?"));
         let list = ActionKind::ChangeSettings.action();
-        let listed = || Message::new(format!("{list} lists those that can"), [list.clone()]);
-        let hint =
-            meant.or_else(|| engine.other_parameters.clone()).map_or_else(listed, Message::from);
+        let list_hint = || Message::new(format!("{list} lists those that can"), [list.clone()]);
+        let hint = detail
+            .or_else(|| engine.other_parameters.clone())
+            .map_or_else(list_hint, Message::from);
         return Err(Error::invalid(
             &field,
             format!("\"{}\" is not a setting that can be changed here", sanitize(name)),
@@ -73,8 +74,8 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
         .with_hint(hint)
         .with_code(ErrorCode::SettingNotAllowed));
     };
-    let unfit = || {
-        let meant = if parameter.description.is_empty() {
+    let invalid_value = || {
+        let detail = if parameter.description.is_empty() {
             String::new()
         } else {
             format!(" ({})", parameter.description)
@@ -82,17 +83,17 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
         Error::invalid(
             &field,
             format!(
-                "\"{}\" is not valid for {name}: {}{meant}",
+                "\"{}\" is not valid for {name}: {}{detail}",
                 sanitize(value),
-                range(&parameter.kind)
+                describe_range(&parameter.kind)
             ),
         )
     };
-    fitting(&parameter.kind, value.trim()).ok_or_else(unfit)
+    normalize_value(&parameter.kind, value.trim()).ok_or_else(invalid_value)
 }
 
 /// The value as it is stored; `None` if it is out of range.
-fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
+fn normalize_value(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Integer { min, max, unit } => {
             let number = value
@@ -114,7 +115,7 @@ fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
             .filter(|v| (*min..=*max).contains(v))
             .and_then(|_| normalize_duration(value)),
         ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
-        // It gets into configuration files, and into commands that people run.
+        // The text ends up in configuration files, and in commands that people run.
         ParameterKind::Text { form } => {
             let is_safe = value.chars().count() <= 500
                 && !value.contains(|c: char| c.is_control() || "'\"`\\$".contains(c));
@@ -138,11 +139,11 @@ fn has_form(form: TextForm, value: &str) -> bool {
     }
 }
 
-fn range(kind: &ParameterKind) -> String {
+fn describe_range(kind: &ParameterKind) -> String {
     match kind {
         ParameterKind::Integer { min, max, unit } => {
-            let of = unit.map_or(String::new(), |unit| format!(" of {}", unit.describe()));
-            format!("a whole number from {min} to {max}{of}")
+            let unit_suffix = unit.map_or(String::new(), |unit| format!(" of {}", unit.describe()));
+            format!("a whole number from {min} to {max}{unit_suffix}")
         }
         ParameterKind::Decimal { min, max } => format!("a number from {min} to {max}"),
         ParameterKind::Size { min, max } => {
@@ -244,8 +245,9 @@ mod tests {
 
     #[test]
     fn a_text_has_its_form_or_is_empty() {
-        let fits =
-            |form, value| fitting(&ParameterKind::Text { form: Some(form) }, value).is_some();
+        let fits = |form, value| {
+            normalize_value(&ParameterKind::Text { form: Some(form) }, value).is_some()
+        };
         assert!(
             ["", "kafka.example.com", "10.0.0.1", "::1"]
                 .iter()

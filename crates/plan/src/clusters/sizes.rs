@@ -19,7 +19,7 @@ pub fn defaults() -> Vec<SizePlan> {
         .into()
 }
 
-/// `name` has the form of all names, so its first byte is a letter.
+/// Builds a plan of a fixed size. `name` is a valid name, so its first byte is a letter.
 pub fn sized(
     name: &str,
     cpus: u64,
@@ -42,28 +42,30 @@ pub fn sized(
 }
 
 pub fn machine(host: &HostResources) -> SizePlan {
-    let all = sized(MACHINE, host.cpus.into(), host.memory_bytes, host.disk_total_bytes, None);
-    SizePlan { title: "This machine".into(), shared: true, ..all }
+    let whole_host =
+        sized(MACHINE, host.cpus.into(), host.memory_bytes, host.disk_total_bytes, None);
+    SizePlan { title: "This machine".into(), shared: true, ..whole_host }
 }
 
-/// What of this plan the host does not have, for a single node.
+/// Says which resource the host lacks for a single node of this plan, if any.
 pub fn lacks(plan: &SizePlan, host: &HostResources) -> Option<String> {
-    let of = |what: &str, wanted: u64, there: u64| {
-        (!fits(wanted, there)).then(|| {
+    let shortage = |resource: &str, wanted: u64, available: u64| {
+        (!fits(wanted, available)).then(|| {
             format!(
-                "needs {} of {what}, but this host has {}",
+                "needs {} of {resource}, but this host has {}",
                 approximate_size(wanted),
-                approximate_size(there)
+                approximate_size(available)
             )
         })
     };
     let cpus = || {
-        let there = u64::from(host.cpus);
-        (plan.cpus > there)
-            .then(|| format!("needs {}, but this host has {there}", pluralize(plan.cpus, "CPU")))
+        let available = u64::from(host.cpus);
+        (plan.cpus > available).then(|| {
+            format!("needs {}, but this host has {available}", pluralize(plan.cpus, "CPU"))
+        })
     };
-    of("memory", plan.memory_bytes, host.memory_bytes)
-        .or_else(|| of("disk space", plan.storage_bytes, host.disk_total_bytes))
+    shortage("memory", plan.memory_bytes, host.memory_bytes)
+        .or_else(|| shortage("disk space", plan.storage_bytes, host.disk_total_bytes))
         .or_else(cpus)
 }
 
@@ -79,18 +81,18 @@ pub fn all_lack(
 }
 
 /// A machine sold with 4 GB has less: the kernel and the file system keep a part for themselves.
-fn fits(wanted: u64, there: u64) -> bool {
-    wanted / 8 * 7 <= there
+fn fits(wanted: u64, available: u64) -> bool {
+    wanted / 8 * 7 <= available
 }
 
 /// A warning if the host lacks the memory for all nodes of a cluster together.
 pub fn together(plan: &SizePlan, nodes: u32, host: &HostResources) -> Option<String> {
-    let all = plan.memory_bytes.saturating_mul(nodes.into());
-    (nodes > 1 && !fits(all, host.memory_bytes)).then(|| {
-        let all = approximate_size(all);
-        let there = approximate_size(host.memory_bytes);
+    let total_memory = plan.memory_bytes.saturating_mul(nodes.into());
+    (nodes > 1 && !fits(total_memory, host.memory_bytes)).then(|| {
+        let total_memory = approximate_size(total_memory);
+        let available = approximate_size(host.memory_bytes);
         format!(
-            "{nodes} nodes of the plan {} need {all} of memory together, but this host has {there}",
+            "{nodes} nodes of the plan {} need {total_memory} of memory together, but this host has {available}",
             plan.name
         )
     })
@@ -132,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_plan_needs_room_for_one_node() {
-        for (cpus, memory, disk, there, lacking) in [
+        for (cpus, memory, disk, available, lacking) in [
             (2, 4, 40, host(2, 4 * GB), None),
             (2, 4, 40, host(2, 15 * GB / 4), None),
             (2, 4, 40, host(2, 3 * GB), Some("needs 4GB of memory, but this host has 3GB")),
@@ -146,7 +148,7 @@ mod tests {
             (4, 4, 40, host(2, 4 * GB), Some("needs 4 CPUs, but this host has 2")),
         ] {
             let plan = sized("some", cpus, memory * GB, disk * GB, None);
-            assert_eq!(lacks(&plan, &there).as_deref(), lacking, "{cpus} {memory} {disk}");
+            assert_eq!(lacks(&plan, &available).as_deref(), lacking, "{cpus} {memory} {disk}");
         }
     }
 
@@ -169,11 +171,11 @@ mod tests {
 
     #[test]
     fn only_what_is_there_and_has_room_is_chosen() {
-        let there = host(2, 4 * GB);
+        let available = host(2, 4 * GB);
         let all = || {
             defaults()
                 .into_iter()
-                .map(|p| SizePlan { unavailable: lacks(&p, &there), ..p })
+                .map(|p| SizePlan { unavailable: lacks(&p, &available), ..p })
                 .collect::<Vec<_>>()
         };
         for (typed, found) in [("small", "small"), (" Medium ", "medium")] {

@@ -40,14 +40,14 @@ pub fn lost(
         now.names.contains(name) && copied.is_none_or(|copied| copied.contains(name))
     };
     let sentence = |name: &String| {
-        let ends = if now.names.contains(name) {
+        let how_it_ends = if now.names.contains(name) {
             "A new slot has the same name, but not those changes. Acknowledge this alert to end it"
         } else {
             "This alert ends when the slot is created again, or when you acknowledge it"
         };
         format!(
             "the replication slot {name} of cluster {cluster} was lost when {cause}, so its consumer misses changes. Start the consumer \
-             again from a new snapshot. {ends}"
+             again from a new snapshot. {how_it_ends}"
         )
     };
     before

@@ -10,7 +10,7 @@ use mainstay_model::{
     remedy,
 };
 
-/// An older observation says nothing about now.
+/// An observation that is older than this counts as unknown.
 pub const STALE_SECONDS: f64 = 15.0;
 /// A replica further behind than this, in bytes, is lagging.
 pub const LAG_BYTES: u64 = 64 * 1024 * 1024;
@@ -22,7 +22,7 @@ pub fn node_status(
     node: &Node,
     role: NodeRole,
     wanted: DesiredState,
-    seen: &NodeObservation,
+    observation: &NodeObservation,
     now: Time,
 ) -> (NodeStatus, Option<String>) {
     if node.is_fenced() {
@@ -31,46 +31,52 @@ pub fn node_status(
     if let Some(phase) = node.phase {
         return (phase, None);
     }
-    if now.seconds_since(seen.at) > STALE_SECONDS {
+    if now.seconds_since(observation.at) > STALE_SECONDS {
         return (NodeStatus::Unknown, Some("no recent status".into()));
     }
-    match seen.state {
-        EngineState::Unknown if seen.slow => (NodeStatus::Running, seen.detail.clone()),
-        EngineState::Unknown => (NodeStatus::Unknown, seen.detail.clone()),
-        EngineState::Crashed => {
-            (NodeStatus::Failed, seen.detail.clone().or(Some("the database process exited".into())))
+    match observation.state {
+        EngineState::Unknown if observation.slow => {
+            (NodeStatus::Running, observation.detail.clone())
         }
+        EngineState::Unknown => (NodeStatus::Unknown, observation.detail.clone()),
+        EngineState::Crashed => (
+            NodeStatus::Failed,
+            observation.detail.clone().or(Some("the database process exited".into())),
+        ),
         EngineState::Stopped if wanted == DesiredState::Stopped => (NodeStatus::Stopped, None),
         EngineState::Stopped => (NodeStatus::Stopped, Some("stopped, but it should run".into())),
         EngineState::Starting => {
-            (NodeStatus::Seeding, seen.detail.clone().or(Some("starting".into())))
+            (NodeStatus::Seeding, observation.detail.clone().or(Some("starting".into())))
         }
-        EngineState::Ready => ready(role, seen),
+        EngineState::Ready => status_when_ready(role, observation),
     }
 }
 
-fn ready(role: NodeRole, seen: &NodeObservation) -> (NodeStatus, Option<String>) {
-    if seen.role.is_some_and(|r| r != role) {
-        let is = if role == NodeRole::Primary {
+fn status_when_ready(
+    role: NodeRole,
+    observation: &NodeObservation,
+) -> (NodeStatus, Option<String>) {
+    if observation.role.is_some_and(|r| r != role) {
+        let problem = if role == NodeRole::Primary {
             "read-only, although it is the primary"
         } else {
             "writable, although it is a replica"
         };
-        return (NodeStatus::Failed, Some(format!("the database is {is}")));
+        return (NodeStatus::Failed, Some(format!("the database is {problem}")));
     }
     if role == NodeRole::Primary {
-        return (NodeStatus::Running, seen.detail.clone());
+        return (NodeStatus::Running, observation.detail.clone());
     }
-    if seen.is_ahead {
+    if observation.is_ahead {
         return (NodeStatus::Ahead, Some("has writes that the primary lacks".into()));
     }
-    if let Some(error) = &seen.apply_error {
+    if let Some(error) = &observation.apply_error {
         return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
     }
-    match (seen.link_up, seen.lag_bytes) {
+    match (observation.link_up, observation.lag_bytes) {
         (Some(true), Some(lag)) if lag > LAG_BYTES => (
             NodeStatus::Lagging,
-            Some(format!("{} behind the primary", seen.lag_unit().format_amount(lag))),
+            Some(format!("{} behind the primary", observation.lag_unit().format_amount(lag))),
         ),
         (Some(true), _) => (NodeStatus::Running, None),
         _ => (NodeStatus::Lagging, Some("not connected to the primary".into())),
@@ -120,65 +126,104 @@ pub fn cluster_status(
         let reason = Message::new(format!("stopped by a user; start it with {start}"), [start]);
         return (ClusterStatus::Stopped, Some(reason));
     }
-    let (status, reason) =
-        match if cluster.has_own_failover() { equals(nodes) } else { with_one_primary(nodes) } {
-            (ClusterStatus::Running, _) if cluster.setup.is_start_due => (
-                ClusterStatus::Degraded,
-                Some(
-                    "an operation was left unfinished, and clients may be locked out until the \
+    let nodes: Vec<NodeSummary> = nodes
+        .iter()
+        .map(|(name, role, status, reason)| NodeSummary {
+            name,
+            role: *role,
+            status: *status,
+            reason,
+        })
+        .collect();
+    let from_nodes = match cluster.has_own_failover() {
+        true => multi_primary_status(&nodes),
+        false => single_primary_status(&nodes),
+    };
+    let (status, reason) = match from_nodes {
+        (ClusterStatus::Running, _) if cluster.setup.is_start_due => (
+            ClusterStatus::Degraded,
+            Some(
+                "an operation was left unfinished, and clients may be locked out until the \
                      next start"
-                        .into(),
-                ),
+                    .into(),
             ),
-            found => found,
-        };
+        ),
+        other => other,
+    };
     let with_hint = |reason: String| {
         Message::join(&[reason.into(), remedy::repair_hint(cluster.name.as_str())], "; ")
     };
     (status, reason.map(with_hint))
 }
 
-fn with_one_primary(
-    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
-) -> (ClusterStatus, Option<String>) {
-    let Some(primary) = nodes.iter().find(|n| n.1 == NodeRole::Primary) else {
+struct NodeSummary<'a> {
+    name: &'a str,
+    role: NodeRole,
+    status: NodeStatus,
+    reason: &'a Option<String>,
+}
+
+impl NodeSummary<'_> {
+    /// Whether the node is new, and so was not available before. A restarting node has a reason.
+    fn is_being_added(&self) -> bool {
+        matches!(self.status, NodeStatus::Creating | NodeStatus::Seeding) && self.reason.is_none()
+    }
+
+    fn with_reason(&self) -> String {
+        format!("{}{}", self.name, in_parentheses(self.reason))
+    }
+}
+
+fn single_primary_status(nodes: &[NodeSummary]) -> (ClusterStatus, Option<String>) {
+    let Some(primary) = nodes.iter().find(|node| node.role == NodeRole::Primary) else {
         return (ClusterStatus::Failed, Some("there is no primary".into()));
     };
-    match primary.2 {
-        NodeStatus::Running | NodeStatus::Verifying => replicas(nodes),
+    match primary.status {
+        NodeStatus::Running | NodeStatus::Verifying => status_from_replicas(nodes),
         NodeStatus::Unknown => {
-            let connected = nodes
-                .iter()
-                .find(|n| n.1 == NodeRole::Replica && n.2 == NodeStatus::Running && n.3.is_none());
+            let connected = nodes.iter().find(|node| {
+                node.role == NodeRole::Replica
+                    && node.status == NodeStatus::Running
+                    && node.reason.is_none()
+            });
             let but = connected
-                .map(|n| format!("; {} is still connected to it, so it may be running", n.0))
+                .map(|node| {
+                    format!("; {} is still connected to it, so it may be running", node.name)
+                })
                 .unwrap_or_default();
             (
                 ClusterStatus::Unreachable,
-                Some(format!("{} {}{but}", primary.0, why(&primary.3, "does not answer"))),
+                Some(format!(
+                    "{} {}{but}",
+                    primary.name,
+                    primary.reason.as_deref().unwrap_or("does not answer")
+                )),
             )
         }
         NodeStatus::Seeding => (
             ClusterStatus::Degraded,
-            Some(format!("{} is starting{}", primary.0, tail(&primary.3))),
+            Some(format!("{} is starting{}", primary.name, in_parentheses(primary.reason))),
         ),
         _ => (
             ClusterStatus::Failed,
-            Some(format!("{} is not running correctly{}", primary.0, tail(&primary.3))),
+            Some(format!(
+                "{} is not running correctly{}",
+                primary.name,
+                in_parentheses(primary.reason)
+            )),
         ),
     }
 }
 
 /// Where all nodes are primaries, one that runs is enough to serve clients.
-fn equals(
-    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
-) -> (ClusterStatus, Option<String>) {
-    let missing: Vec<_> =
-        nodes.iter().filter(|n| n.2 != NodeStatus::Running && !is_added(&n.2, &n.3)).collect();
-    let names =
-        missing.iter().map(|n| format!("{}{}", n.0, tail(&n.3))).collect::<Vec<_>>().join(", ");
-    let runs = nodes.iter().any(|n| n.2 == NodeStatus::Running);
-    match missing.iter().all(|n| n.2 == NodeStatus::Unknown) {
+fn multi_primary_status(nodes: &[NodeSummary]) -> (ClusterStatus, Option<String>) {
+    let missing: Vec<_> = nodes
+        .iter()
+        .filter(|node| node.status != NodeStatus::Running && !node.is_being_added())
+        .collect();
+    let names = missing.iter().map(|node| node.with_reason()).collect::<Vec<_>>().join(", ");
+    let runs = nodes.iter().any(|node| node.status == NodeStatus::Running);
+    match missing.iter().all(|node| node.status == NodeStatus::Unknown) {
         _ if runs && missing.is_empty() => (ClusterStatus::Running, None),
         _ if runs => (
             ClusterStatus::Degraded,
@@ -205,20 +250,12 @@ pub fn with_disk(
     }
 }
 
-/// A new node was not available before. A restarting one has a reason.
-fn is_added(status: &NodeStatus, why: &Option<String>) -> bool {
-    matches!(status, NodeStatus::Creating | NodeStatus::Seeding) && why.is_none()
-}
-
-fn replicas(
-    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
-) -> (ClusterStatus, Option<String>) {
-    let is_bad = |n: &&(String, NodeRole, NodeStatus, Option<String>)| {
-        let replicates = matches!(n.2, NodeStatus::Running | NodeStatus::Verifying);
-        n.1 == NodeRole::Replica && !replicates && !is_added(&n.2, &n.3)
+fn status_from_replicas(nodes: &[NodeSummary]) -> (ClusterStatus, Option<String>) {
+    let is_bad = |node: &&NodeSummary| {
+        let replicates = matches!(node.status, NodeStatus::Running | NodeStatus::Verifying);
+        node.role == NodeRole::Replica && !replicates && !node.is_being_added()
     };
-    let bad: Vec<String> =
-        nodes.iter().filter(is_bad).map(|n| format!("{}{}", n.0, tail(&n.3))).collect();
+    let bad: Vec<String> = nodes.iter().filter(is_bad).map(|node| node.with_reason()).collect();
     if bad.is_empty() {
         return (ClusterStatus::Running, None);
     }
@@ -228,11 +265,7 @@ fn replicas(
     )
 }
 
-fn why(detail: &Option<String>, otherwise: &str) -> String {
-    detail.clone().unwrap_or_else(|| otherwise.into())
-}
-
-fn tail(detail: &Option<String>) -> String {
+fn in_parentheses(detail: &Option<String>) -> String {
     detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
 }
 
@@ -288,7 +321,7 @@ mod tests {
         }
     }
 
-    fn seen(
+    fn observation(
         state: EngineState,
         role: NodeRole,
         link: Option<bool>,
@@ -309,34 +342,41 @@ mod tests {
         use EngineState::*;
         use NodeRole::*;
         let cases = [
-            (Primary, seen(Ready, Primary, None, None), NodeStatus::Running),
-            (Primary, seen(Ready, Replica, None, None), NodeStatus::Failed),
-            (Replica, seen(Ready, Primary, None, None), NodeStatus::Failed),
-            (Replica, seen(Ready, Replica, Some(true), Some(0)), NodeStatus::Running),
-            (Replica, seen(Ready, Replica, Some(true), None), NodeStatus::Running),
-            (Replica, seen(Ready, Replica, Some(true), Some(LAG_BYTES + 1)), NodeStatus::Lagging),
-            (Replica, seen(Ready, Replica, Some(false), Some(0)), NodeStatus::Lagging),
-            (Replica, seen(Ready, Replica, None, None), NodeStatus::Lagging),
+            (Primary, observation(Ready, Primary, None, None), NodeStatus::Running),
+            (Primary, observation(Ready, Replica, None, None), NodeStatus::Failed),
+            (Replica, observation(Ready, Primary, None, None), NodeStatus::Failed),
+            (Replica, observation(Ready, Replica, Some(true), Some(0)), NodeStatus::Running),
+            (Replica, observation(Ready, Replica, Some(true), None), NodeStatus::Running),
             (
                 Replica,
-                NodeObservation { is_ahead: true, ..seen(Ready, Replica, Some(false), None) },
+                observation(Ready, Replica, Some(true), Some(LAG_BYTES + 1)),
+                NodeStatus::Lagging,
+            ),
+            (Replica, observation(Ready, Replica, Some(false), Some(0)), NodeStatus::Lagging),
+            (Replica, observation(Ready, Replica, None, None), NodeStatus::Lagging),
+            (
+                Replica,
+                NodeObservation {
+                    is_ahead: true,
+                    ..observation(Ready, Replica, Some(false), None)
+                },
                 NodeStatus::Ahead,
             ),
-            (Primary, seen(Starting, Primary, None, None), NodeStatus::Seeding),
-            (Primary, seen(Crashed, Primary, None, None), NodeStatus::Failed),
-            (Primary, seen(Stopped, Primary, None, None), NodeStatus::Stopped),
-            (Primary, seen(Unknown, Primary, None, None), NodeStatus::Unknown),
+            (Primary, observation(Starting, Primary, None, None), NodeStatus::Seeding),
+            (Primary, observation(Crashed, Primary, None, None), NodeStatus::Failed),
+            (Primary, observation(Stopped, Primary, None, None), NodeStatus::Stopped),
+            (Primary, observation(Unknown, Primary, None, None), NodeStatus::Unknown),
             (
                 Primary,
-                NodeObservation { slow: true, ..seen(Unknown, Primary, None, None) },
+                NodeObservation { slow: true, ..observation(Unknown, Primary, None, None) },
                 NodeStatus::Running,
             ),
         ];
-        for (role, seen, expected) in cases {
+        for (role, observation, expected) in cases {
             assert_eq!(
-                node_status(&node(), role, DesiredState::Running, &seen, Time(0)).0,
+                node_status(&node(), role, DesiredState::Running, &observation, Time(0)).0,
                 expected,
-                "{role:?} {seen:?}"
+                "{role:?} {observation:?}"
             );
         }
     }
@@ -356,7 +396,7 @@ mod tests {
 
     #[test]
     fn an_old_look_is_unknown_however_good_it_was() {
-        let good = seen(EngineState::Ready, NodeRole::Primary, None, None);
+        let good = observation(EngineState::Ready, NodeRole::Primary, None, None);
         let later = Time(0).plus_seconds(60);
         assert_eq!(
             node_status(&node(), NodeRole::Primary, DesiredState::Running, &good, later).0,
@@ -408,7 +448,8 @@ mod tests {
                 "every status but running says why"
             );
         }
-        let equals = Cluster { mode: ClusterMode::MultiPrimary, ..cluster(DesiredState::Running) };
+        let multi_primary_status =
+            Cluster { mode: ClusterMode::MultiPrimary, ..cluster(DesiredState::Running) };
         for (nodes, expected) in [
             (
                 vec![row(p, NodeStatus::Running), row(p, NodeStatus::Running)],
@@ -424,14 +465,14 @@ mod tests {
                 ClusterStatus::Unreachable,
             ),
         ] {
-            assert_eq!(cluster_status(&equals, &nodes).0, expected, "{nodes:?}");
+            assert_eq!(cluster_status(&multi_primary_status, &nodes).0, expected, "{nodes:?}");
         }
         assert_eq!(cluster_status(&cluster(DesiredState::Stopped), &[]).0, ClusterStatus::Stopped);
         let restarts = node_status(
             &node(),
             r,
             DesiredState::Running,
-            &seen(EngineState::Starting, r, None, None),
+            &observation(EngineState::Starting, r, None, None),
             Time(0),
         );
         let nodes = [row(p, NodeStatus::Running), ("abc-2".into(), r, restarts.0, restarts.1)];

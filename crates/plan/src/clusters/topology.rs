@@ -34,7 +34,7 @@ impl Topology {
         self.node(id)
     }
 
-    /// Of the cluster, or of its shard.
+    /// Whether the node is the primary of the cluster, or of its shard.
     pub fn is_primary(&self, node: &Node) -> bool {
         self.cluster.primary_of(&node.id) == Some(&node.id)
     }
@@ -78,7 +78,7 @@ impl Topology {
     pub fn plan(&self, node: &Node) -> Result<NodePlan> {
         let host_of =
             |node: &Node| self.hosts.iter().find(|host| host.id_unless_first() == node.host);
-        let far = self
+        let remote_nodes = self
             .nodes
             .iter()
             .filter(|other| other.host != node.host)
@@ -105,7 +105,7 @@ impl Topology {
             locale: self.cluster.setup.locale.clone(),
             peers: if self.cluster.is_multi_primary() { Some(self.peers_of(node)?) } else { None },
             shard: self.cluster.shard_of(&node.id).map(shard).transpose()?,
-            remote_nodes: far.collect(),
+            remote_nodes: remote_nodes.collect(),
             masked: self.cluster.is_masked(),
             upgraded_from: self.cluster.pending_upgrade().map(|pending| pending.from.clone()),
             endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
@@ -172,15 +172,19 @@ impl Topology {
     }
 }
 
-/// An endpoint for other machines is at each host's own address.
+/// The address at which clients reach an endpoint on this host. An endpoint for other machines is
+/// at each host's own address.
 pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
     let is_local =
         address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
-    let own = host.address.filter(|_| host.member.is_some() && !is_local);
-    own.map_or(address.clone(), |own| SocketAddress { host: own.to_string(), port: address.port })
+    let own_address = host.address.filter(|_| host.member.is_some() && !is_local);
+    own_address.map_or(address.clone(), |own_address| SocketAddress {
+        host: own_address.to_string(),
+        port: address.port,
+    })
 }
 
-/// Where the host listens for that.
+/// The address on which the host listens for that endpoint.
 pub fn listen_on(address: &SocketAddress, host: &Host) -> SocketAddress {
     address_on(address, &Host { address: host.local_address(), ..host.clone() })
 }

@@ -15,11 +15,13 @@ use mainstay_rpc::verbs::EngineProperties;
 use std::collections::BTreeMap;
 
 /// How long before the end of its life a version is pointed out.
-const NOTICE_DAYS: i64 = 180;
-/// Less than a week, as a change of the clock can shorten one.
-const RESTART_SECONDS: f64 = 6.5 * 86_400.0;
+const END_OF_LIFE_NOTICE_DAYS: i64 = 180;
+/// The minimum time between weekly restarts. It is less than a week, as a change of the clock can
+/// shorten one.
+const WEEKLY_RESTART_SECONDS: f64 = 6.5 * 86_400.0;
 
-/// What is known to wait. Nothing here says that a cluster is up to date.
+/// The updates that are known to be pending. Their absence does not prove that a cluster is up to
+/// date.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AwaitingUpdates {
     /// The pinned version of the newest build of its series.
@@ -49,14 +51,16 @@ pub fn pending(
     AwaitingUpdates {
         new_build: build_updates::newest(builds, &cluster.engine, version)
             .filter(|to| same_series(version, to, series)),
-        replaced_file: nodes.iter().find_map(|(node, seen)| {
-            Some((node.name.clone(), seen.health.replaced_files.first()?.clone()))
+        replaced_file: nodes.iter().find_map(|(node, observation)| {
+            Some((node.name.clone(), observation.health.replaced_files.first()?.clone()))
         }),
         is_package_gone: is_on_first_host
             && has_packages
             && !is_pinned(version)
             && !engine.versions.contains(version),
-        settings_wait: nodes.iter().any(|(_, seen)| !seen.pending_settings.is_empty()),
+        settings_wait: nodes
+            .iter()
+            .any(|(_, observation)| !observation.pending_settings.is_empty()),
         end_of_life: end_of_life(&facts.end_of_life, version),
     }
 }
@@ -68,7 +72,7 @@ fn end_of_life(days: &BTreeMap<String, String>, version: &str) -> Option<Time> {
     Time::parse(&format!("{day}T00:00:00Z"))
 }
 
-/// `2027-11-11`
+/// Formats the date in UTC, such as `2027-11-11`.
 pub fn day(at: Time) -> String {
     at.format_utc().chars().take(10).collect()
 }
@@ -79,13 +83,13 @@ pub fn is_patch(from: &str, to: &str, patch_numbers: Option<usize>) -> bool {
 }
 
 /// `version 18.6`, or `a new build of version 18.6`.
-fn target(from: &str, to: &str) -> String {
+fn describe_target(from: &str, to: &str) -> String {
     let build = if plain_version(from) == plain_version(to) { "a new build of " } else { "" };
     format!("{build}version {}", plain_version(to))
 }
 
 pub fn update_to(from: &str, to: &str) -> String {
-    format!("the update from {} to {}", plain_version(from), target(from, to))
+    format!("the update from {} to {}", plain_version(from), describe_target(from, to))
 }
 
 /// The new build, if a node did not start with it.
@@ -99,21 +103,21 @@ impl AwaitingUpdates {
         let name = &cluster.name;
         let version = &cluster.version;
         let window = cluster.setup.maintenance_window.as_ref();
-        let upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
-        let update = |what: String, is_automatic: bool, action: Action| {
-            let way = if is_automatic {
+        let auto_upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
+        let update = |problem: String, is_automatic: bool, action: Action| {
+            let how = if is_automatic {
                 "the next maintenance window applies that, or now"
             } else {
                 "to apply that"
             };
-            Message::new(format!("{what}; {way}: {}", action.command), [action])
+            Message::new(format!("{problem}; {how}: {}", action.command), [action])
         };
         let restart = || ActionKind::RestartCluster.on(name);
         let upgrade = || ActionKind::UpgradeCluster.on(name);
         let new_build = self.new_build.as_ref().map(|to| {
-            let is_automatic = upgrades && bad_build(cluster, self).is_none();
+            let is_automatic = auto_upgrades && bad_build(cluster, self).is_none();
             update(
-                format!("{} is available", target(version, to)),
+                format!("{} is available", describe_target(version, to)),
                 is_automatic,
                 upgrade().target(to),
             )
@@ -121,12 +125,12 @@ impl AwaitingUpdates {
         let replaced = match &self.replaced_file {
             _ if self.is_package_gone => Some(update(
                 format!("the package of version {version} was replaced"),
-                upgrades,
+                auto_upgrades,
                 upgrade(),
             )),
             Some((node, file)) => Some(update(
                 format!("{file} was replaced, and {node} still runs the old file"),
-                upgrades,
+                auto_upgrades,
                 restart(),
             )),
             None => None,
@@ -135,7 +139,7 @@ impl AwaitingUpdates {
             .settings_wait
             .then(|| update("changed settings need a restart".into(), window.is_some(), restart()));
         let end_of_life =
-            self.end_of_life.filter(|at| *at <= now.plus_days(NOTICE_DAYS)).map(|at| {
+            self.end_of_life.filter(|at| *at <= now.plus_days(END_OF_LIFE_NOTICE_DAYS)).map(|at| {
                 let ends = if at <= now { "reached" } else { "reaches" };
                 let state = format!(
                     "version {} {ends} the end of its life on {}",
@@ -164,10 +168,11 @@ impl AwaitingUpdates {
     }
 }
 
-/// What a window does. Each restarts all nodes, and so includes those after it.
+/// The work of a maintenance window. Each kind restarts all nodes, and so includes the kinds after
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MaintenanceWork {
-    /// With its pinned version.
+    /// An update to the build with this pinned version.
     NewBuild(String),
     ReplacedPackage,
     Settings,
@@ -185,23 +190,23 @@ impl MaintenanceWork {
     }
 }
 
-/// For the window that `begins` then.
+/// Chooses the work for the maintenance window that opens at `begins`.
 pub fn work(cluster: &Cluster, pending: &AwaitingUpdates, begins: Time) -> Option<MaintenanceWork> {
-    let wanted = cluster.setup.maintenance_window.as_ref()?;
+    let window = cluster.setup.maintenance_window.as_ref()?;
     let restarted_in = cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in);
     let is_week_over =
-        restarted_in.is_none_or(|last| begins.seconds_since(last) >= RESTART_SECONDS);
+        restarted_in.is_none_or(|last| begins.seconds_since(last) >= WEEKLY_RESTART_SECONDS);
     match &pending.new_build {
-        Some(to) if wanted.auto_upgrade && bad_build(cluster, pending).is_none() => {
+        Some(to) if window.auto_upgrade && bad_build(cluster, pending).is_none() => {
             Some(MaintenanceWork::NewBuild(to.clone()))
         }
-        _ if wanted.auto_upgrade
+        _ if window.auto_upgrade
             && (pending.replaced_file.is_some() || pending.is_package_gone) =>
         {
             Some(MaintenanceWork::ReplacedPackage)
         }
         _ if pending.settings_wait => Some(MaintenanceWork::Settings),
-        _ => (wanted.weekly_restart && is_week_over).then_some(MaintenanceWork::WeeklyRestart),
+        _ => (window.weekly_restart && is_week_over).then_some(MaintenanceWork::WeeklyRestart),
     }
 }
 

@@ -5,7 +5,7 @@ use mainstay_rpc::verbs::EngineProperties;
 use serde_json::Value;
 use std::fmt::Display;
 
-const CA: &str = "{ca}";
+const CA_PLACEHOLDER: &str = "{ca}";
 
 /// A URL in which `{}` stands for login, address and database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl UrlForm {
             .unwrap_or_default()
     }
 
-    /// The same with further options, which begin with `?`.
+    /// Returns this form with further options, which begin with `?`.
     pub fn and(&self, options: &str) -> UrlForm {
         let options =
             if self.0.contains('?') { options.replacen('?', "&", 1) } else { options.into() };
@@ -65,14 +65,14 @@ fn choose(facts: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlF
 }
 
 fn verified(form: &str, ca: Option<&str>) -> Option<UrlForm> {
-    if form.contains(CA) {
+    if form.contains(CA_PLACEHOLDER) {
         let json = Value::from(ca?).to_string();
-        return Some(UrlForm(form.replace(CA, &encoded(&json))));
+        return Some(UrlForm(form.replace(CA_PLACEHOLDER, &encoded(&json))));
     }
     (!form.is_empty()).then(|| UrlForm(form.into()))
 }
 
-/// For a part of a URL.
+/// Percent-encodes a part of a URL.
 pub fn encoded(name: &str) -> String {
     name.bytes()
         .map(|b| {

@@ -10,16 +10,16 @@ use mainstay_model::{
 /// `installed` are the versions of its engine on the host.
 pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<Message> {
     [
-        package(cluster, installed),
-        planned(cluster, now),
-        maintenance(cluster, now),
-        previous(cluster),
-        pending(cluster),
-        stale(cluster).map(Message::from),
+        replaced_package_note(cluster, installed),
+        planned_upgrade_note(cluster, now),
+        maintenance_note(cluster, now),
+        previous_version_note(cluster),
+        pending_upgrade_note(cluster),
+        stale_copy_note(cluster).map(Message::from),
     ]
     .into_iter()
     .flatten()
-    .chain(overdue(cluster, now).map(Message::from))
+    .chain(expired_copy_note(cluster, now).map(Message::from))
     .collect()
 }
 
@@ -28,8 +28,8 @@ fn note(text: &str, action: Action) -> Message {
     Message::new(format!("{text}: {}", action.command), [action])
 }
 
-/// For a cluster without an active schedule. Restored ones begin like that, as most of them are
-/// temporary.
+/// The note for a cluster without an active schedule. Restored clusters begin without one, as most
+/// of them are temporary.
 pub fn unscheduled(cluster: &Cluster) -> Option<Message> {
     let is_live = cluster.desired_state != DesiredState::Deleted && cluster.setup.copy.is_none();
     let text = "no backup schedule is active, so there are no automatic backups; to resume one";
@@ -37,7 +37,7 @@ pub fn unscheduled(cluster: &Cluster) -> Option<Message> {
 }
 
 /// A package that was upgraded while the cluster ran.
-fn package(cluster: &Cluster, installed: &[String]) -> Option<Message> {
+fn replaced_package_note(cluster: &Cluster, installed: &[String]) -> Option<Message> {
     let name = &cluster.name;
     let version = &cluster.version;
     let installed: Vec<&str> =
@@ -45,14 +45,14 @@ fn package(cluster: &Cluster, installed: &[String]) -> Option<Message> {
     if is_pinned(version) || installed.is_empty() || installed.contains(&version.as_str()) {
         return None;
     }
-    let there = installed.join(", ");
+    let installed_list = installed.join(", ");
     let text = format!(
-        "version {version} is no longer installed on the host, which has {there}; to use that"
+        "version {version} is no longer installed on the host, which has {installed_list}; to use that"
     );
     Some(note(&text, ActionKind::UpgradeCluster.on(name)))
 }
 
-fn planned(cluster: &Cluster, now: Time) -> Option<Message> {
+fn planned_upgrade_note(cluster: &Cluster, now: Time) -> Option<Message> {
     let planned = cluster.setup.planned_upgrade.as_ref()?;
     let begins = schedule::window(&planned.window, now).ok()??;
     let version = &planned.version;
@@ -65,10 +65,10 @@ pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
     schedule::window(&cluster.setup.maintenance.as_ref()?.window, now).ok()?
 }
 
-fn maintenance(cluster: &Cluster, now: Time) -> Option<Message> {
+fn maintenance_note(cluster: &Cluster, now: Time) -> Option<Message> {
     let planned = cluster.setup.maintenance.as_ref()?;
     let begins = maintenance_at(cluster, now)?;
-    let (verb, what) = planned.size.as_ref().map_or(("restart", String::new()), |size| {
+    let (verb, new_size) = planned.size.as_ref().map_or(("restart", String::new()), |size| {
         ("resize", format!(" to {}", super::resize::in_words(size)))
     });
     let problem = planned
@@ -78,11 +78,11 @@ fn maintenance(cluster: &Cluster, now: Time) -> Option<Message> {
         .unwrap_or_default();
     let cancel =
         if planned.size.is_some() { ActionKind::CancelResize } else { ActionKind::CancelRestart };
-    let text = format!("a {verb}{what} is planned for {begins}{problem}; to cancel");
+    let text = format!("a {verb}{new_size} is planned for {begins}{problem}; to cancel");
     Some(note(&text, cancel.on(&cluster.name)))
 }
 
-fn previous(cluster: &Cluster) -> Option<Message> {
+fn previous_version_note(cluster: &Cluster) -> Option<Message> {
     let old = cluster.setup.previous_version.as_ref()?;
     let kept = format!(
         "the data of version {} from {} is kept until {}",
@@ -91,7 +91,7 @@ fn previous(cluster: &Cluster) -> Option<Message> {
     Some(note(&format!("{kept}; to return to it"), ActionKind::UndoUpgrade.on(&cluster.name)))
 }
 
-fn pending(cluster: &Cluster) -> Option<Message> {
+fn pending_upgrade_note(cluster: &Cluster) -> Option<Message> {
     let pending = cluster.pending_upgrade()?;
     let old = plain_version(&pending.from);
     let name = &cluster.name;
@@ -110,7 +110,7 @@ fn pending(cluster: &Cluster) -> Option<Message> {
     Some(Message::join(&parts, "; "))
 }
 
-fn overdue(cluster: &Cluster, now: Time) -> Option<String> {
+fn expired_copy_note(cluster: &Cluster, now: Time) -> Option<String> {
     let at = cluster.expires_at().filter(|at| cluster.protected && *at <= now)?;
     Some(format!(
         "this copy expired at {at}, and will be deleted as soon as its termination protection is \
@@ -118,7 +118,7 @@ fn overdue(cluster: &Cluster, now: Time) -> Option<String> {
     ))
 }
 
-fn stale(cluster: &Cluster) -> Option<String> {
+fn stale_copy_note(cluster: &Cluster) -> Option<String> {
     let why = cluster.setup.copy.as_ref()?.problem.as_ref()?;
     Some(format!("the data of this copy was not replaced when it was due: {why}"))
 }

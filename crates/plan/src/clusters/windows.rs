@@ -8,7 +8,7 @@ use mainstay_model::{Error, Result, Time, cluster::Cluster, timing::RecurringWin
 
 /// Nothing starts in the last minutes of a window.
 const MARGIN_SECONDS: i64 = 300;
-/// No change of the clock makes a window longer by more.
+/// No change of the clock makes a window longer by more than this.
 const LONGEST_CHANGE_MINUTES: i64 = 120;
 
 /// One occurrence of a window.
@@ -38,28 +38,27 @@ pub fn first_after(window: &RecurringWindow, after: Time) -> Result<Option<Span>
 
 fn end(window: &RecurringWindow, begins: Time) -> Result<Time> {
     let zone = schedule::zone(&window.begins.time_zone)?;
-    let stamp = jiff::Timestamp::from_microsecond(begins.micros()).map_err(Error::internal)?;
-    let date = zone.to_datetime(stamp).date();
+    let timestamp = jiff::Timestamp::from_microsecond(begins.micros()).map_err(Error::internal)?;
+    let date = zone.to_datetime(timestamp).date();
     let length = jiff::SignedDuration::from_mins(window.minutes);
-    let on_the_wall =
+    let local_end =
         window.begins.times().first().and_then(|from| from.on_date(date).checked_add(length).ok());
-    let ends =
-        on_the_wall.and_then(|at| schedule::instant(&zone, at)).filter(|ends| *ends > begins);
+    let ends = local_end.and_then(|at| schedule::instant(&zone, at)).filter(|ends| *ends > begins);
     Ok(ends.unwrap_or(begins.plus_seconds(60 * window.minutes)))
 }
 
 /// The first window of the cluster that was not handled yet. It is in the past if Mainstay did not
 /// run.
 pub fn unhandled(cluster: &Cluster) -> Result<Option<Span>> {
-    let Some(wanted) = &cluster.setup.maintenance_window else { return Ok(None) };
+    let Some(config) = &cluster.setup.maintenance_window else { return Ok(None) };
     // A restored cluster has the window of its origin.
-    first_after(&wanted.window, wanted.done_until.max(cluster.created_at))
+    first_after(&config.window, config.done_until.max(cluster.created_at))
 }
 
 /// The window that is open and not handled yet, or else the next one.
 pub fn upcoming(cluster: &Cluster, now: Time) -> Option<Span> {
-    let wanted = cluster.setup.maintenance_window.as_ref()?;
-    first_after(&wanted.window, wanted.done_until.max(now)).ok()?
+    let config = cluster.setup.maintenance_window.as_ref()?;
+    first_after(&config.window, config.done_until.max(now)).ok()?
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Which builds are searched for updates, which one a cluster gets, and which old ones are removed.
+//! Decides which builds are searched for updates, which one a cluster gets, and which old ones are
+//! removed.
 
 use mainstay_model::{
     Result,
@@ -31,39 +32,39 @@ fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuil
     builds.iter().find(|build| build.id == *next)
 }
 
-/// The newest known successor of each build that is installed or in use. If `spec` names only
-/// others, of those.
+/// Returns the newest known successor of each build that is installed or in use. `spec` limits the
+/// builds; if none of its matches is used, all of them count.
 pub fn to_search(
     builds: &[EngineBuild],
     in_use: &[&str],
     spec: Option<&str>,
 ) -> Result<Vec<String>> {
-    let named = match spec {
+    let matching = match spec {
         Some(spec) => {
             build::choose_build(spec, builds).map(|_| build::matching_builds(spec, builds))?
         }
         None => builds.to_vec(),
     };
     let is_used = |build: &EngineBuild| build.installed || in_use.contains(&build.id.as_str());
-    let takes_all = spec.is_some() && !named.iter().any(is_used);
-    let mut found = vec![];
-    for build in named.into_iter().filter(|build| takes_all || is_used(build)) {
+    let takes_all = spec.is_some() && !matching.iter().any(is_used);
+    let mut ids = vec![];
+    for build in matching.into_iter().filter(|build| takes_all || is_used(build)) {
         let id = build.replaced_by.unwrap_or(build.id);
-        if !found.contains(&id) {
-            found.push(id);
+        if !ids.contains(&id) {
+            ids.push(id);
         }
     }
-    Ok(found)
+    Ok(ids)
 }
 
-/// Of the `found` builds, oldest first, those that may be removed unless something needs them.
+/// Returns the builds among `found` (oldest first) that may be removed unless something needs them.
 pub fn outdated<'a>(builds: &[EngineBuild], found: &[&'a str]) -> Vec<&'a str> {
     let successor = |id: &str| replacement(builds, id).map(|next| next.id.clone());
     let mut outdated = vec![];
-    for (at, id) in found.iter().enumerate() {
+    for (index, id) in found.iter().enumerate() {
         let Some(newest) = successor(id) else { continue };
         let later =
-            found[at + 1..].iter().filter(|other| successor(other).as_ref() == Some(&newest));
+            found[index + 1..].iter().filter(|other| successor(other).as_ref() == Some(&newest));
         if later.count() >= KEPT_REPLACED {
             outdated.push(*id);
         }

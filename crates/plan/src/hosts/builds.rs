@@ -1,5 +1,5 @@
-//! Which version of an engine a cluster gets, among the installed ones and those that Mainstay can
-//! install.
+//! Chooses the version of an engine for a cluster, among the installed versions and those that
+//! Mainstay can install.
 
 use mainstay_drivers::upgrade::minor_series;
 use mainstay_model::{
@@ -24,7 +24,7 @@ impl VersionChoice {
     }
 }
 
-/// What is installed comes first, so nothing is downloaded that is not needed.
+/// Chooses the version for a new cluster. An installed version comes first, to avoid a download.
 pub fn for_new(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionChoice> {
     let installed = engine.versions.iter().find(|version| wanted.matches(version, &engine.builds));
     installed.cloned().map(VersionChoice::Installed).or_else(|| missing(engine, wanted))
@@ -38,9 +38,9 @@ fn missing(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionC
         .map(VersionChoice::Missing)
 }
 
-/// For data that the version `made_by` wrote: the same builds, else a package for the data of a
-/// package, else any that reads it. Its own minor version comes first, because RabbitMQ restores
-/// messages with no other.
+/// Chooses the version for data that `made_by` wrote: the same builds, else a package for the data
+/// of a package, else any version that reads it. The same minor version comes first, because
+/// RabbitMQ restores messages with no other.
 pub fn for_data(
     engine: &EngineEntry,
     made_by: &str,
@@ -48,7 +48,7 @@ pub fn for_data(
 ) -> Option<VersionChoice> {
     let version = if needs_same_version { plain_version(made_by) } else { major(made_by) };
     let wanted = VersionRequirement { version: version.into(), tags: vec![] };
-    let same = engine
+    let same_builds = engine
         .versions
         .iter()
         .filter(|version| {
@@ -60,7 +60,8 @@ pub fn for_data(
     let is_installed = |choice: &VersionChoice| matches!(choice, VersionChoice::Installed(_));
     let others =
         [for_new(engine, &with_extensions), for_new(engine, &wanted)].into_iter().flatten();
-    same.cloned()
+    same_builds
+        .cloned()
         .map(VersionChoice::Installed)
         .or_else(|| others.min_by_key(|choice| !is_installed(choice)))
 }
@@ -77,8 +78,8 @@ pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Ve
 
 /// A pinned version for the upgrade of a cluster that has `current`. It keeps its extensions, and
 /// without a number its major version.
-pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> Option<String> {
-    let mut wanted = VersionRequirement::parse(typed.unwrap_or_default());
+pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>) -> Option<String> {
+    let mut wanted = VersionRequirement::parse(requested.unwrap_or_default());
     wanted.tags.extend(extensions(engine, current));
     let names_version = !wanted.version.is_empty();
     if !names_version {
@@ -90,15 +91,15 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> 
             && compare_versions(version, current).is_gt()
     };
     let newer: Vec<&String> = engine.versions.iter().filter(is_newer).collect();
-    // Of one version, that which changes the fewest other builds, such as Java.
-    let shared = |version: &&&String| {
+    // Among equal versions, take the one that changes the fewest other builds, such as Java.
+    let shared_build_count = |version: &&&String| {
         build_ids(version).iter().filter(|id| build_ids(current).contains(id)).count()
     };
     let installed = newer
         .iter()
         .rev()
         .filter(|version| compare_versions(version, newer[0]).is_eq())
-        .max_by_key(shared)
+        .max_by_key(shared_build_count)
         .map(|v| v.to_string());
     match (installed, wanted.best_match(&engine.builds)) {
         (Some(installed), Some(best))
@@ -122,8 +123,9 @@ fn major(version: &str) -> &str {
 }
 
 fn extensions(engine: &EngineEntry, version: &str) -> Vec<String> {
-    let own = engine.builds.iter().filter(|build| build_ids(version).contains(&build.id.as_str()));
-    own.flat_map(|build| build.extensions.clone()).collect()
+    let used_builds =
+        engine.builds.iter().filter(|build| build_ids(version).contains(&build.id.as_str()));
+    used_builds.flat_map(|build| build.extensions.clone()).collect()
 }
 
 #[cfg(test)]

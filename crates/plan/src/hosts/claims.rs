@@ -24,19 +24,19 @@ pub fn outrank(highest: &LeadershipClaim, now: Time, machine: &str) -> Leadershi
     LeadershipClaim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
 }
 
-/// The claim to lead with. `found` is the highest one of the hosts and storages that answered, with
-/// its source.
+/// Returns the claim to lead with. `highest_seen` is the highest claim of the hosts and storages
+/// that answered, with its source.
 pub fn decide(
     start: Start,
     own: &LeadershipClaim,
-    found: Option<(LeadershipClaim, String)>,
+    highest_seen: Option<(LeadershipClaim, String)>,
     now: Time,
     machine: &str,
 ) -> Result<LeadershipClaim, ReplacementCause> {
     let claim = match start {
         Start::Recovered => {
             return Ok(outrank(
-                found.as_ref().map_or(own, |(claim, _)| claim.max(own)),
+                highest_seen.as_ref().map_or(own, |(claim, _)| claim.max(own)),
                 now,
                 machine,
             ));
@@ -44,9 +44,9 @@ pub fn decide(
         Start::RecoveredEarlier(at) => outrank(own, at, machine),
         Start::Usual | Start::Moved => own.clone(),
     };
-    match found {
-        Some((found, source)) if found > claim => {
-            Err(ReplacementCause::By { claim: found, source })
+    match highest_seen {
+        Some((highest_seen, source)) if highest_seen > claim => {
+            Err(ReplacementCause::By { claim: highest_seen, source })
         }
         // Without the clock, so that it stays below a recovery that is not known here.
         _ if start == Start::Moved => {

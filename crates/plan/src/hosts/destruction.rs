@@ -1,4 +1,4 @@
-//! Whether a rented machine may be destroyed together with its nodes.
+//! Decides whether a rented machine may be destroyed together with its nodes.
 
 use mainstay_model::{provider::Machine, text::pluralize};
 
@@ -16,7 +16,7 @@ pub struct Duties {
     pub has_needed_vote: bool,
 }
 
-/// Why it stays. `None` if it may be destroyed.
+/// Returns why the machine must stay, or `None` if it may be destroyed.
 pub fn obstacle(duties: &Duties) -> Option<String> {
     match &duties.storage {
         _ if duties.is_first_host => Some("it runs the control plane".into()),

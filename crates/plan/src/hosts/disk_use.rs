@@ -5,7 +5,7 @@ use mainstay_drivers::disk_limits::WalConsumer;
 use mainstay_model::{NodeId, Time};
 
 const PERIOD_SECONDS: f64 = 30.0;
-const LEAST_CHANGE_BYTES: u64 = 1 << 20;
+const MIN_CHANGE_BYTES: u64 = 1 << 20;
 
 /// The state of a host when its limits were applied.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -16,19 +16,20 @@ pub struct LimitRound {
     pub nodes: (u64, usize),
 }
 
-/// The less space is free, the smaller is the change that makes a new round due.
-pub fn is_due(last: &LimitRound, now: &LimitRound) -> bool {
-    let is_old = !(0.0..PERIOD_SECONDS).contains(&now.at.seconds_since(last.at));
+/// Whether the limits should be applied again. The less space is free, the smaller the change that
+/// triggers it.
+pub fn is_due(last: &LimitRound, current: &LimitRound) -> bool {
+    let is_old = !(0.0..PERIOD_SECONDS).contains(&current.at.seconds_since(last.at));
     let has_changed =
-        now.free_bytes.abs_diff(last.free_bytes) >= (last.free_bytes / 8).max(LEAST_CHANGE_BYTES);
-    is_old || has_changed || now.nodes != last.nodes
+        current.free_bytes.abs_diff(last.free_bytes) >= (last.free_bytes / 8).max(MIN_CHANGE_BYTES);
+    is_old || has_changed || current.nodes != last.nodes
 }
 
-/// All that may read the logs of a cluster. Positions are in bytes, and zero where they are
+/// Everything that may read the logs of a cluster. Positions are in bytes, and zero where they are
 /// unknown.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterReaders {
-    /// With their names and positions.
+    /// The ID, name and position of each node.
     pub nodes: Vec<(NodeId, String, u64)>,
     /// How far the WAL archive is stored, if there is one.
     pub archive: Option<u64>,
@@ -43,17 +44,17 @@ impl ClusterReaders {
         let reader =
             |name: &str, reached| WalConsumer { name: name.into(), reached, is_archive: false };
         let others = self.nodes.iter().filter(|(id, ..)| id != node);
-        let mut all: Vec<WalConsumer> =
+        let mut consumers: Vec<WalConsumer> =
             others.map(|(_, name, reached)| reader(name, *reached)).collect();
-        all.extend(
+        consumers.extend(
             self.archive.map(|stored| WalConsumer {
                 is_archive: true,
                 ..reader("the WAL archive", stored)
             }),
         );
-        all.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
-        all.extend(self.has_operation.then(|| reader("a running operation", 0)));
-        all
+        consumers.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
+        consumers.extend(self.has_operation.then(|| reader("a running operation", 0)));
+        consumers
     }
 }
 

@@ -17,15 +17,16 @@ use std::{
     net::IpAddr,
 };
 
-/// Not root, whose password has expired at providers that send one by mail.
+/// The SSH user on rented machines. It is not root, whose password has expired at providers that
+/// send one by mail.
 pub const USER: &str = "admin";
 /// Without it, useradd creates a group with the user's name, and fails on Ubuntu, which has one.
 const PRIMARY_GROUP: &str = "users";
 pub const SSH_PORT: u16 = 22;
-/// Of this program, as `uname -m` has it.
+/// The architecture of this program, as `uname -m` prints it.
 pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "aarch64" } else { "x86_64" };
 const OLDEST_GLIBC: &str = "2.34";
-const MAX_CLOCK_SECONDS: u64 = 60;
+const MAX_CLOCK_SKEW_SECONDS: u64 = 60;
 
 /// An error unless this program can be installed on the machine, and run there.
 pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
@@ -45,7 +46,7 @@ pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
             )
         }
         _ if !facts.has_systemd => format!("it does not run systemd; {by_hand}"),
-        _ if facts.clock_skew_seconds.unsigned_abs() > MAX_CLOCK_SECONDS => format!(
+        _ if facts.clock_skew_seconds.unsigned_abs() > MAX_CLOCK_SKEW_SECONDS => format!(
             "its clock differs from the first host's by {} s; run `timedatectl set-ntp true` on \
              both",
             facts.clock_skew_seconds.unsigned_abs()
@@ -66,14 +67,14 @@ pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
 pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
     let by_build = "download etcd from etcd.io and run `mainstay engine install --from FILE` first";
     let why = match &etcd.installed {
-        Some(version) => etcd_version_problem(version).map(|flaw| format!("its {flaw}")),
+        Some(version) => etcd_version_problem(version).map(|problem| format!("its {problem}")),
         None if has_build => None,
         None if !etcd.has_apt => Some(format!("it has neither etcd nor apt; {by_build}")),
         None => etcd
             .package
             .as_deref()
             .and_then(etcd_version_problem)
-            .map(|flaw| format!("its package of {flaw}: {by_build}")),
+            .map(|problem| format!("its package of {problem}: {by_build}")),
     };
     let Some(why) = why else { return Ok(()) };
     let no_etcd = ActionKind::OptionNoEtcd.action();
@@ -90,8 +91,8 @@ pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
     Some(reached).filter(|_| is_public(first) && is_public(reached))
 }
 
-/// It brings only keys. The host key is replaced after the first connection, because user data
-/// stays readable.
+/// Builds the cloud-init configuration, which only installs keys. The host key is replaced after
+/// the first connection, because user data stays readable.
 pub fn cloud_config(logins: &[String], host_key: &Secret, public: &SshPublicKey) -> Secret {
     let user = serde_json::json!({
         "name": USER, "primary_group": PRIMARY_GROUP, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true,
@@ -103,22 +104,26 @@ pub fn cloud_config(logins: &[String], host_key: &Secret, public: &SshPublicKey)
     Secret::new(format!("#cloud-config\n{config}\n"))
 }
 
-/// The same for all machines, as every host has every endpoint. An empty allow-list opens nothing.
+/// Computes the firewall rules. They are the same for all machines, as every host has every
+/// endpoint. An empty allow-list opens nothing.
 pub fn firewall<'a>(
     hosts: &[Host],
     machines: &[Machine],
     clusters: impl Iterator<Item = &'a Cluster>,
 ) -> Vec<FirewallRule> {
     let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
-    let single = |address: IpAddr| ipnet::IpNet::from(address).to_string();
-    let leading = hosts.iter().filter(|host| host.member.is_none() || host.standby);
-    ports.entry(SSH_PORT).or_default().extend(leading.filter_map(|host| host.address).map(single));
+    let as_network = |address: IpAddr| ipnet::IpNet::from(address).to_string();
+    let control_plane_hosts = hosts.iter().filter(|host| host.member.is_none() || host.standby);
+    ports
+        .entry(SSH_PORT)
+        .or_default()
+        .extend(control_plane_hosts.filter_map(|host| host.address).map(as_network));
     let peers = hosts
         .iter()
         .filter_map(|host| host.address)
         .chain(machines.iter().filter_map(|machine| machine.address));
     for port in AGENT_PORT..=TUNNEL_PORT {
-        ports.entry(port).or_default().extend(peers.clone().map(single));
+        ports.entry(port).or_default().extend(peers.clone().map(as_network));
     }
     for cluster in clusters.filter(|cluster| !cluster.setup.attached) {
         let pooled = cluster.setup.pooling.iter().map(|pooling| &pooling.route.listen);

@@ -13,7 +13,7 @@ pub struct PlacementHost {
     pub region: Option<String>,
     /// Why it cannot take the node.
     pub unfit: Option<String>,
-    /// Of all clusters.
+    /// The number of nodes on the host, from all clusters.
     pub nodes: usize,
     pub primaries: usize,
     /// How many more nodes of this size fit into its memory beside the plans of those it has.
@@ -38,39 +38,48 @@ pub struct Placement {
     pub warnings: Vec<String>,
 }
 
-pub fn place(rooms: &[PlacementHost], wish: &PlacementRequest) -> Result<Placement> {
-    if wish.named.len() > 1 && wish.named.len() != wish.count {
+pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result<Placement> {
+    if request.named.len() > 1 && request.named.len() != request.count {
         return Err(Error::invalid(
             "hosts",
-            format!("name one host for all nodes, or one for each of the {} nodes", wish.count),
+            format!("name one host for all nodes, or one for each of the {} nodes", request.count),
         ));
     }
-    let mut taken: Vec<&PlacementHost> =
-        wish.beside.iter().filter_map(|key| rooms.iter().find(|room| &room.key == key)).collect();
-    let before = taken.len();
-    for n in 0..wish.count {
-        let with = taken.first().filter(|_| wish.together);
-        let room = match (wish.named.get(n).or(wish.named.first()), with) {
-            (Some(name), _) => named(rooms, name)?,
-            (None, Some(with)) => named(rooms, &with.name)?,
-            (None, None) => best(rooms, &taken, before)?,
+    let mut taken: Vec<&PlacementHost> = request
+        .beside
+        .iter()
+        .filter_map(|key| candidates.iter().find(|candidate| &candidate.key == key))
+        .collect();
+    let existing_count = taken.len();
+    for n in 0..request.count {
+        let required_host = taken.first().filter(|_| request.together);
+        let candidate = match (request.named.get(n).or(request.named.first()), required_host) {
+            (Some(name), _) => find_by_name(candidates, name)?,
+            (None, Some(required_host)) => find_by_name(candidates, &required_host.name)?,
+            (None, None) => least_crowded(candidates, &taken, existing_count)?,
         };
-        if with.is_some_and(|with| with.key != room.key) {
+        if required_host.is_some_and(|required_host| required_host.key != candidate.key) {
             return Err(Error::invalid(
                 "hosts",
                 "with this engine, all nodes of a multi-primary cluster must be on one host",
             ));
         }
-        taken.push(room);
+        taken.push(candidate);
     }
-    let mut warnings =
-        if wish.named.is_empty() && !wish.together { passed_over(rooms, &taken) } else { vec![] };
-    if rooms.len() > 1 {
-        warnings
-            .extend(shared_hosts(&taken.iter().map(|room| room.name.as_str()).collect::<Vec<_>>()));
+    let mut warnings = if request.named.is_empty() && !request.together {
+        unused_host_warnings(candidates, &taken)
+    } else {
+        vec![]
+    };
+    if candidates.len() > 1 {
+        warnings.extend(shared_hosts(
+            &taken.iter().map(|candidate| candidate.name.as_str()).collect::<Vec<_>>(),
+        ));
     }
-    let (hosts, names) =
-        taken[before..].iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
+    let (hosts, names) = taken[existing_count..]
+        .iter()
+        .map(|candidate| (candidate.key.clone(), candidate.name.clone()))
+        .unzip();
     Ok(Placement { hosts, names, warnings })
 }
 
@@ -78,19 +87,19 @@ pub fn place(rooms: &[PlacementHost], wish: &PlacementRequest) -> Result<Placeme
 /// `primaries` are the hosts of those that the cluster has. `names` limits the choice to these
 /// hosts.
 pub fn place_shards(
-    rooms: &[PlacementHost],
+    candidates: &[PlacementHost],
     names: &[String],
     primaries: &[Option<HostId>],
     shards: usize,
     nodes: usize,
 ) -> Result<Placement> {
     let mut ring: Vec<&PlacementHost> =
-        names.iter().map(|name| named(rooms, name)).collect::<Result<_>>()?;
+        names.iter().map(|name| find_by_name(candidates, name)).collect::<Result<_>>()?;
     while names.is_empty()
         && (ring.is_empty()
-            || ring.len() < rooms.iter().filter(|room| room.unfit.is_none()).count())
+            || ring.len() < candidates.iter().filter(|candidate| candidate.unfit.is_none()).count())
     {
-        ring.push(best(rooms, &ring, 0)?);
+        ring.push(least_crowded(candidates, &ring, 0)?);
     }
     let mut primaries = primaries.to_vec();
     let mut taken = Vec::<&PlacementHost>::new();
@@ -101,87 +110,116 @@ pub fn place_shards(
         primaries.push(ring[first].key.clone());
         taken.extend(ring.iter().cycle().skip(first).take(nodes));
     }
-    let mut warnings = if names.is_empty() { passed_over(rooms, &taken) } else { vec![] };
-    if rooms.len() > 1
-        && ring.iter().map(|room| &room.key).collect::<std::collections::BTreeSet<_>>().len() < 3
+    let mut warnings =
+        if names.is_empty() { unused_host_warnings(candidates, &taken) } else { vec![] };
+    if candidates.len() > 1
+        && ring
+            .iter()
+            .map(|candidate| &candidate.key)
+            .collect::<std::collections::BTreeSet<_>>()
+            .len()
+            < 3
     {
         warnings
             .push("on fewer than three hosts, the loss of one can stop a sharded cluster".into());
-    } else if let Some(most) =
-        ring.iter().map(|room| primaries.iter().filter(|key| **key == room.key).count()).max()
-        && (rooms.len() > 1 && shards > 0 && most > 1 && most * 2 >= primaries.len())
+    } else if let Some(most) = ring
+        .iter()
+        .map(|candidate| primaries.iter().filter(|key| **key == candidate.key).count())
+        .max()
+        && (candidates.len() > 1 && shards > 0 && most > 1 && most * 2 >= primaries.len())
     {
         let count = primaries.len();
         warnings.push(format!("one host gets {most} of the {count} primaries, so its loss stops the cluster; add a shard or a host"));
     }
-    let (hosts, names) = taken.iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
+    let (hosts, names) =
+        taken.iter().map(|candidate| (candidate.key.clone(), candidate.name.clone())).unzip();
     Ok(Placement { hosts, names, warnings })
 }
 
-fn named<'a>(rooms: &'a [PlacementHost], name: &str) -> Result<&'a PlacementHost> {
-    let is_meant = |room: &&PlacementHost| {
-        room.name.eq_ignore_ascii_case(name.trim())
-            || room.key.as_ref().is_some_and(|id| id.as_str() == name)
+fn find_by_name<'a>(candidates: &'a [PlacementHost], name: &str) -> Result<&'a PlacementHost> {
+    let is_match = |candidate: &&PlacementHost| {
+        candidate.name.eq_ignore_ascii_case(name.trim())
+            || candidate.key.as_ref().is_some_and(|id| id.as_str() == name)
     };
-    let Some(room) = rooms.iter().find(is_meant) else {
-        let all: Vec<&str> = rooms.iter().map(|room| room.name.as_str()).collect();
+    let Some(candidate) = candidates.iter().find(is_match) else {
+        let host_names: Vec<&str> =
+            candidates.iter().map(|candidate| candidate.name.as_str()).collect();
         return Err(Error::invalid(
             "hosts",
-            format!("there is no host \"{}\"; the hosts are {}", sanitize(name), all.join(", ")),
+            format!(
+                "there is no host \"{}\"; the hosts are {}",
+                sanitize(name),
+                host_names.join(", ")
+            ),
         ));
     };
-    match &room.unfit {
+    match &candidate.unfit {
         Some(why) => Err(Error::conflict(
             ErrorCode::NoHost,
-            format!("host {} cannot take the node: {why}", room.name),
+            format!("host {} cannot take the node: {why}", candidate.name),
         )),
-        None => Ok(room),
+        None => Ok(candidate),
     }
 }
 
-/// `taken` from `before` on is not counted in the rooms yet.
-fn best<'a>(
-    rooms: &'a [PlacementHost],
+/// Returns the least crowded host that can take the node. The nodes in `taken` from index
+/// `existing_count` on are not counted in `candidates` yet.
+fn least_crowded<'a>(
+    candidates: &'a [PlacementHost],
     taken: &[&PlacementHost],
-    before: usize,
+    existing_count: usize,
 ) -> Result<&'a PlacementHost> {
-    let crowding = |room: &&PlacementHost| {
-        let on =
-            |some: &[&PlacementHost]| some.iter().filter(|other| other.key == room.key).count();
-        let in_region = taken.iter().filter(|other| other.region == room.region).count();
-        let primaries = if taken.is_empty() { room.primaries } else { 0 };
+    let crowding = |candidate: &&PlacementHost| {
+        let nodes_on_host = |chosen: &[&PlacementHost]| {
+            chosen.iter().filter(|other| other.key == candidate.key).count()
+        };
+        let in_region = taken.iter().filter(|other| other.region == candidate.region).count();
+        let primaries = if taken.is_empty() { candidate.primaries } else { 0 };
         (
-            on(taken),
-            room.is_rented && room.nodes > 0,
+            nodes_on_host(taken),
+            candidate.is_rented && candidate.nodes > 0,
             in_region,
-            on(&taken[before..]) >= room.room_for,
+            nodes_on_host(&taken[existing_count..]) >= candidate.room_for,
             primaries,
-            room.nodes,
+            candidate.nodes,
         )
     };
-    rooms.iter().filter(|room| room.unfit.is_none()).min_by_key(crowding).ok_or_else(|| {
-        let all: Vec<String> = rooms
-            .iter()
-            .map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default()))
-            .collect();
-        Error::conflict(
-            ErrorCode::NoHost,
-            format!("no host can take the node ({})", all.join("; ")),
-        )
-    })
+    candidates.iter().filter(|candidate| candidate.unfit.is_none()).min_by_key(crowding).ok_or_else(
+        || {
+            let reasons: Vec<String> = candidates
+                .iter()
+                .map(|candidate| {
+                    format!(
+                        "{}: {}",
+                        candidate.name,
+                        candidate.unfit.as_deref().unwrap_or_default()
+                    )
+                })
+                .collect();
+            Error::conflict(
+                ErrorCode::NoHost,
+                format!("no host can take the node ({})", reasons.join("; ")),
+            )
+        },
+    )
 }
 
-/// Where nodes share a host, why the unused hosts were no help.
-fn passed_over(rooms: &[PlacementHost], taken: &[&PlacementHost]) -> Vec<String> {
-    let count = |room: &PlacementHost| taken.iter().filter(|other| other.key == room.key).count();
-    let is_shared = rooms.iter().any(|room| count(room) > 1);
-    let why = |room: &PlacementHost| {
-        Some(format!("host {} is not used: {}", room.name, room.unfit.as_ref()?))
+/// If nodes share a host, says why each unused host could not take one.
+fn unused_host_warnings(candidates: &[PlacementHost], taken: &[&PlacementHost]) -> Vec<String> {
+    let count =
+        |candidate: &PlacementHost| taken.iter().filter(|other| other.key == candidate.key).count();
+    let is_shared = candidates.iter().any(|candidate| count(candidate) > 1);
+    let why = |candidate: &PlacementHost| {
+        Some(format!("host {} is not used: {}", candidate.name, candidate.unfit.as_ref()?))
     };
-    rooms.iter().filter(|room| is_shared && count(room) == 0).filter_map(why).collect()
+    candidates
+        .iter()
+        .filter(|candidate| is_shared && count(candidate) == 0)
+        .filter_map(why)
+        .collect()
 }
 
-/// What the loss of one host would cost a cluster whose nodes are on these hosts.
+/// Warns if several of a cluster's nodes are on the same host.
 pub fn shared_hosts(hosts: &[&str]) -> Option<String> {
     let count = |host: &str| hosts.iter().filter(|other| **other == host).count();
     let (most, host) = hosts.iter().map(|host| (count(host), host)).max()?;
@@ -201,8 +239,8 @@ mod tests {
 
     /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory
     /// left, a `$` is rented.
-    fn rooms(text: &str) -> Vec<PlacementHost> {
-        let room = |text: &str| {
+    fn candidates(text: &str) -> Vec<PlacementHost> {
+        let candidate = |text: &str| {
             let parts: Vec<&str> = text.trim_start_matches(['!', '-', '$']).split('/').collect();
             PlacementHost {
                 key: Some(HostId::new()),
@@ -215,13 +253,13 @@ mod tests {
                 is_rented: text.starts_with('$'),
             }
         };
-        text.split(' ').map(room).collect()
+        text.split(' ').map(candidate).collect()
     }
 
     fn placed(hosts: &str, count: usize, named: &str, together: bool) -> String {
         let named: Vec<String> = named.split_whitespace().map(Into::into).collect();
         match place(
-            &rooms(hosts),
+            &candidates(hosts),
             &PlacementRequest { count, beside: &[], named: &named, together },
         ) {
             Ok(Placement { names, warnings, .. }) => {
@@ -287,7 +325,7 @@ mod tests {
             ("a b c", 5, "a b b c c a a b b c", ""),
         ] {
             let Placement { names, warnings, .. } =
-                place_shards(&rooms(hosts), &[], &[], shards, 2).unwrap();
+                place_shards(&candidates(hosts), &[], &[], shards, 2).unwrap();
             assert_eq!(names.join(" "), expected);
             assert!(warnings.concat().contains(warning), "{hosts}: {warnings:?}");
             assert!(warnings.is_empty() == warning.is_empty(), "{hosts}: {warnings:?}");
@@ -305,10 +343,10 @@ mod tests {
         #[test]
         fn no_host_gets_a_second_node_before_all_have_one(hosts in prop::collection::vec((0..3u8, 0..9usize, any::<bool>()), 1..6), count in 1..9usize) {
             let text: Vec<_> = hosts.iter().enumerate().map(|(n, (region, nodes, full))| format!("{}h{n}/{region}/{nodes}", if *full { "-" } else { "" })).collect();
-            let rooms = rooms(&text.join(" "));
-            let beside = [rooms[0].key.clone()];
-            let placed = place(&rooms, &PlacementRequest { count, beside: &beside, named: &[], together: false }).unwrap().hosts;
-            let each: Vec<_> = rooms.iter().map(|room| placed.iter().chain(&beside).filter(|key| **key == room.key).count()).collect();
+            let candidates = candidates(&text.join(" "));
+            let beside = [candidates[0].key.clone()];
+            let placed = place(&candidates, &PlacementRequest { count, beside: &beside, named: &[], together: false }).unwrap().hosts;
+            let each: Vec<_> = candidates.iter().map(|candidate| placed.iter().chain(&beside).filter(|key| **key == candidate.key).count()).collect();
             prop_assert!(each.iter().max().unwrap() - each.iter().min().unwrap() <= 1, "{each:?}");
         }
     }

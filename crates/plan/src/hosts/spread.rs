@@ -7,8 +7,8 @@ use mainstay_model::MachineId;
 /// The machines of an order, and those that the provider has in the region already.
 pub struct SpreadRequest<'a> {
     pub new: &'a [MachineId],
-    /// So many new machines in a row hold the same data: the nodes of a cluster, or of one of its
-    /// shards.
+    /// This many consecutive new machines hold the same data: the nodes of a cluster, or of one of
+    /// its shards.
     pub copies: usize,
     /// The placements of the existing machines that the new ones should be apart from.
     pub peers: &'a [Option<String>],
@@ -40,10 +40,10 @@ fn in_groups(size: usize, order: &SpreadRequest<'_>) -> Vec<Option<String>> {
     if let Some(group) = with_room.max_by_key(|group| occurrences(order.peers, group)) {
         return vec![Some(group.clone()); order.new.len()];
     }
-    let filled = if order.copies > size { size } else { size - size % order.copies };
+    let per_group = if order.copies > size { size } else { size - size % order.copies };
     order
         .new
-        .chunks(filled)
+        .chunks(per_group)
         .flat_map(|machines| vec![Some(machines[0].as_str().to_string()); machines.len()])
         .collect()
 }
@@ -79,7 +79,7 @@ pub fn are_apart(
     (!pairs.is_empty()).then(|| !pairs.contains(&false))
 }
 
-/// For the plan, if the machines are apart.
+/// The note in the plan if the machines are known to be apart.
 pub fn promise(spread: &SpreadStrategy) -> &'static str {
     match spread {
         SpreadStrategy::Zones(_) => "the machines are in different availability zones",
@@ -89,7 +89,7 @@ pub fn promise(spread: &SpreadStrategy) -> &'static str {
     }
 }
 
-/// For the plan, if they may not be.
+/// The warning in the plan if the machines may share a physical server.
 pub fn warning(spread: &SpreadStrategy, provider: &str, region: &str) -> String {
     let why = match spread {
         SpreadStrategy::Groups(size) => {

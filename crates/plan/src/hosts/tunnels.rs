@@ -22,22 +22,23 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> TunnelConfig {
     for node in nodes {
         let Ok(ip) = node.address.host.parse() else { continue };
         let address = SocketAddr::new(ip, node.address.port);
-        let Some(there) = hosts.iter().find(|other| other.id_unless_first() == node.host) else {
+        let Some(node_host) = hosts.iter().find(|other| other.id_unless_first() == node.host)
+        else {
             continue;
         };
-        if there.id == host.id {
+        if node_host.id == host.id {
             let from: Vec<_> = hosts
                 .iter()
                 .filter(|other| other.id != host.id)
                 .map(|other| other.id.clone())
                 .collect();
             table.inbound.extend((!from.is_empty()).then_some(InboundTunnel { address, from }));
-        } else if let Some(gateway) = gateway(there) {
+        } else if let Some(gateway) = gateway(node_host) {
             table.outbound.push(OutboundTunnel {
                 cluster: node.cluster.clone(),
                 node: node.id.clone(),
                 address,
-                host: there.id.clone(),
+                host: node_host.id.clone(),
                 gateway,
             });
         }
@@ -54,15 +55,15 @@ pub fn peers(
     engines: &BTreeMap<ClusterId, String>,
     with_extra_endpoint: &BTreeSet<ClusterId>,
 ) -> Vec<MultiPortNode> {
-    let with = |is_here: bool| {
+    let clusters_with_nodes = |is_here: bool| {
         nodes
             .iter()
             .filter(|n| (n.host == host.id_unless_first()) == is_here)
             .map(|n| &n.cluster)
             .collect::<BTreeSet<_>>()
     };
-    let here = with(true);
-    let elsewhere = with(false);
+    let local_clusters = clusters_with_nodes(true);
+    let remote_clusters = clusters_with_nodes(false);
     let peer = |node: &Node| {
         let address = SocketAddr::new(node.address.host.parse().ok()?, node.address.port);
         Some((
@@ -74,17 +75,17 @@ pub fn peers(
             },
         ))
     };
-    let mut all: Vec<_> = nodes
+    let mut by_age: Vec<_> = nodes
         .iter()
         .filter(|n| {
             with_extra_endpoint.contains(&n.cluster)
-                || (here.contains(&n.cluster) && elsewhere.contains(&n.cluster))
+                || (local_clusters.contains(&n.cluster) && remote_clusters.contains(&n.cluster))
         })
         .filter_map(peer)
         .collect();
     // The older node keeps a port that two need.
-    all.sort_by_key(|(created_at, _)| *created_at);
-    all.into_iter().map(|(_, peer)| peer).collect()
+    by_age.sort_by_key(|(created_at, _)| *created_at);
+    by_age.into_iter().map(|(_, peer)| peer).collect()
 }
 
 fn gateway(host: &Host) -> Option<SocketAddr> {

@@ -60,17 +60,17 @@ pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
 }
 
 fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: Action) -> Remedy {
-    let what = operation_title(&holder.kind);
+    let title = operation_title(&holder.kind);
     let state = match holder {
         Holder { is_stuck: true, .. } => "stuck",
         Holder { is_rolling_back: true, .. } => "being rolled back",
         _ => "running",
     };
-    let reason = format!("the operation \"{what}\" is {state}");
+    let reason = format!("the operation \"{title}\" is {state}");
     remedy(
         action,
         Some(holder.id.as_str()),
-        format!("{verb} the operation \"{what}\""),
+        format!("{verb} the operation \"{title}\""),
         &reason,
         Some(command),
     )

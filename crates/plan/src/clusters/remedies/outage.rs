@@ -9,18 +9,21 @@ use mainstay_model::{
 };
 
 pub(super) fn remedies(facts: &RemedyFacts) -> Vec<Remedy> {
-    let mut all = match facts.cluster.is_multi_primary() {
-        true => of_members(facts),
-        false => facts.failed_primaries().flat_map(|primary| of_primary(facts, primary)).collect(),
+    let mut result = match facts.cluster.is_multi_primary() {
+        true => remedies_for_multi_primary(facts),
+        false => facts
+            .failed_primaries()
+            .flat_map(|primary| remedies_for_primary(facts, primary))
+            .collect(),
     };
     // A primary that feeds a replica may be serving clients.
     if !facts.failed_primaries().any(|primary| feeds_a_replica(facts, primary)) {
-        all.extend(from_elsewhere(facts, "the cluster accepts no writes"));
+        result.extend(restore_or_start_empty(facts, "the cluster accepts no writes"));
     }
-    all
+    result
 }
 
-/// For a cluster whose records do not say which node has the right data.
+/// Returns the remedies for a cluster whose records do not say which node has the right data.
 pub(super) fn interrupted(facts: &RemedyFacts) -> Vec<Remedy> {
     let reason = "an operation was abandoned halfway";
     let undo = facts.abandoned_restore.iter().map(|id| {
@@ -40,46 +43,46 @@ pub(super) fn interrupted(facts: &RemedyFacts) -> Vec<Remedy> {
         .collect();
     with_data.sort_by_key(|node| !node.accepts_writes());
     undo.chain(with_data.into_iter().map(|node| facts.promote(node, reason)))
-        .chain(from_elsewhere(facts, reason))
+        .chain(restore_or_start_empty(facts, reason))
         .collect()
 }
 
-fn of_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy> {
+fn remedies_for_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy> {
     let seen = &primary.seen;
     let reason = format!("the primary {}", primary.condition());
-    let mut all = Vec::from_iter(
+    let mut result = Vec::from_iter(
         facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.needs_data()),
     );
     if primary.silent_host.is_none() && !seen.needs_data() && !seen.is_held_back() {
-        all.extend(revive(facts, primary, &reason));
+        result.extend(revive(facts, primary, &reason));
     }
     if primary.silent_host.is_some() && feeds_a_replica(facts, primary) {
-        return all;
+        return result;
     }
     let others: Vec<_> = followers(facts, primary)
         .filter(|node| node.silent_host.is_none() && !node.seen.needs_data())
         .collect();
-    let looks: Vec<_> = others.iter().map(|node| (node.node, &node.seen)).collect();
-    let best = candidate::best(&looks)
+    let observations: Vec<_> = others.iter().map(|node| (node.node, &node.seen)).collect();
+    let best = candidate::best(&observations)
         .and_then(|(best, _)| others.iter().find(|node| node.node.id == best.id));
     match best {
-        Some(best) => all.push(promote_replica(facts, primary, best, &reason)),
+        Some(best) => result.push(promote_replica(facts, primary, best, &reason)),
         None => {
             let stranded = others.iter().filter(|node| {
                 matches!(node.seen.state, EngineState::Unknown | EngineState::Starting)
             });
-            all.extend(
+            result.extend(
                 stranded
                     .filter(|node| !node.node.is_fenced())
                     .map(|node| facts.restart(node, &node.condition())),
             );
-            all.extend(others.iter().map(|node| facts.promote(node, &reason)));
+            result.extend(others.iter().map(|node| facts.promote(node, &reason)));
         }
     }
     if seen.state == EngineState::Ready {
-        all.push(facts.promote(primary, &reason));
+        result.push(facts.promote(primary, &reason));
     }
-    all
+    result
 }
 
 /// A start waits for as long as the node makes progress. A restart ends a process that hangs.
@@ -107,7 +110,8 @@ fn feeds_a_replica(facts: &RemedyFacts, primary: &NodeFacts) -> bool {
             .any(|node| node.seen.is_serving() && node.seen.link_up == Some(true))
 }
 
-/// The loss has a beginning if the replica has all that the primary was last known to have.
+/// Promotes the replica. If it has everything that the primary was last known to have, only writes
+/// after that time can be lost.
 fn promote_replica(
     facts: &RemedyFacts,
     primary: &NodeFacts,
@@ -115,18 +119,18 @@ fn promote_replica(
     reason: &str,
 ) -> Remedy {
     let promote = facts.promote(replica, reason);
-    let own = replica.seen.position.as_ref().filter(|_| replica.seen.apply_error.is_none());
-    match own.zip(primary.last_position.as_ref()) {
-        Some((own, (last, at))) if own.bytes_behind(last) == Some(0) => {
+    let position = replica.seen.position.as_ref().filter(|_| replica.seen.apply_error.is_none());
+    match position.zip(primary.last_position.as_ref()) {
+        Some((position, (last, at))) if position.bytes_behind(last) == Some(0) => {
             with_loss_after(*at, promote)
         }
         _ => promote,
     }
 }
 
-/// For several primaries of which none serves. Those that do not vote can only start if all of them
-/// have their data.
-fn of_members(facts: &RemedyFacts) -> Vec<Remedy> {
+/// Returns the remedies for a multi-primary cluster in which no node serves. Without a quorum
+/// protocol, the nodes can only start if all of them have their data.
+fn remedies_for_multi_primary(facts: &RemedyFacts) -> Vec<Remedy> {
     let reachable: Vec<_> = facts
         .nodes
         .iter()
@@ -142,34 +146,34 @@ fn of_members(facts: &RemedyFacts) -> Vec<Remedy> {
         return vec![];
     }
     let reason = "no node accepts clients";
-    let mut all = Vec::from_iter(facts.wait(last_to_fail, facts.settle_seconds / 2.0, reason));
+    let mut result = Vec::from_iter(facts.wait(last_to_fail, facts.settle_seconds / 2.0, reason));
     let hanging: Vec<_> =
         with_data.iter().filter(|node| node.seen.state == EngineState::Unknown).collect();
-    all.extend(hanging.iter().map(|node| facts.restart(node, &node.condition())));
+    result.extend(hanging.iter().map(|node| facts.restart(node, &node.condition())));
     if hanging.is_empty() {
-        all.push(facts.start(reason));
+        result.push(facts.start(reason));
     }
     if !facts.votes {
         let is_in_the_way =
             |node: &&&NodeFacts| node.seen.needs_data() || node.seen.state != EngineState::Stopped;
-        all.extend(
+        result.extend(
             reachable
                 .iter()
                 .filter(is_in_the_way)
                 .map(|node| facts.remove(node, &node.condition())),
         );
     }
-    all
+    result
 }
 
-fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
+fn restore_or_start_empty(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
     let name = &facts.cluster.name;
-    let mut all: Vec<_> =
+    let mut result: Vec<_> =
         facts.restore_points.iter().map(|point| restore(facts, point, reason)).collect();
     if facts.nodes.iter().all(|node| node.seen.needs_data()) {
         let reason = "no node has data";
         if facts.nodes.iter().any(|node| node.seen.is_data_lost) {
-            all.push(remedy(
+            result.push(remedy(
                 RemedyAction::Manual,
                 None,
                 "Mount the volume with the data, if it still exists".into(),
@@ -178,7 +182,7 @@ fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
             ));
         }
         let title = format!("Start {name} empty, and give up all of its data");
-        all.push(with_unknown_loss(remedy(
+        result.push(with_unknown_loss(remedy(
             RemedyAction::StartEmpty,
             None,
             title,
@@ -186,7 +190,7 @@ fn from_elsewhere(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
             Some(ActionKind::StartClusterEmpty.on(name)),
         )));
     }
-    all
+    result
 }
 
 fn restore(facts: &RemedyFacts, point: &RestorePoint, reason: &str) -> Remedy {

@@ -244,13 +244,13 @@ fn a_rollback_is_not_cancelled_again() {
 #[test]
 fn a_known_cause_is_not_searched_for_in_the_log() {
     let mut seen = case(&[Ready]).nodes.remove(0).1;
-    assert!(of_refusal("n1", &seen).is_none());
+    assert!(remedy_for_refusal("n1", &seen).is_none());
     let advice = "delete keys".to_string();
     let full = NodeLimit::new(LimitName::Memory, 9, 9, LimitEffect::RefusesWrites, advice);
     seen.health.limits.push(full);
-    let step = of_refusal("n1", &seen).unwrap();
+    let step = remedy_for_refusal("n1", &seen).unwrap();
     assert_eq!(step.title, "Delete keys");
     assert!(step.reason.starts_with("n1 refuses writes: it has used up"), "{}", step.reason);
     seen.blocked = Some("the last snapshot failed; check the disk".into());
-    assert!(of_refusal("n1", &seen).unwrap().title.ends_with("check the disk"));
+    assert!(remedy_for_refusal("n1", &seen).unwrap().title.ends_with("check the disk"));
 }

@@ -10,9 +10,9 @@ use mainstay_model::{
 
 pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
-    let seen = &node.seen;
+    let observation = &node.seen;
     if facts.cluster.is_sole_primary(&node.node.id) {
-        return seen
+        return observation
             .post_start_problem
             .iter()
             .map(|_| facts.restart(node, &format!("a part of {name} does not work")))
@@ -21,14 +21,18 @@ pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     if node.node.is_fenced() {
         return rejoin(facts, node);
     }
-    if !seen.is_startable() || node.node.phase.is_some() {
+    if !observation.is_startable() || node.node.phase.is_some() {
         return replace(facts, node, &format!("{name} has no complete data"));
     }
-    if seen.is_ahead {
+    if observation.is_ahead {
         let reason = format!("{name} has writes that the primary lacks");
         return vec![facts.promote(node, &reason), facts.remove(node, &reason)];
     }
-    if better_copy::is_writable_replica(facts.cluster.role_of(&node.node.id), node.node, seen) {
+    if better_copy::is_writable_replica(
+        facts.cluster.role_of(&node.node.id),
+        node.node,
+        observation,
+    ) {
         return vec![facts.remove(
             node,
             &format!("{name} accepts writes of its own; {}", better_copy::how_to_save_writes(name)),
@@ -37,36 +41,43 @@ pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     if node.node.damage().is_some() {
         return replace(facts, node, &format!("{name} has damaged data"));
     }
-    if seen.apply_error.is_some() {
+    if observation.apply_error.is_some() {
         return replace(facts, node, &format!("{name} has stopped applying changes"));
     }
-    let reason = match seen.is_serving() {
-        true if seen.link_up == Some(false) => format!("{name} is not connected to the primary"),
-        true if seen.post_start_problem.is_some() => format!("a part of {name} does not work"),
+    let reason = match observation.is_serving() {
+        true if observation.link_up == Some(false) => {
+            format!("{name} is not connected to the primary")
+        }
+        true if observation.post_start_problem.is_some() => {
+            format!("a part of {name} does not work")
+        }
         true => return vec![],
         false => node.condition(),
     };
-    let mut all = Vec::from_iter(facts.wait(node, facts.settle_seconds, &reason));
+    let mut result = Vec::from_iter(facts.wait(node, facts.settle_seconds, &reason));
     // A start waits for as long as the node makes progress, so a long recovery is not broken off.
-    if matches!(seen.state, EngineState::Stopped | EngineState::Crashed | EngineState::Starting) {
-        all.push(facts.start(&reason));
+    if matches!(
+        observation.state,
+        EngineState::Stopped | EngineState::Crashed | EngineState::Starting
+    ) {
+        result.push(facts.start(&reason));
     }
-    if !matches!(seen.state, EngineState::Stopped | EngineState::Crashed) {
-        all.push(facts.restart(node, &reason));
+    if !matches!(observation.state, EngineState::Stopped | EngineState::Crashed) {
+        result.push(facts.restart(node, &reason));
     }
     // Only the member itself can say whether it has the only copy of some data. Asking one that
     // hangs would outlast the dry run.
-    if !(facts.cluster.is_multi_primary() && seen.state == EngineState::Unknown) {
-        all.extend(replace(facts, node, &reason));
+    if !(facts.cluster.is_multi_primary() && observation.state == EngineState::Unknown) {
+        result.extend(replace(facts, node, &reason));
     }
-    all
+    result
 }
 
 fn rejoin(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let reason = format!("{name} is fenced, as another node has taken over");
     let command = ActionKind::Rewind.on(&facts.cluster.name).target(name);
-    let rewind = node.with_its_loss(remedy(
+    let rewind = node.with_loss_if_uncovered(remedy(
         RemedyAction::Rewind,
         Some(name),
         format!("Make {name} a replica"),
@@ -84,7 +95,7 @@ fn replace(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
 fn resync(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Remedy {
     let name = &node.node.name;
     let command = ActionKind::Resync.on(&facts.cluster.name).target(name);
-    node.with_its_loss(remedy(
+    node.with_loss_if_uncovered(remedy(
         RemedyAction::Resync,
         Some(name),
         format!("Rebuild {name}"),
