@@ -1,4 +1,4 @@
-//! Recent events of a cluster.
+//! Builds the list of a cluster's recent events from its operations, alerts and crashes.
 
 use mainstay_model::{
     AuditEntry, Message, Time,
@@ -15,15 +15,15 @@ pub struct Event {
     /// `operation`, `alert` or `node`.
     pub noun: &'static str,
     pub kind: String,
-    /// Of an operation, its status. An alert is `open`, or `raised` if it is over, and its end is
-    /// `cleared`. A crash is `recovered`.
+    /// For an operation, this is its status. An alert is `open`, or `raised` if it is over, and its
+    /// end is `cleared`. A crash is `recovered`.
     pub status: String,
     /// The duration of an operation that has ended.
     pub seconds: Option<f64>,
     pub sentence: Message,
 }
 
-/// The action in the audit log.
+/// The audit log's action for an engine that was killed.
 pub const KILLED: &str = "engineKilled";
 /// The action for a process that the kernel killed.
 pub const OUT_OF_MEMORY: &str = "engineOutOfMemory";
@@ -33,39 +33,41 @@ pub fn latest(
     operations: &[OperationView],
     alerts: &[Alert],
     crashes: &[AuditEntry],
-    most: usize,
+    limit: usize,
 ) -> Vec<Event> {
-    let is_part =
-        |o: &OperationView| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
-    let mut all: Vec<Event> = operations.iter().filter(|o| !is_part(o)).map(of_operation).collect();
-    all.extend(alerts.iter().flat_map(of_alert));
-    all.extend(crashes.iter().map(of_crash));
-    all.sort_by_key(|event| std::cmp::Reverse(event.at));
-    all.truncate(most);
-    all
+    let is_child = |operation: &OperationView| {
+        operations.iter().any(|other| operation.parent.as_ref() == Some(&other.id))
+    };
+    let mut events: Vec<Event> =
+        operations.iter().filter(|operation| !is_child(operation)).map(operation_event).collect();
+    events.extend(alerts.iter().flat_map(alert_events));
+    events.extend(crashes.iter().map(crash_event));
+    events.sort_by_key(|event| std::cmp::Reverse(event.at));
+    events.truncate(limit);
+    events
 }
 
-fn of_operation(o: &OperationView) -> Event {
-    let status = serde_json::to_value(o.status)
+fn operation_event(operation: &OperationView) -> Event {
+    let status = serde_json::to_value(operation.status)
         .ok()
         .and_then(|v| v.as_str().map(String::from))
         .unwrap_or_default();
-    let seconds = o.finished_at.map(|end| end.seconds_since(o.created_at));
-    let took = seconds.map(|s| format!(" in {s:.0} s")).unwrap_or_default();
-    let state = match o.status {
-        ExecutionStatus::Succeeded => format!("succeeded{took}"),
+    let seconds = operation.finished_at.map(|end| end.seconds_since(operation.created_at));
+    let duration = seconds.map(|s| format!(" in {s:.0} s")).unwrap_or_default();
+    let state = match operation.status {
+        ExecutionStatus::Succeeded => format!("succeeded{duration}"),
         ExecutionStatus::Cancelled => "was cancelled".into(),
         ExecutionStatus::RollingBack => "is being rolled back".into(),
         _ => format!("is {status}"),
     };
-    let sentence = o
+    let sentence = operation
         .failure_message()
-        .or_else(|| named_result(o).map(Message::from))
-        .unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)).into());
+        .or_else(|| named_result(operation).map(Message::from))
+        .unwrap_or_else(|| format!("{} {state}", operation_title(&operation.kind)).into());
     Event {
-        at: o.finished_at.unwrap_or(o.created_at),
+        at: operation.finished_at.unwrap_or(operation.created_at),
         noun: "operation",
-        kind: o.kind.clone(),
+        kind: operation.kind.clone(),
         status,
         seconds,
         sentence,
@@ -74,11 +76,11 @@ fn of_operation(o: &OperationView) -> Event {
 
 /// What happened to a user, a database or an extension. Only an operation that has succeeded has a
 /// result.
-fn named_result(o: &OperationView) -> Option<String> {
-    match o.kind.as_str() {
+fn named_result(operation: &OperationView) -> Option<String> {
+    match operation.kind.as_str() {
         "set_db_user" => {
-            let done: DbUserSet = serde_json::from_value(o.output.clone()).ok()?;
-            let change = match done.change {
+            let output: DbUserSet = serde_json::from_value(operation.output.clone()).ok()?;
+            let change = match output.change {
                 DbUserChange::Create => "was created",
                 DbUserChange::Set => "was changed",
                 DbUserChange::Rotate => "got a new password",
@@ -87,35 +89,40 @@ fn named_result(o: &OperationView) -> Option<String> {
                 DbUserChange::Enable => "was enabled",
                 DbUserChange::Delete => "was deleted",
             };
-            Some(format!("database user {} {change}", sanitize(&done.user)))
+            Some(format!("database user {} {change}", sanitize(&output.user)))
         }
         "set_database" => {
-            let done: DatabaseSet = serde_json::from_value(o.output.clone()).ok()?;
-            let change = if done.created { "created" } else { "deleted" };
-            Some(format!("database {} was {change}", sanitize(&done.database)))
+            let output: DatabaseSet = serde_json::from_value(operation.output.clone()).ok()?;
+            let change = if output.created { "created" } else { "deleted" };
+            Some(format!("database {} was {change}", sanitize(&output.database)))
         }
         "set_extension" => {
-            let done: ExtensionSet = serde_json::from_value(o.output.clone()).ok()?;
-            Some(format!("extension {} was changed", sanitize(&done.extension)))
+            let output: ExtensionSet = serde_json::from_value(operation.output.clone()).ok()?;
+            Some(format!("extension {} was changed", sanitize(&output.extension)))
         }
         _ => None,
     }
 }
 
-fn of_alert(a: &Alert) -> impl Iterator<Item = Event> {
+fn alert_events(alert: &Alert) -> impl Iterator<Item = Event> {
     let event = |at, status: &str, sentence| {
-        let kind = a.condition.kind.as_str().into();
+        let kind = alert.condition.kind.as_str().into();
         Event { at, noun: "alert", kind, status: status.into(), seconds: None, sentence }
     };
-    let is_over = a.cleared_at.is_some();
-    let raised = event(a.raised_at, if is_over { "raised" } else { "open" }, a.condition.message());
-    let cleared = a.cleared_at.map(|at| {
-        event(at, "cleared", Message::join(&["alert resolved".into(), a.condition.message()], ": "))
+    let is_over = alert.cleared_at.is_some();
+    let raised =
+        event(alert.raised_at, if is_over { "raised" } else { "open" }, alert.condition.message());
+    let cleared = alert.cleared_at.map(|at| {
+        event(
+            at,
+            "cleared",
+            Message::join(&["alert resolved".into(), alert.condition.message()], ": "),
+        )
     });
     std::iter::once(raised).chain(cleared)
 }
 
-fn of_crash(entry: &AuditEntry) -> Event {
+fn crash_event(entry: &AuditEntry) -> Event {
     let sentence =
         entry.detail["message"].as_str().unwrap_or("a node crashed and is running again").into();
     let (kind, status) = if [KILLED, OUT_OF_MEMORY].contains(&entry.action.as_str()) {
@@ -182,9 +189,9 @@ mod tests {
             output,
             ..operation("set_db_user", None, ExecutionStatus::Succeeded, (0, Some(1)))
         };
-        assert_eq!(of_operation(&created).sentence, "database user web was created");
+        assert_eq!(operation_event(&created).sentence, "database user web was created");
         let cancelled = operation("back_up", None, ExecutionStatus::Cancelled, (0, Some(1)));
-        assert_eq!(of_operation(&cancelled).sentence, "backup was cancelled");
+        assert_eq!(operation_event(&cancelled).sentence, "backup was cancelled");
     }
 
     #[test]

@@ -5,10 +5,10 @@ use mainstay_model::{Time, alert::AlertKind};
 use std::collections::HashMap;
 
 /// After a longer gap between two checks, the time in between is unknown.
-const LONGEST_GAP: f64 = 60.0;
-const FORGOTTEN_DAYS: i64 = 1;
+const MAX_CHECK_GAP_SECONDS: f64 = 60.0;
+const FORGET_AFTER_DAYS: i64 = 1;
 
-/// In seconds.
+/// The delays of one kind of alert, in seconds.
 #[derive(Debug, Clone, Copy)]
 pub struct Delays {
     /// How long a problem must last before it is an alert.
@@ -23,45 +23,52 @@ pub struct Delays {
 struct ProblemPeriod {
     since: Time,
     /// When it was last seen.
-    seen: Time,
+    last_seen: Time,
 }
 
-/// By kind of alert and object.
+/// The problems that are being timed, by kind of alert and object.
 #[derive(Debug, Default)]
 pub struct PendingAlerts(HashMap<AlertKind, HashMap<String, ProblemPeriod>>);
 
 impl PendingAlerts {
     /// Records the current state. Returns since when the problem lasts if there should be an alert.
-    /// `bad` is `None` if the state is unknown; `open` is when the open alert was raised.
+    /// `is_bad` is `None` if the state is unknown; `raised_at` is when the open alert was raised.
     pub fn lasts(
         &mut self,
         (kind, object): (AlertKind, &str),
-        bad: Option<bool>,
+        is_bad: Option<bool>,
         delays: Delays,
-        open: Option<Time>,
+        raised_at: Option<Time>,
         now: Time,
     ) -> Option<Time> {
         // After a restart, only the open alert is known.
-        let before = self
+        let previous = self
             .0
             .get(&kind)
-            .and_then(|troubles| troubles.get(object))
+            .and_then(|periods| periods.get(object))
             .copied()
-            .or(open.map(|since| ProblemPeriod { since, seen: now }));
-        let recent =
-            |t: &ProblemPeriod, seconds: f64| (0.0..=seconds).contains(&now.seconds_since(t.seen));
-        let trouble = match (bad, before) {
-            (None, before) => return open.map(|raised| before.map_or(raised, |t| t.since)),
-            (Some(true), Some(t))
-                if open.is_some() || recent(&t, delays.pause.max(LONGEST_GAP)) =>
-            {
-                ProblemPeriod { seen: now, ..t }
+            .or(raised_at.map(|since| ProblemPeriod { since, last_seen: now }));
+        let was_seen_within = |known: &ProblemPeriod, seconds: f64| {
+            (0.0..=seconds).contains(&now.seconds_since(known.last_seen))
+        };
+        let period = match (is_bad, previous) {
+            (None, previous) => {
+                return raised_at.map(|raised| previous.map_or(raised, |known| known.since));
             }
-            (Some(true), _) => ProblemPeriod { since: now, seen: now },
-            (Some(false), Some(t))
-                if recent(&t, if open.is_some() { delays.clear } else { delays.pause }) =>
+            (Some(true), Some(known))
+                if raised_at.is_some()
+                    || was_seen_within(&known, delays.pause.max(MAX_CHECK_GAP_SECONDS)) =>
             {
-                t
+                ProblemPeriod { last_seen: now, ..known }
+            }
+            (Some(true), _) => ProblemPeriod { since: now, last_seen: now },
+            (Some(false), Some(known))
+                if was_seen_within(
+                    &known,
+                    if raised_at.is_some() { delays.clear } else { delays.pause },
+                ) =>
+            {
+                known
             }
             (Some(false), None) => return None,
             (Some(false), Some(_)) => {
@@ -69,17 +76,17 @@ impl PendingAlerts {
                 return None;
             }
         };
-        self.0.entry(kind).or_default().insert(object.to_string(), trouble);
-        let is_due = bad == Some(true) && now.seconds_since(trouble.since) >= delays.raise;
-        (open.is_some() || is_due).then_some(trouble.since)
+        self.0.entry(kind).or_default().insert(object.to_string(), period);
+        let is_due = is_bad == Some(true) && now.seconds_since(period.since) >= delays.raise;
+        (raised_at.is_some() || is_due).then_some(period.since)
     }
 
     /// Removes objects that are no longer checked.
     pub fn forget(&mut self, now: Time) {
-        for troubles in self.0.values_mut() {
-            troubles.retain(|_, t| t.seen >= now.plus_days(-FORGOTTEN_DAYS));
+        for periods in self.0.values_mut() {
+            periods.retain(|_, t| t.last_seen >= now.plus_days(-FORGET_AFTER_DAYS));
         }
-        self.0.retain(|_, troubles| !troubles.is_empty());
+        self.0.retain(|_, periods| !periods.is_empty());
     }
 
     pub fn is_empty(&self) -> bool {

@@ -13,7 +13,7 @@ pub struct Certificate {
     pub file: Option<PathBuf>,
 }
 
-/// Raised from `days` before the end.
+/// Returns a condition if the certificate expires within `days`.
 pub fn expiring(
     certificate: &Certificate,
     project: &ProjectId,
@@ -25,7 +25,7 @@ pub fn expiring(
         return None;
     }
     let ends = if until <= now { "expired" } else { "expires" };
-    let way_out = match &certificate.file {
+    let advice = match &certificate.file {
         Some(file) => format!("put a new one into {} and restart Mainstay", file.display()),
         None => "restart Mainstay to create a new one".into(),
     };
@@ -40,7 +40,7 @@ pub fn expiring(
         clusters: vec![],
         sentence: format!(
             "the HTTPS certificate of Mainstay {ends} at {until}; browsers and the command line \
-             do not connect with an expired certificate. To renew it, {way_out} (`mainstay down`, \
+             do not connect with an expired certificate. To renew it, {advice} (`mainstay down`, \
              then `mainstay up`); the databases keep running"
         ),
         actions: vec![],

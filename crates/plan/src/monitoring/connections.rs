@@ -13,10 +13,11 @@ use std::{
 /// A client whose last connection is older no longer counts as one that uses plain text.
 pub const RECENT_DAYS: i64 = 7;
 
-/// With the name of its host.
+/// A gateway's report, with the name of its host.
 pub type HostConnections = (String, ConnectionReport);
 
-/// By the address of the node, and the address that the node sees as that of its client.
+/// Returns the real client of each session. The key is the node's address, and the address that the
+/// node sees as its client's.
 pub fn session_clients(reports: &[HostConnections]) -> HashMap<(String, String), SessionClient> {
     let tunnels: HashMap<_, _> = reports
         .iter()
@@ -43,21 +44,22 @@ pub fn session_clients(reports: &[HostConnections]) -> HashMap<(String, String),
     clients
 }
 
-/// Those with the most open connections first, then the most recent ones.
+/// Lists the clients that connect without TLS: those with the most open connections first, then the
+/// most recent ones.
 pub fn plain_text_clients(reports: &[HostConnections], now: Time) -> Vec<PlainTextClient> {
     let mut clients: BTreeMap<IpAddr, PlainTextClient> = BTreeMap::new();
-    let new = |address| PlainTextClient { address, open: 0, last_at: None };
+    let new_client = |address| PlainTextClient { address, open: 0, last_at: None };
     for (_, report) in reports {
         for address in
             report.open.iter().filter(|open| open.tls == Some(false)).filter_map(|open| open.client)
         {
-            clients.entry(address).or_insert(new(address)).open += 1;
+            clients.entry(address).or_insert(new_client(address)).open += 1;
         }
         for entry in report.log.iter().filter(|entry| entry.last_at >= now.plus_days(-RECENT_DAYS))
         {
             let attempt = entry.attempt;
             if attempt.outcome == ConnectionOutcome::Accepted && attempt.tls == Some(false) {
-                let client = clients.entry(attempt.address).or_insert(new(attempt.address));
+                let client = clients.entry(attempt.address).or_insert(new_client(attempt.address));
                 client.last_at = client.last_at.max(Some(entry.last_at));
             }
         }

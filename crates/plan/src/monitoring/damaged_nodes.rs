@@ -16,11 +16,13 @@ pub fn decides(condition: &AlertCondition) -> bool {
 /// A page that is no longer read may still be damaged, so an alert ends only after a user has
 /// acknowledged it.
 pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition> {
-    let of_node = |node: &NodeHealth| {
+    let node_condition = |node: &NodeHealth| {
         let report = node.seen.health.report.as_ref();
-        let read = report.and_then(|report| report.damage.as_ref());
-        let found = node.node.damage().map(|damage| after_rewind(health, node, damage));
-        if let Some(text) = found.or_else(|| read.map(|damage| sentence(health, node, damage))) {
+        let read_damage = report.and_then(|report| report.damage.as_ref());
+        let rewind_message = node.node.damage().map(|damage| after_rewind(health, node, damage));
+        if let Some(text) =
+            rewind_message.or_else(|| read_damage.map(|damage| sentence(health, node, damage)))
+        {
             return Some(AlertCondition::for_node(
                 &health.cluster,
                 &node.node,
@@ -34,7 +36,7 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition>
         (report.is_none() || alert.acknowledged_at.is_none()).then(|| alert.condition.clone())
     };
     let unverified = health.nodes.iter().filter_map(|node| without_reference(health, node));
-    health.nodes.iter().filter_map(of_node).chain(unverified).collect()
+    health.nodes.iter().filter_map(node_condition).chain(unverified).collect()
 }
 
 fn without_reference(health: &ClusterHealth, node: &NodeHealth) -> Option<AlertCondition> {
@@ -75,7 +77,7 @@ fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message 
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let resync = ActionKind::Resync.on(cluster).target(name);
-    let rebuild = format!("rebuild this node with {resync}");
+    let rebuild_advice = format!("rebuild this node with {resync}");
     let advice = if health.nodes.len() == 1 {
         "Restore the last good backup as a new cluster, and copy the damaged table from there"
             .into()
@@ -85,11 +87,11 @@ fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message 
         let promote = ActionKind::PromoteNode.on(cluster).without_names();
         let advice = format!(
             "A replica has its own pages, so do not rebuild one now: promote one with \
-             {promote}, then {rebuild}"
+             {promote}, then {rebuild_advice}"
         );
         Message::new(advice, [promote, resync])
     } else {
-        Message::new(format!("The other nodes have their own pages, so {rebuild}"), [resync])
+        Message::new(format!("The other nodes have their own pages, so {rebuild_advice}"), [resync])
     };
     let logs = ActionKind::ShowLogs.on(cluster).target(name);
     let sentence = format!(

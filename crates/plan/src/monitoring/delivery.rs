@@ -6,11 +6,11 @@
 use mainstay_model::{Time, notification::Notification};
 
 /// Seconds before each retry; the last value repeats.
-const DELAYS: [i64; 8] = [2, 10, 30, 60, 120, 300, 600, 900];
+const RETRY_DELAYS: [i64; 8] = [2, 10, 30, 60, 120, 300, 600, 900];
 /// How long a server that does not respond is retried.
 const MAX_RETRY_SECONDS: f64 = 86_400.0;
 /// How often a notification is sent to a server that refuses it.
-const REFUSALS: u32 = 5;
+const MAX_TRIES_IF_REFUSED: u32 = 5;
 /// After this many failures in a row, there is an alert.
 pub const TROUBLE: u32 = 3;
 
@@ -26,15 +26,16 @@ pub fn after_failure(
     notice: &Notification,
     tries: u32,
     failures: u32,
-    passes: bool,
+    is_transient: bool,
     now: Time,
 ) -> RetryDecision {
-    let old = now.seconds_since(notice.at) >= MAX_RETRY_SECONDS;
-    if if passes { old } else { tries >= REFUSALS } {
+    let is_too_old = now.seconds_since(notice.at) >= MAX_RETRY_SECONDS;
+    let gives_up = if is_transient { is_too_old } else { tries >= MAX_TRIES_IF_REFUSED };
+    if gives_up {
         return RetryDecision::GiveUp;
     }
-    let at = (failures.max(1) as usize - 1).min(DELAYS.len() - 1);
-    RetryDecision::Again(now.plus_seconds(DELAYS[at]))
+    let index = (failures.max(1) as usize - 1).min(RETRY_DELAYS.len() - 1);
+    RetryDecision::Again(now.plus_seconds(RETRY_DELAYS[index]))
 }
 
 #[cfg(test)]

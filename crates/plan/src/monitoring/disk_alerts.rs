@@ -27,30 +27,32 @@ pub struct Tenant {
     pub clusters: Vec<(ClusterId, String)>,
     pub storages: Vec<String>,
     /// The lowest thresholds of these clusters and storages.
-    first: u64,
-    second: u64,
+    warning_percent: u64,
+    critical_percent: u64,
 }
 
 impl Tenant {
     /// Finds or adds the project's entry, and lowers its thresholds to these.
     pub fn among<'a>(
-        all: &'a mut Vec<Tenant>,
+        tenants: &'a mut Vec<Tenant>,
         project: &ProjectId,
-        held: &Thresholds,
+        thresholds: &Thresholds,
     ) -> &'a mut Tenant {
-        let at = all.iter().position(|t| &t.project == project).unwrap_or_else(|| {
-            all.push(Tenant {
+        let index = tenants.iter().position(|t| &t.project == project).unwrap_or_else(|| {
+            tenants.push(Tenant {
                 project: project.clone(),
                 clusters: vec![],
                 storages: vec![],
-                first: 100,
-                second: 100,
+                warning_percent: 100,
+                critical_percent: 100,
             });
-            all.len() - 1
+            tenants.len() - 1
         });
-        let tenant = &mut all[at];
-        tenant.first = tenant.first.min(held.get_or_default(Threshold::DiskPercent));
-        tenant.second = tenant.second.min(held.get_or_default(Threshold::DiskCriticalPercent));
+        let tenant = &mut tenants[index];
+        tenant.warning_percent =
+            tenant.warning_percent.min(thresholds.get_or_default(Threshold::DiskPercent));
+        tenant.critical_percent =
+            tenant.critical_percent.min(thresholds.get_or_default(Threshold::DiskCriticalPercent));
         tenant
     }
 }
@@ -58,7 +60,7 @@ impl Tenant {
 pub struct DiskUsage {
     pub disk: DiskStatus,
     pub days_to_full: Option<f64>,
-    /// The same, but only from growth that has lasted for hours.
+    /// Like `days_to_full`, but only from growth that has lasted for hours.
     pub steady_days_to_full: Option<f64>,
     /// Whether the disk answered at the latest measurement.
     pub is_known: bool,
@@ -82,11 +84,11 @@ pub fn full(disk: &DiskStatus) -> String {
     format!(
         "the disk {} is full; databases on it refuse writes or stop{}",
         disk.path.display(),
-        way_out(disk)
+        advice(disk)
     )
 }
 
-fn way_out(disk: &DiskStatus) -> String {
+fn advice(disk: &DiskStatus) -> String {
     let reserve = match disk.reserve_bytes {
         0 => String::new(),
         kept => format!(
@@ -109,14 +111,14 @@ pub fn conditions(
         disks.iter().flat_map(|usage| usage.tenants.iter().map(move |t| (usage, t)))
     {
         let object = format!("{}:{}", tenant.project, usage.disk.path.display());
-        let mut is_worse = false;
+        let mut has_worse_alert = false;
         for kind in KINDS {
             let open = is_open(kind, &object);
             let holds = if usage.is_known { reaches(kind, usage, tenant, open) } else { open };
-            if holds && (open || !is_worse) {
+            if holds && (open || !has_worse_alert) {
                 all.push(condition(kind, usage, tenant, object.clone()));
             }
-            is_worse |= holds;
+            has_worse_alert |= holds;
         }
     }
     all
@@ -125,9 +127,9 @@ pub fn conditions(
 fn reaches(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, open: bool) -> bool {
     let threshold = match kind {
         AlertKind::DiskFull => return is_full(&usage.disk),
-        AlertKind::DiskCritical => tenant.second,
+        AlertKind::DiskCritical => tenant.critical_percent,
         _ if is_full_soon(usage, open) => return true,
-        _ => tenant.first,
+        _ => tenant.warning_percent,
     };
     percent(&usage.disk) >= threshold as f64 - if open { MARGIN_PERCENT } else { 0.0 }
 }
@@ -145,27 +147,28 @@ fn condition(
     object: String,
 ) -> AlertCondition {
     let path = usage.disk.path.display().to_string();
-    let is_forecast = percent(&usage.disk) < tenant.first as f64 && is_full_soon(usage, true);
+    let is_forecast =
+        percent(&usage.disk) < tenant.warning_percent as f64 && is_full_soon(usage, true);
     let days = if is_forecast { usage.steady_days_to_full } else { usage.days_to_full };
-    let left = days.map(left).unwrap_or_default();
-    let there = what_is_there(tenant);
+    let left = days.map(describe_time_left).unwrap_or_default();
+    let contents = describe_contents(tenant);
     let sentence = match kind {
-        AlertKind::DiskFull => format!("{}. {there}", full(&usage.disk)),
+        AlertKind::DiskFull => format!("{}. {contents}", full(&usage.disk)),
         AlertKind::DiskCritical => format!(
-            "the disk {path} is more than {} % full{left}. When it is full, databases on it refuse writes or stop{}. {there}",
-            tenant.second,
-            way_out(&usage.disk)
+            "the disk {path} is more than {} % full{left}. When it is full, databases on it refuse writes or stop{}. {contents}",
+            tenant.critical_percent,
+            advice(&usage.disk)
         ),
         _ if is_forecast => {
             format!(
                 "the disk {path} has grown for hours{left}; `mainstay disk list` shows what uses \
-                 the space. {there}"
+                 the space. {contents}"
             )
         }
         _ => format!(
             "the disk {path} is more than {} % full{left}; `mainstay disk list` shows what uses \
-             the space. {there}",
-            tenant.first
+             the space. {contents}",
+            tenant.warning_percent
         ),
     };
     let Message { text: sentence, actions, .. } =
@@ -184,8 +187,9 @@ fn condition(
     }
 }
 
-/// Rounded, so that the sentence does not change all the time.
-fn left(days: f64) -> String {
+/// Says when the disk will be full. It is rounded, so that the sentence does not change all the
+/// time.
+fn describe_time_left(days: f64) -> String {
     match days {
         d if d < 1.0 / 24.0 => ", and will be full within an hour at the current rate".into(),
         d if d < 1.0 => ", and will be full within a day at the current rate".into(),
@@ -194,16 +198,16 @@ fn left(days: f64) -> String {
     }
 }
 
-fn what_is_there(tenant: &Tenant) -> String {
+fn describe_contents(tenant: &Tenant) -> String {
     let clusters: Vec<&str> = tenant.clusters.iter().map(|(_, name)| name.as_str()).collect();
-    let named = |what: &str, names: &[&str]| match names {
+    let list = |noun: &str, names: &[&str]| match names {
         [] => None,
-        [one] => Some(format!("the {what} {one}")),
-        more => Some(format!("the {what}s {}", more.join(", "))),
+        [one] => Some(format!("the {noun} {one}")),
+        more => Some(format!("the {noun}s {}", more.join(", "))),
     };
     let storages: Vec<&str> = tenant.storages.iter().map(String::as_str).collect();
     let all: Vec<String> =
-        named("cluster", &clusters).into_iter().chain(named("storage", &storages)).collect();
+        list("cluster", &clusters).into_iter().chain(list("storage", &storages)).collect();
     format!("On it: {}", all.join(" and "))
 }
 

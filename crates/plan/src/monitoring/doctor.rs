@@ -69,9 +69,9 @@ pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFin
         let mut groups = [State::Open, State::Unknown, State::Accepted]
             .map(|state| DoctorFinding { check, state, count: 0, objects: vec![] });
         for object in objects {
-            let [open, unknown, on_purpose] = &mut groups;
+            let [open, unknown, accepted_group] = &mut groups;
             let group = match () {
-                () if accepted.contains(&acceptance_key(&object.id, check.code)) => on_purpose,
+                () if accepted.contains(&acceptance_key(&object.id, check.code)) => accepted_group,
                 () if object.gap.is_unknown => unknown,
                 () => open,
             };
@@ -96,12 +96,12 @@ fn failing(check: &Check, facts: &DoctorFacts) -> Vec<Object> {
         Test::Cluster(test) => {
             let clusters = facts.clusters.iter();
             clusters
-                .filter_map(|f| {
+                .filter_map(|subject| {
                     Some(object(
-                        test(f)?,
-                        f.cluster.id.as_str(),
-                        f.cluster.name.as_str(),
-                        Some(f.project),
+                        test(subject)?,
+                        subject.cluster.id.as_str(),
+                        subject.cluster.name.as_str(),
+                        Some(subject.project),
                     ))
                 })
                 .collect()
@@ -109,17 +109,24 @@ fn failing(check: &Check, facts: &DoctorFacts) -> Vec<Object> {
         Test::Project(test) => facts
             .projects
             .iter()
-            .filter_map(|f| Some(object(test(f)?, &f.id, &f.name, Some(f.name.as_str()))))
+            .filter_map(|subject| {
+                Some(object(
+                    test(subject)?,
+                    &subject.id,
+                    &subject.name,
+                    Some(subject.name.as_str()),
+                ))
+            })
             .collect(),
         Test::Host(test) => facts
             .hosts
             .iter()
-            .filter_map(|f| Some(object(test(f)?, &f.id, &f.name, None)))
+            .filter_map(|subject| Some(object(test(subject)?, &subject.id, &subject.name, None)))
             .collect(),
         Test::Installation(test) => facts
             .installation
             .iter()
-            .filter_map(|f| Some(object(test(f)?, INSTALLATION, INSTALLATION, None)))
+            .filter_map(|subject| Some(object(test(subject)?, INSTALLATION, INSTALLATION, None)))
             .collect(),
     }
 }

@@ -31,7 +31,7 @@ pub fn status<'a>(
     nodes: impl Iterator<Item = &'a NodeObservation>,
     now: Time,
 ) -> (ClusterStatus, Option<String>) {
-    let warnings = by_kind(nodes, now);
+    let warnings = warnings_by_kind(nodes, now);
     let status = if warnings.contains_key(&EngineWarningKind::TooFewCopies) {
         ClusterStatus::Degraded
     } else {
@@ -52,7 +52,11 @@ pub fn alert_kinds<'a>(
         EngineWarningKind::KnownPassword => Some(AlertKind::KnownPassword),
         EngineWarningKind::Other => None,
     };
-    by_kind(nodes, now).into_keys().map(alert_kind).collect::<Option<_>>().unwrap_or_default()
+    warnings_by_kind(nodes, now)
+        .into_keys()
+        .map(alert_kind)
+        .collect::<Option<_>>()
+        .unwrap_or_default()
 }
 
 /// One alert of the cluster for each kind of warning that lasts. While it cannot be judged, an open
@@ -65,12 +69,12 @@ pub fn conditions(
 ) -> Vec<AlertCondition> {
     let cluster = &health.cluster;
     let object = cluster.id.as_str();
-    let warnings = by_kind(health.nodes.iter().map(|node| &node.seen), now);
+    let warnings = warnings_by_kind(health.nodes.iter().map(|node| &node.seen), now);
     let is_at_rest = cluster.phase.is_none() && !health.is_worked_on;
     let all_serve =
         health.nodes.iter().all(|node| node.node.phase.is_none() && is_ready(&node.seen, now));
     let is_checked = is_checked(health, now);
-    let mut all = vec![];
+    let mut result = vec![];
     for (warning, kind, can_judge) in [
         // A node that is down takes its copies with it, and has an alert of its own.
         (EngineWarningKind::TooFewCopies, AlertKind::TooFewCopies, is_at_rest && all_serve),
@@ -89,19 +93,19 @@ pub fn conditions(
             let sentence = format!("in cluster {}, {sentence}", cluster.name);
             AlertCondition::for_cluster(cluster, kind, sentence)
         });
-        all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
+        result.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
     }
-    all
+    result
 }
 
 /// Several nodes may report the same fault, so the sentence of the first one is taken.
-fn by_kind<'a>(
+fn warnings_by_kind<'a>(
     nodes: impl Iterator<Item = &'a NodeObservation>,
     now: Time,
 ) -> BTreeMap<EngineWarningKind, &'a str> {
     let mut all = BTreeMap::new();
-    for seen in nodes.filter(|seen| is_ready(seen, now)) {
-        for warning in seen.health.warnings() {
+    for observation in nodes.filter(|observation| is_ready(observation, now)) {
+        for warning in observation.health.warnings() {
             all.entry(warning.kind).or_insert(warning.sentence.as_str());
         }
     }
@@ -117,8 +121,8 @@ fn is_checked(health: &ClusterHealth, now: Time) -> bool {
         && serving.iter().all(|node| node.seen.health.report.is_some())
 }
 
-fn is_ready(seen: &NodeObservation, now: Time) -> bool {
-    seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS
+fn is_ready(observation: &NodeObservation, now: Time) -> bool {
+    observation.state == EngineState::Ready && now.seconds_since(observation.at) <= STALE_SECONDS
 }
 
 #[cfg(test)]

@@ -24,9 +24,9 @@ const DOWN_SECONDS: f64 = 30.0;
 /// A start may have to replay much WAL, and a probe may fail on a busy machine.
 const STARTING_SECONDS: f64 = 120.0;
 /// An operation may stop nodes for this long.
-const WORKED_ON_SECONDS: f64 = 300.0;
+const DURING_OPERATION_SECONDS: f64 = 300.0;
 
-/// From the last answer of a host.
+/// A host counts as unreachable this long after its last answer.
 const SILENT_SECONDS: f64 = 15.0;
 
 /// A node with the result of its latest probe.
@@ -51,25 +51,25 @@ pub fn nodes_down(
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let mut all = vec![];
+    let mut conditions = vec![];
     for (health, node) in
         clusters.iter().flat_map(|health| health.nodes.iter().map(move |n| (health, n)))
     {
-        let (bad, delay, why) = assess(health, node, now);
-        let told =
+        let (is_down, delay, why) = assess(health, node, now);
+        let open_alert =
             open.iter().find(|a| a.condition.is_about(AlertKind::NodeDown, node.node.id.as_str()));
         let delays = Delays { raise: delay, pause: 10.0, clear: 30.0 };
         let key = (AlertKind::NodeDown, node.node.id.as_str());
-        if let Some(since) = pending.lasts(key, bad, delays, told.map(|a| a.raised_at), now) {
-            all.push(
-                told.map_or_else(
-                    || down(health, node, &why, (since, now)),
-                    |a| a.condition.clone(),
-                ),
-            );
+        if let Some(since) =
+            pending.lasts(key, is_down, delays, open_alert.map(|a| a.raised_at), now)
+        {
+            conditions.push(open_alert.map_or_else(
+                || node_down_condition(health, node, &why, (since, now)),
+                |a| a.condition.clone(),
+            ));
         }
     }
-    all
+    conditions
 }
 
 /// One alert for each node that keeps answering too late.
@@ -79,42 +79,45 @@ pub fn nodes_slow(
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let one = |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
-        let kind = AlertKind::NodeSlow;
-        let cluster = &health.cluster.name;
-        let name = &node.name;
-        let raised =
-            open.iter().find(|a| a.condition.is_about(kind, node.id.as_str())).map(|a| a.raised_at);
-        let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
-        pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
-        let metrics = ActionKind::ShowMetrics.on(cluster);
-        let logs = ActionKind::ShowLogs.on(cluster).target(name);
-        let sentence = format!(
-            "node {name} of cluster {cluster} responds slowly, but it is running and serves \
+    let slow_condition =
+        |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
+            let kind = AlertKind::NodeSlow;
+            let cluster = &health.cluster.name;
+            let name = &node.name;
+            let raised = open
+                .iter()
+                .find(|a| a.condition.is_about(kind, node.id.as_str()))
+                .map(|a| a.raised_at);
+            let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
+            pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
+            let metrics = ActionKind::ShowMetrics.on(cluster);
+            let logs = ActionKind::ShowLogs.on(cluster).target(name);
+            let sentence = format!(
+                "node {name} of cluster {cluster} responds slowly, but it is running and serves \
              clients. Check the load of its host, {metrics} and {logs}"
-        );
-        let sentence = Message::new(sentence, [metrics, logs]);
-        let of_cluster = AlertCondition::for_cluster(&health.cluster, kind, sentence);
-        Some(AlertCondition {
-            object_kind: "node".into(),
-            object: node.id.to_string(),
-            object_name: name.clone(),
-            ..of_cluster
-        })
-    };
+            );
+            let sentence = Message::new(sentence, [metrics, logs]);
+            let cluster_condition = AlertCondition::for_cluster(&health.cluster, kind, sentence);
+            Some(AlertCondition {
+                object_kind: "node".into(),
+                object: node.id.to_string(),
+                object_name: name.clone(),
+                ..cluster_condition
+            })
+        };
     clusters
         .iter()
         .flat_map(|health| health.nodes.iter().map(move |node| (health, node)))
-        .filter_map(one)
+        .filter_map(slow_condition)
         .collect()
 }
 
-/// One alert for `project`, which is for what concerns the whole installation, and for each one
-/// with nodes on the host.
+/// Returns one alert for `project`, which gets the alerts about the whole installation, and one for
+/// each project with nodes on the host.
 pub fn host_unreachable(
     host: &Host,
     (is_silent, answered_at): (Option<bool>, Option<Time>),
-    there: &[&Cluster],
+    hosted_clusters: &[&Cluster],
     project: &ProjectId,
     (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
 ) -> Vec<AlertCondition> {
@@ -125,8 +128,8 @@ pub fn host_unreachable(
         SILENT_SECONDS
     };
     let projects: std::collections::BTreeSet<&ProjectId> =
-        there.iter().map(|c| &c.project).chain([project]).collect();
-    let one = |project: &ProjectId| {
+        hosted_clusters.iter().map(|c| &c.project).chain([project]).collect();
+    let project_condition = |project: &ProjectId| {
         let kind = AlertKind::HostUnreachable;
         let object = format!("{project}:{}", host.id);
         let raised = open.iter().find(|a| a.condition.is_about(kind, &object)).map(|a| a.raised_at);
@@ -146,7 +149,7 @@ pub fn host_unreachable(
             object_name: host.name.clone(),
             cluster: None,
             cluster_name: None,
-            clusters: there
+            clusters: hosted_clusters
                 .iter()
                 .filter(|c| &c.project == project)
                 .map(|c| c.id.clone())
@@ -158,7 +161,7 @@ pub fn host_unreachable(
             actions: vec![show],
         })
     };
-    projects.into_iter().filter_map(one).collect()
+    projects.into_iter().filter_map(project_condition).collect()
 }
 
 pub fn etcd_unwell(
@@ -169,34 +172,32 @@ pub fn etcd_unwell(
 ) -> Option<AlertCondition> {
     let kind = AlertKind::EtcdUnwell;
     let etcd = String::from("etcd");
-    let told = open.iter().find(|a| a.condition.is_about(kind, &etcd));
+    let open_alert = open.iter().find(|a| a.condition.is_about(kind, &etcd));
     pending.lasts(
         (kind, &etcd),
         Some(is_unwell),
         Delays { raise: 30.0, pause: 10.0, clear: 10.0 },
-        told.map(|a| a.raised_at),
+        open_alert.map(|a| a.raised_at),
         now,
     )?;
     let Message { text: sentence, actions, .. } =
-        told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.message());
-    let object_kind = "coordination".into();
-    let object = etcd.clone();
-    let clusters = vec![];
+        open_alert.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.message());
+
     Some(AlertCondition {
         project: project.clone(),
         kind,
-        object_kind,
-        object,
+        object_kind: "coordination".into(),
+        object: etcd.clone(),
         object_name: etcd,
         cluster: None,
         cluster_name: None,
-        clusters,
+        clusters: vec![],
         sentence,
         actions,
     })
 }
 
-/// `why` is set while it is so.
+/// The alert for a cluster whose writes are blocked. `why` is set for as long as they are.
 pub fn writes_blocked(
     cluster: &Cluster,
     why: Option<&Message>,
@@ -204,18 +205,18 @@ pub fn writes_blocked(
 ) -> Option<AlertCondition> {
     let kind = AlertKind::WritesBlocked;
     let object = cluster.id.as_str();
-    let told = open.iter().find(|a| a.condition.is_about(kind, object));
+    let open_alert = open.iter().find(|a| a.condition.is_about(kind, object));
     pending.lasts(
         (kind, object),
         Some(why.is_some()),
         Delays { raise: 5.0, pause: 5.0, clear: 5.0 },
-        told.map(|a| a.raised_at),
+        open_alert.map(|a| a.raised_at),
         now,
     )?;
     Some(AlertCondition::for_cluster(
         cluster,
         kind,
-        why.cloned().or_else(|| told.map(|a| a.condition.message()))?,
+        why.cloned().or_else(|| open_alert.map(|a| a.condition.message()))?,
     ))
 }
 
@@ -229,9 +230,9 @@ pub fn writes_refused(
     let answers = |n: &&NodeHealth| {
         n.seen.state == EngineState::Ready && now.seconds_since(n.seen.at) <= status::STALE_SECONDS
     };
-    let mut known = health.nodes.iter().filter(answers).peekable();
-    let is_known = known.peek().is_some();
-    let why = known.find_map(|n| {
+    let mut ready_nodes = health.nodes.iter().filter(answers).peekable();
+    let is_known = ready_nodes.peek().is_some();
+    let why = ready_nodes.find_map(|n| {
         Some(format!(
             "node {} of cluster {} refuses writes: {}",
             n.node.name,
@@ -239,19 +240,26 @@ pub fn writes_refused(
             n.seen.write_refusal()?
         ))
     });
-    let bad = if cluster.desired_state == DesiredState::Running {
+    let is_refusing = if cluster.desired_state == DesiredState::Running {
         is_known.then_some(why.is_some())
     } else {
         Some(false)
     };
-    let told = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
+    let open_alert = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
     let delays = Delays {
-        raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS },
+        raise: if health.is_worked_on { DURING_OPERATION_SECONDS } else { DOWN_SECONDS },
         pause: 10.0,
         clear: 10.0,
     };
-    pending.lasts((kind, cluster.id.as_str()), bad, delays, told.map(|a| a.raised_at), now)?;
-    told.map(|a| a.condition.clone())
+    pending.lasts(
+        (kind, cluster.id.as_str()),
+        is_refusing,
+        delays,
+        open_alert.map(|a| a.raised_at),
+        now,
+    )?;
+    open_alert
+        .map(|a| a.condition.clone())
         .or_else(|| Some(AlertCondition::for_cluster(cluster, kind, why?)))
 }
 
@@ -262,10 +270,11 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     if cluster.desired_state != DesiredState::Running {
         return (Some(false), 0.0, String::new());
     }
-    let is_made =
+    let is_in_transition =
         cluster.phase.is_some() || node.node.phase.is_some_and(|phase| phase != NodeStatus::Fenced);
-    let is_old = now.seconds_since(node.seen.at) > status::STALE_SECONDS && !node.node.is_fenced();
-    if is_made || is_old {
+    let is_stale =
+        now.seconds_since(node.seen.at) > status::STALE_SECONDS && !node.node.is_fenced();
+    if is_in_transition || is_stale {
         return (None, 0.0, String::new());
     }
     let (status, why) =
@@ -276,7 +285,7 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
         {
             return (Some(false), 0.0, String::new());
         }
-        _ if health.is_worked_on => WORKED_ON_SECONDS,
+        _ if health.is_worked_on => DURING_OPERATION_SECONDS,
         NodeStatus::Unknown | NodeStatus::Seeding | NodeStatus::Running => STARTING_SECONDS,
         _ => DOWN_SECONDS,
     };
@@ -287,7 +296,7 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     )
 }
 
-fn down(
+fn node_down_condition(
     health: &ClusterHealth,
     node: &NodeHealth,
     why: &str,
@@ -295,25 +304,26 @@ fn down(
 ) -> AlertCondition {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
-    let follows = |n: &&NodeHealth| {
+    let is_replica_in_shard = |n: &&NodeHealth| {
         n.role == NodeRole::Replica
             && health.cluster.shard_of(&n.node.id) == health.cluster.shard_of(&node.node.id)
     };
     let replicas: Vec<_> = health
         .nodes
         .iter()
-        .filter(follows)
+        .filter(is_replica_in_shard)
         .filter(|n| !n.node.is_fenced())
         .map(|n| (&n.node, &n.seen))
         .collect();
     let is_silent_primary = node.role == NodeRole::Primary
         && node.seen.state == EngineState::Unknown
         && !health.cluster.is_multi_primary();
-    let is_fed = |seen: &NodeObservation| {
+    let is_connected = |seen: &NodeObservation| {
         seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS
     };
-    let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
-    let what = match node.role {
+    let connected_replica =
+        replicas.iter().find(|(_, seen)| is_silent_primary && is_connected(seen));
+    let role_text = match node.role {
         _ if node.node.is_fenced() => "a former primary",
         _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => {
             "one of several primaries"
@@ -335,7 +345,7 @@ fn down(
             "the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on \
              the machines where it runs"
         )
-    } else if let Some((replica, _)) = fed {
+    } else if let Some((replica, _)) = connected_replica {
         format!(
             "Mainstay has had no answer from node {name}, the primary of cluster {cluster}, since \
              {since}: {why}. It still feeds {}, so it is running and may take writes. Check the \
@@ -344,7 +354,7 @@ fn down(
         )
     } else {
         format!(
-            "node {name}, {what} of cluster {cluster}, has been down since {since}: {why}; \
+            "node {name}, {role_text} of cluster {cluster}, has been down since {since}: {why}; \
              {details}. {repair}"
         )
     };
@@ -360,29 +370,32 @@ fn down(
 /// One alert for each operation that needs a decision. If a child operation is stuck, the alert is
 /// about its parent.
 pub fn stuck(operations: &[OperationView]) -> Vec<AlertCondition> {
-    let is_part =
-        |o: &OperationView| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
-    operations.iter().filter(|o| !is_part(o)).filter_map(undecided).collect()
+    let is_child = |operation: &OperationView| {
+        operations.iter().any(|other| operation.parent.as_ref() == Some(&other.id))
+    };
+    operations.iter().filter(|operation| !is_child(operation)).filter_map(stuck_condition).collect()
 }
 
-fn undecided(o: &OperationView) -> Option<AlertCondition> {
-    let of = o
+fn stuck_condition(operation: &OperationView) -> Option<AlertCondition> {
+    let cluster_suffix = operation
         .cluster
         .as_ref()
         .filter(|name| !name.is_empty())
         .map(|name| format!(" of {name}"))
         .unwrap_or_default();
-    let kind = mainstay_model::text::operation_title(&o.kind);
-    let cluster = o.cluster_key.as_deref().and_then(ClusterId::parse);
-    let Message { text: sentence, actions, .. } =
-        Message::join(&[o.failure_message()?, mainstay_operations::stuck_hint(&o.id)], "; ");
+    let kind = mainstay_model::text::operation_title(&operation.kind);
+    let cluster = operation.cluster_key.as_deref().and_then(ClusterId::parse);
+    let Message { text: sentence, actions, .. } = Message::join(
+        &[operation.failure_message()?, mainstay_operations::stuck_hint(&operation.id)],
+        "; ",
+    );
     Some(AlertCondition {
-        project: ProjectId::parse(o.project.as_deref()?)?,
+        project: ProjectId::parse(operation.project.as_deref()?)?,
         kind: AlertKind::OperationStuck,
         object_kind: "operation".into(),
-        object: o.id.to_string(),
-        object_name: format!("{kind}{of}"),
-        cluster_name: o.cluster.clone().filter(|_| cluster.is_some()),
+        object: operation.id.to_string(),
+        object_name: format!("{kind}{cluster_suffix}"),
+        cluster_name: operation.cluster.clone().filter(|_| cluster.is_some()),
         cluster,
         clusters: vec![],
         sentence,
@@ -591,7 +604,13 @@ pub(crate) mod tests {
             ];
             let health =
                 ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
-            down(&health, &health.nodes[0], "its host does not answer", (at(0), at(120))).sentence
+            node_down_condition(
+                &health,
+                &health.nodes[0],
+                "its host does not answer",
+                (at(0), at(120)),
+            )
+            .sentence
         };
         assert!(said(true).contains("still feeds shop-3"), "{}", said(true));
         assert!(!said(true).contains("promote"), "{}", said(true));

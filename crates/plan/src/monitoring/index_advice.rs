@@ -3,7 +3,7 @@
 use mainstay_model::query_analysis::{IndexAdvice, IndexFinding, IndexProblem};
 
 /// A weekly job may not have run in a shorter time.
-const SHORT_SECONDS: u64 = 7 * 86_400;
+const MIN_RELIABLE_SECONDS: u64 = 7 * 86_400;
 
 fn is_same(a: &IndexFinding, b: &IndexFinding) -> bool {
     (a.problem, &a.database, &a.table, &a.index) == (b.problem, &b.database, &b.table, &b.index)
@@ -27,10 +27,10 @@ pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
         if !is_certain {
             continue;
         }
-        match findings.iter_mut().find(|known| is_same(known, finding)) {
-            Some(known) => {
-                known.rows_read = known.rows_read.zip(finding.rows_read).map(|(a, b)| a + b);
-                known.counted_seconds = known.counted_seconds.min(finding.counted_seconds);
+        match findings.iter_mut().find(|existing| is_same(existing, finding)) {
+            Some(existing) => {
+                existing.rows_read = existing.rows_read.zip(finding.rows_read).map(|(a, b)| a + b);
+                existing.counted_seconds = existing.counted_seconds.min(finding.counted_seconds);
             }
             None => findings.push(finding.clone()),
         }
@@ -47,10 +47,11 @@ pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
             "no index is listed as unused, because the uses on some nodes are unknown".into(),
         );
     }
-    let is_young = |finding: &IndexFinding| {
-        finding.problem == IndexProblem::Unused && finding.counted_seconds < Some(SHORT_SECONDS)
+    let is_counted_briefly = |finding: &IndexFinding| {
+        finding.problem == IndexProblem::Unused
+            && finding.counted_seconds < Some(MIN_RELIABLE_SECONDS)
     };
-    if findings.iter().any(is_young) {
+    if findings.iter().any(is_counted_briefly) {
         warnings.push(
             "some uses were counted for less than 7 days; a weekly or monthly job may need an index that is listed as unused"
                 .into(),

@@ -16,8 +16,8 @@ pub const KINDS: [AlertKind; 3] =
     [AlertKind::FirewallRulesMissing, AlertKind::LimitsMissing, AlertKind::OutOfMemory];
 
 /// The agent tries again every few seconds.
-const MISSING: Delays = Delays { raise: 15.0, pause: 10.0, clear: 10.0 };
-const AT_ONCE: Delays = Delays { raise: 0.0, pause: 0.0, clear: 0.0 };
+const MISSING_DELAYS: Delays = Delays { raise: 15.0, pause: 10.0, clear: 10.0 };
+const NO_DELAYS: Delays = Delays { raise: 0.0, pause: 0.0, clear: 0.0 };
 
 /// An alert stays as it is while the node's host has not reported.
 pub fn conditions(
@@ -30,18 +30,20 @@ pub fn conditions(
     for node in &health.nodes {
         for kind in KINDS {
             let key = (kind, node.node.id.as_str());
-            let told = open.iter().find(|alert| alert.condition.is_about(kind, key.1));
+            let open_alert = open.iter().find(|alert| alert.condition.is_about(kind, key.1));
             let report = node.seen.kernel.as_deref();
             let sentence =
                 report.and_then(|report| problem(kind, &health.cluster, node, report, now));
             let is_bad = report.map(|_| sentence.is_some());
-            let delays = if kind == AlertKind::OutOfMemory { AT_ONCE } else { MISSING };
-            if pending.lasts(key, is_bad, delays, told.map(|alert| alert.raised_at), now).is_some()
+            let delays = if kind == AlertKind::OutOfMemory { NO_DELAYS } else { MISSING_DELAYS };
+            if pending
+                .lasts(key, is_bad, delays, open_alert.map(|alert| alert.raised_at), now)
+                .is_some()
             {
                 let condition = sentence.map(|sentence| {
                     AlertCondition::for_node(&health.cluster, &node.node, kind, sentence)
                 });
-                all.extend(condition.or_else(|| told.map(|alert| alert.condition.clone())));
+                all.extend(condition.or_else(|| open_alert.map(|alert| alert.condition.clone())));
             }
         }
     }
@@ -76,11 +78,11 @@ fn problem(
         _ => {
             let limit = cluster.setup.plan_for_node(&node.node.id).map(|size| size.memory_bytes);
             // A resize ends the alert.
-            let counts = |kill: &&MemoryKill| {
+            let is_relevant = |kill: &&MemoryKill| {
                 kill.at > now.plus_days(-1)
                     && (kill.limit_bytes.is_none() || kill.limit_bytes == limit)
             };
-            let kills: Vec<&MemoryKill> = report.memory_kills.iter().filter(counts).collect();
+            let kills: Vec<&MemoryKill> = report.memory_kills.iter().filter(is_relevant).collect();
             let [.., _, last] = kills.as_slice() else { return None };
             let advice = advice(cluster, last);
             let sentence = format!(

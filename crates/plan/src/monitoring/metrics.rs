@@ -7,19 +7,19 @@ use mainstay_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two measurements.
+/// The time between two measurements.
 pub const STEP_SECONDS: i64 = 5;
-/// So long measurements are in memory, one by one.
+/// Single measurements are kept in memory for this long.
 pub const RECENT_SECONDS: i64 = HOUR;
-/// What is stored is averages and maxima of five minutes, and of an hour where that is older than
-/// two days.
+/// The database stores averages and maxima in buckets of five minutes, and of an hour for data that
+/// is older than two days.
 pub const BUCKET_SECONDS: i64 = 300;
 pub const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 const FINE_SECONDS: i64 = 2 * DAY;
 const STORED_SECONDS: i64 = 31 * DAY;
 
-/// Makes one value of several.
+/// An aggregate function, such as [`average`] or [`maximum`].
 pub type Join = fn(&[f64]) -> f64;
 
 pub fn average(values: &[f64]) -> f64 {
@@ -30,28 +30,29 @@ pub fn maximum(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::MIN, f64::max)
 }
 
-/// Of nothing comes nothing: what is unknown is a gap and no zero.
-fn joined(known: &[f64], join: Join) -> Option<f64> {
-    (!known.is_empty()).then(|| (join(known) * 1000.0).round() / 1000.0)
+/// Aggregates and rounds to three decimals. Without values the result is `None`, so that charts
+/// show a gap and not a zero.
+fn aggregate(values: &[f64], join: Join) -> Option<f64> {
+    (!values.is_empty()).then(|| (join(values) * 1000.0).round() / 1000.0)
 }
 
 /// One value for each metric.
-fn joined_rows(rows: &[&[Option<f64>]], join: Join) -> Vec<Option<f64>> {
+fn aggregate_rows(rows: &[&[Option<f64>]], join: Join) -> Vec<Option<f64>> {
     let metrics = rows.iter().map(|r| r.len()).max().unwrap_or(0);
-    let known =
+    let column =
         |i: usize| rows.iter().filter_map(|r| r.get(i).copied().flatten()).collect::<Vec<_>>();
-    (0..metrics).map(|i| joined(&known(i), join)).collect()
+    (0..metrics).map(|i| aggregate(&column(i), join)).collect()
 }
 
-/// What single measurements come to.
+/// Returns the average and the maximum of each metric over these measurements.
 pub fn usage(measured: &[&[Option<f64>]]) -> MetricValues {
     MetricValues {
-        average: joined_rows(measured, average),
-        maximum: joined_rows(measured, maximum),
+        average: aggregate_rows(measured, average),
+        maximum: aggregate_rows(measured, maximum),
     }
 }
 
-/// The same in buckets of an hour.
+/// Merges five-minute buckets into hourly ones.
 pub fn hourly(fine: &[MetricsBucket]) -> Vec<MetricsBucket> {
     let mut hours: BTreeMap<i64, Vec<&MetricsBucket>> = BTreeMap::new();
     for bucket in fine {
@@ -59,35 +60,37 @@ pub fn hourly(fine: &[MetricsBucket]) -> Vec<MetricsBucket> {
     }
     hours
         .into_iter()
-        .map(|(at, of)| MetricsBucket { at, seconds: HOUR, nodes: merged(&of) })
+        .map(|(at, buckets)| MetricsBucket { at, seconds: HOUR, nodes: merge_buckets(&buckets) })
         .collect()
 }
 
-fn merged(buckets: &[&MetricsBucket]) -> BTreeMap<NodeId, MetricValues> {
+fn merge_buckets(buckets: &[&MetricsBucket]) -> BTreeMap<NodeId, MetricValues> {
     let nodes: BTreeSet<&NodeId> = buckets.iter().flat_map(|b| b.nodes.keys()).collect();
-    let of = |node: &NodeId| {
-        let all: Vec<&MetricValues> = buckets.iter().filter_map(|b| b.nodes.get(node)).collect();
-        let averages: Vec<&[Option<f64>]> = all.iter().map(|u| u.average.as_slice()).collect();
-        let maxima: Vec<&[Option<f64>]> = all.iter().map(|u| u.maximum.as_slice()).collect();
+    let node_values = |node: &NodeId| {
+        let values: Vec<&MetricValues> = buckets.iter().filter_map(|b| b.nodes.get(node)).collect();
+        let averages: Vec<&[Option<f64>]> =
+            values.iter().map(|value| value.average.as_slice()).collect();
+        let maxima: Vec<&[Option<f64>]> =
+            values.iter().map(|value| value.maximum.as_slice()).collect();
         MetricValues {
-            average: joined_rows(&averages, average),
-            maximum: joined_rows(&maxima, maximum),
+            average: aggregate_rows(&averages, average),
+            maximum: aggregate_rows(&maxima, maximum),
         }
     };
-    nodes.into_iter().map(|node| (node.clone(), of(node))).collect()
+    nodes.into_iter().map(|node| (node.clone(), node_values(node))).collect()
 }
 
-/// Buckets of five minutes that begin before this become hours. Hours are whole by then.
+/// Five-minute buckets that begin before this time are merged into hours. It is on a full hour.
 pub fn fine_since(now: i64) -> i64 {
     (now - FINE_SECONDS).div_euclid(HOUR) * HOUR
 }
 
-/// What began before this is forgotten.
+/// Buckets that begin before this time are deleted.
 pub fn stored_since(now: i64) -> i64 {
     now - STORED_SECONDS
 }
 
-/// What is asked for: so many seconds until now, in steps of so many.
+/// A requested period: `seconds` until now, in steps of `step` seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
     pub seconds: i64,
@@ -132,7 +135,7 @@ impl Range {
         }
     }
 
-    /// Memory holds all of it.
+    /// Whether all measurements of this range are still in memory.
     pub fn is_recent(&self) -> bool {
         self.step < BUCKET_SECONDS
     }
@@ -141,13 +144,13 @@ impl Range {
         (self.seconds / self.step).unsigned_abs() as usize
     }
 
-    /// The beginnings of its steps; the last is the one that `now` lies in.
+    /// Returns the end of the range and the start of each step. The last step contains `now`.
     pub fn times(&self, now: i64) -> (i64, Vec<i64>) {
         let to = now.div_euclid(self.step) * self.step + self.step;
         (to, (0..self.slots() as i64).map(|i| to - self.seconds + i * self.step).collect())
     }
 
-    /// What is known of each step, as one value.
+    /// Aggregates the points into one value for each step.
     pub fn curve(
         &self,
         to: i64,
@@ -157,11 +160,11 @@ impl Range {
         let mut steps = vec![vec![]; self.slots()];
         for (at, value) in points {
             let slot = (at - (to - self.seconds)).div_euclid(self.step);
-            if let Some(known) = usize::try_from(slot).ok().and_then(|i| steps.get_mut(i)) {
-                known.push(value);
+            if let Some(values) = usize::try_from(slot).ok().and_then(|i| steps.get_mut(i)) {
+                values.push(value);
             }
         }
-        steps.iter().map(|known| joined(known, join)).collect()
+        steps.iter().map(|values| aggregate(values, join)).collect()
     }
 }
 

@@ -31,24 +31,28 @@ const NEAR_PERCENT: [(LimitName, f64); 6] = [
     (LimitName::Sequence, 75.0),
 ];
 
-const NEAR: Delays = Delays { raise: 45.0, pause: 10.0, clear: 60.0 };
-const REACHED: Delays = Delays { raise: 15.0, pause: 10.0, clear: 15.0 };
+const NEAR_DELAYS: Delays = Delays { raise: 45.0, pause: 10.0, clear: 60.0 };
+const REACHED_DELAYS: Delays = Delays { raise: 15.0, pause: 10.0, clear: 15.0 };
 
 /// Why the node refuses clients, for the status of its cluster.
-pub fn refusal(node_name: &str, seen: &NodeObservation) -> Option<String> {
-    if let Some(why) = seen.write_refusal() {
+pub fn refusal(node_name: &str, observation: &NodeObservation) -> Option<String> {
+    if let Some(why) = observation.write_refusal() {
         return Some(format!("{node_name} refuses writes: {why}"));
     }
-    let limit = seen.health.all_limits().find(|limit| limit.refuses_clients())?;
+    let limit = observation.health.all_limits().find(|limit| limit.refuses_clients())?;
     Some(format!("{node_name} {}: {}", limit.effect.present_tense(), limit.reason()))
 }
 
 /// The kind of the alert that reports the node's [`refusal`].
-pub fn refusal_kind(seen: &NodeObservation) -> Option<AlertKind> {
-    if seen.write_refusal().is_some() {
+pub fn refusal_kind(observation: &NodeObservation) -> Option<AlertKind> {
+    if observation.write_refusal().is_some() {
         return Some(AlertKind::WritesBlocked);
     }
-    seen.health.all_limits().any(NodeLimit::refuses_clients).then_some(AlertKind::LimitReached)
+    observation
+        .health
+        .all_limits()
+        .any(NodeLimit::refuses_clients)
+        .then_some(AlertKind::LimitReached)
 }
 
 /// One alert for each limit of each node. An open alert stays while its limit cannot be measured.
@@ -73,8 +77,8 @@ pub fn conditions(
             // At the limit, the warning is neither raised nor resolved.
             let is_near_known = is_known && !limit.is_some_and(NodeLimit::refuses_clients);
             for (kind, delays, is_known, sentence) in [
-                (AlertKind::LimitNear, NEAR, is_near_known, near),
-                (AlertKind::LimitReached, REACHED, is_known, reached),
+                (AlertKind::LimitNear, NEAR_DELAYS, is_near_known, near),
+                (AlertKind::LimitReached, REACHED_DELAYS, is_known, reached),
             ] {
                 let alert = open.iter().find(|alert| alert.condition.is_about(kind, &object));
                 let is_bad = is_known.then_some(sentence.is_some());
@@ -96,14 +100,14 @@ pub fn conditions(
 }
 
 /// Whether the node would have reported this limit if it had one.
-fn is_measured(seen: &NodeObservation, name: LimitName) -> bool {
+fn is_measured(observation: &NodeObservation, name: LimitName) -> bool {
     match name {
         LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => {
-            seen.health.report.is_some()
+            observation.health.report.is_some()
         }
-        LimitName::Sequence => seen.health.sequences.is_some(),
+        LimitName::Sequence => observation.health.sequences.is_some(),
         LimitName::Connections | LimitName::Memory | LimitName::Disk => {
-            seen.state == EngineState::Ready
+            observation.state == EngineState::Ready
         }
     }
 }

@@ -25,8 +25,11 @@ pub struct Draft {
     pub text: String,
 }
 
-/// Whether the end needs a notification. Cancelled and abandoned operations need none.
-fn reason<'a>(end: OperationOutcome<'a>) -> Option<Result<(), (&'static str, &'a Error)>> {
+/// Returns the outcome to report, with a verb and the error for a failure. Cancelled and abandoned
+/// operations need no notification.
+fn notified_outcome<'a>(
+    end: OperationOutcome<'a>,
+) -> Option<Result<(), (&'static str, &'a Error)>> {
     match end {
         OperationOutcome::Succeeded => Some(Ok(())),
         OperationOutcome::Failed(e) => Some(Err(("failed", e))),
@@ -35,31 +38,36 @@ fn reason<'a>(end: OperationOutcome<'a>) -> Option<Result<(), (&'static str, &'a
     }
 }
 
-/// For a backup, with its state after the operation.
-pub fn backup(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
-    let ended = reason(end)?;
-    let name = &b.cluster_name;
-    let good = b.copies.iter().filter(|c| c.is_good()).count();
+/// The notification for a backup, in its state after the operation.
+pub fn backup(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
+    let outcome = notified_outcome(end)?;
+    let name = &backup.cluster_name;
+    let good_copies = backup.copies.iter().filter(|c| c.is_good()).count();
     let copies = format!(
-        "{good} of {} copies stored and verified",
-        b.copies.iter().filter(|c| !c.is_discarded()).count()
+        "{good_copies} of {} copies stored and verified",
+        backup.copies.iter().filter(|c| !c.is_discarded()).count()
     );
     let missing = || {
-        b.copies.iter().filter(|c| !c.is_good() && !c.is_discarded()).map(|c| {
+        backup.copies.iter().filter(|c| !c.is_good() && !c.is_discarded()).map(|c| {
             format!("\n{}: {}", c.storage_name, c.error.as_deref().unwrap_or("not stored"))
         })
     };
-    let (kind, fine, title, text) = match (ended, b.status) {
-        (Ok(()), BackupStatus::Completed) if b.verification == Verification::Suspicious => {
-            let why =
-                b.checks.iter().rev().find(|c| !c.ok).map(|c| c.detail.clone()).unwrap_or_default();
-            let (title, until) = match is_damaged(b) {
+    let (kind, is_good, title, text) = match (outcome, backup.status) {
+        (Ok(()), BackupStatus::Completed) if backup.verification == Verification::Suspicious => {
+            let why = backup
+                .checks
+                .iter()
+                .rev()
+                .find(|c| !c.ok)
+                .map(|c| c.detail.clone())
+                .unwrap_or_default();
+            let (title, until) = match is_damaged(backup) {
                 true => ("the backup contains damaged data", ""),
                 false => ("the backup looks suspicious", " until a restore test passes"),
             };
             let text = format!(
                 "Backup {} of {name}: {copies}, but it is not considered good{until}: {why}.",
-                b.id
+                backup.id
             );
             (NotificationKind::BackupSucceeded, false, format!("{name}: {title}"), text)
         }
@@ -67,27 +75,27 @@ pub fn backup(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
             NotificationKind::BackupSucceeded,
             true,
             format!("{name}: the backup is complete"),
-            format!("Backup {} of {name}: {copies}.", b.id),
+            format!("Backup {} of {name}: {copies}.", backup.id),
         ),
         (Ok(()), BackupStatus::Partial) => {
             let text = format!(
                 "Backup {} of {name}: {copies}. Missing copies:{}",
-                b.id,
+                backup.id,
                 missing().collect::<String>()
             );
             (NotificationKind::BackupPartial, false, format!("{name}: the backup is partial"), text)
         }
-        (ended, _) => {
-            let why = ended
+        (outcome, _) => {
+            let why = outcome
                 .err()
                 .map(|(_, e)| e.message.clone())
-                .or(b.error.clone())
+                .or(backup.error.clone())
                 .unwrap_or_else(|| "no copy was stored".into());
-            let text = format!("Backup {} of {name} failed: {why}", b.id);
+            let text = format!("Backup {} of {name} failed: {why}", backup.id);
             (NotificationKind::BackupFailed, false, format!("{name}: the backup failed"), text)
         }
     };
-    Some(about_backup(b, kind, fine, title, text))
+    Some(about_backup(backup, kind, is_good, title, text))
 }
 
 /// Whether the backup of a group's member failed only because of the other members.
@@ -103,20 +111,20 @@ pub fn met_nobody(end: OperationOutcome<'_>) -> bool {
     }
 }
 
-/// For the backup of a group.
+/// The notification for the backup of a group.
 pub fn group_backup(
     group: &str,
     id: &str,
-    whole: &GroupBackup,
+    record: &GroupBackup,
     end: OperationOutcome<'_>,
 ) -> Option<Draft> {
-    let ended = reason(end)?;
-    let lacks = whole
+    let outcome = notified_outcome(end)?;
+    let missing_copies = record
         .error
         .as_deref()
-        .filter(|_| ended.is_ok() && whole.status != GroupBackupStatus::Completed);
-    let (kind, title, text) = match &ended {
-        Ok(()) if let Some(why) = lacks => {
+        .filter(|_| outcome.is_ok() && record.status != GroupBackupStatus::Completed);
+    let (kind, title, text) = match &outcome {
+        Ok(()) if let Some(why) = missing_copies => {
             let text = format!(
                 "The backup of group {group} can be restored, but some copies are missing: {why}"
             );
@@ -143,14 +151,14 @@ pub fn group_backup(
         cluster: None,
         object_kind: "group",
         object: id.into(),
-        good: ended.is_ok() && lacks.is_none(),
+        good: outcome.is_ok() && missing_copies.is_none(),
         title,
         text,
     })
 }
 
 fn about_backup(
-    b: &Backup,
+    backup: &Backup,
     kind: NotificationKind,
     good: bool,
     title: String,
@@ -158,33 +166,33 @@ fn about_backup(
 ) -> Draft {
     Draft {
         kind,
-        cluster: Some(b.cluster_name.to_string()),
+        cluster: Some(backup.cluster_name.to_string()),
         object_kind: "backup",
-        object: b.id.to_string(),
+        object: backup.id.to_string(),
         good,
         title,
         text,
     }
 }
 
-/// For a verification of a backup.
-pub fn verification(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
-    let Err((_, e)) = reason(end)? else { return None };
+/// The notification for a verification that found damage.
+pub fn verification(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
+    let Err((_, e)) = notified_outcome(end)? else { return None };
     if e.kind != mainstay_model::ErrorKind::Integrity {
         return None;
     }
-    let title = format!("{}: damaged backup found", b.cluster_name);
+    let title = format!("{}: damaged backup found", backup.cluster_name);
     let text = format!(
         "Verifying backup {} of {} found damage: {}\nDamaged copies are no longer used; make a new backup.",
-        b.id, b.cluster_name, e.message
+        backup.id, backup.cluster_name, e.message
     );
-    Some(about_backup(b, NotificationKind::BackupFailed, false, title, text))
+    Some(about_backup(backup, NotificationKind::BackupFailed, false, title, text))
 }
 
-pub fn drill(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
-    let Err((_, e)) = reason(end)? else { return None };
-    let name = &b.cluster_name;
-    let (title, means) = match e.kind {
+pub fn drill(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
+    let Err((_, e)) = notified_outcome(end)? else { return None };
+    let name = &backup.cluster_name;
+    let (title, consequence) = match e.kind {
         mainstay_model::ErrorKind::Integrity => (
             format!("{name}: the restore test failed"),
             "The backup cannot be restored and is no longer considered good. Mainstay is making a new backup now. No backup of this \
@@ -196,64 +204,74 @@ pub fn drill(b: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
         ),
     };
     Some(about_backup(
-        b,
+        backup,
         NotificationKind::DrillFailed,
         false,
         title,
-        format!("Restore test of backup {} of {name}: {}\n{means}", b.id, e.message),
+        format!("Restore test of backup {} of {name}: {}\n{consequence}", backup.id, e.message),
     ))
 }
 
-pub fn restore(r: &Restore, undo: bool, end: OperationOutcome<'_>) -> Option<Draft> {
-    let name = &r.target_name;
-    let what = match (undo, r.in_place) {
+pub fn restore(restore: &Restore, undo: bool, end: OperationOutcome<'_>) -> Option<Draft> {
+    let name = &restore.target_name;
+    let subject = match (undo, restore.in_place) {
         (true, _) => {
-            format!("Undoing the restore of {name} that started at {}", r.started_at.format_utc())
+            format!(
+                "Undoing the restore of {name} that started at {}",
+                restore.started_at.format_utc()
+            )
         }
-        (false, true) => format!("The restore of backup {} into {name}", r.backup),
-        (false, false) => format!("The restore of backup {} as the new cluster {name}", r.backup),
+        (false, true) => format!("The restore of backup {} into {name}", restore.backup),
+        (false, false) => {
+            format!("The restore of backup {} as the new cluster {name}", restore.backup)
+        }
     };
     let short = if undo { "undoing the restore" } else { "the restore" };
-    restore_draft(r, short, &what, end)
+    restore_draft(restore, short, &subject, end)
 }
 
-pub fn cluster_copy(r: &Restore, end: OperationOutcome<'_>) -> Option<Draft> {
-    let origin = match r.until {
+pub fn cluster_copy(restore: &Restore, end: OperationOutcome<'_>) -> Option<Draft> {
+    let origin = match restore.until {
         Some(_) => "the present data".into(),
-        None => format!("backup {}", r.backup),
+        None => format!("backup {}", restore.backup),
     };
-    let what = format!("Creating the copy {} from {origin}", r.target_name);
-    restore_draft(r, "creating the copy", &what, end)
+    let subject = format!("Creating the copy {} from {origin}", restore.target_name);
+    restore_draft(restore, "creating the copy", &subject, end)
 }
 
-fn restore_draft(r: &Restore, short: &str, what: &str, end: OperationOutcome<'_>) -> Option<Draft> {
-    let ended = reason(end)?;
-    let name = &r.target_name;
-    let (title, text) = match &ended {
+fn restore_draft(
+    restore: &Restore,
+    short: &str,
+    subject: &str,
+    end: OperationOutcome<'_>,
+) -> Option<Draft> {
+    let outcome = notified_outcome(end)?;
+    let name = &restore.target_name;
+    let (title, text) = match &outcome {
         Ok(()) => (
             format!("{name}: {short} succeeded"),
-            format!("{what} succeeded; {name} accepts clients."),
+            format!("{subject} succeeded; {name} accepts clients."),
         ),
         Err((how, e)) => (
             format!("{name}: {short} {how}"),
-            format!("{what} {how}: {}{}", e.message, stands(end)),
+            format!("{subject} {how}: {}{}", e.message, advice_after_failure(end)),
         ),
     };
     let cluster = Some(name.clone());
-    let object = r.id.to_string();
+    let object = restore.id.to_string();
     Some(Draft {
         kind: NotificationKind::RestoreDone,
         cluster,
         object_kind: "restore",
         object,
-        good: ended.is_ok(),
+        good: outcome.is_ok(),
         title,
         text,
     })
 }
 
 /// What to do after an operation that did not succeed.
-fn stands(end: OperationOutcome<'_>) -> &'static str {
+fn advice_after_failure(end: OperationOutcome<'_>) -> &'static str {
     match end {
         OperationOutcome::Failed(_) => {
             "\nAll changes were rolled back; the data is as it was before."
@@ -265,23 +283,28 @@ fn stands(end: OperationOutcome<'_>) -> &'static str {
     }
 }
 
-/// For other operations on a cluster, for example `promotion of shop-2` or `resync`.
+/// The notification for other operations on a cluster, for example `promotion of shop-2` or
+/// `resync`.
 pub fn verb(
     kind: NotificationKind,
     cluster: &str,
     id: &str,
-    what: &str,
+    subject: &str,
     end: OperationOutcome<'_>,
 ) -> Option<Draft> {
-    let ended = reason(end)?;
-    let (title, text) = match &ended {
+    let outcome = notified_outcome(end)?;
+    let (title, text) = match &outcome {
         Ok(()) => (
-            format!("{cluster}: the {what} succeeded"),
-            format!("The {what} of cluster {cluster} succeeded."),
+            format!("{cluster}: the {subject} succeeded"),
+            format!("The {subject} of cluster {cluster} succeeded."),
         ),
         Err((how, e)) => (
-            format!("{cluster}: the {what} {how}"),
-            format!("The {what} of cluster {cluster} {how}: {}{}", e.message, stands(end)),
+            format!("{cluster}: the {subject} {how}"),
+            format!(
+                "The {subject} of cluster {cluster} {how}: {}{}",
+                e.message,
+                advice_after_failure(end)
+            ),
         ),
     };
     Some(Draft {
@@ -289,7 +312,7 @@ pub fn verb(
         cluster: Some(cluster.into()),
         object_kind: "cluster",
         object: id.into(),
-        good: ended.is_ok(),
+        good: outcome.is_ok(),
         title,
         text,
     })

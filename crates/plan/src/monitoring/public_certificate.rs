@@ -42,7 +42,7 @@ impl PublicCertificate {
         format!("{present} {next}")
     }
 
-    /// It holds from a failed order until one succeeds.
+    /// The alert's condition, which holds from a failed order until an order succeeds.
     pub fn condition(&self, project: &ProjectId, now: Time) -> Option<AlertCondition> {
         let object = ("certificate", "public", self.name.as_str());
         self.failure.is_some().then(|| {

@@ -25,7 +25,7 @@ const DELAYS: Delays = Delays { raise: 0.0, pause: 0.0, clear: 20.0 };
 /// One alert of each kind for each node. An open alert stays while its node cannot be checked.
 pub fn conditions(
     health: &ClusterHealth,
-    held: &Thresholds,
+    thresholds: &Thresholds,
     open: &[Alert],
     pending: &mut PendingAlerts,
     now: Time,
@@ -37,7 +37,8 @@ pub fn conditions(
     for node in health.nodes.iter().filter(|node| !node.node.is_fenced()) {
         let report = node.seen.health.report.as_deref();
         for kind in KINDS {
-            let sentence = report.and_then(|report| problem(kind, health, node, report, held));
+            let sentence =
+                report.and_then(|report| problem(kind, health, node, report, thresholds));
             let alert =
                 open.iter().find(|alert| alert.condition.is_about(kind, node.node.id.as_str()));
             let is_bad = report.map(|_| sentence.is_some());
@@ -66,47 +67,52 @@ fn problem(
     health: &ClusterHealth,
     node: &NodeHealth,
     report: &HealthReport,
-    held: &Thresholds,
+    thresholds: &Thresholds,
 ) -> Option<Message> {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
-    let beyond = |slow: Option<SlowSession>, threshold: Threshold| {
-        let minutes = held.get_or_default(threshold);
+    let over_threshold = |slow: Option<SlowSession>, threshold: Threshold| {
+        let minutes = thresholds.get_or_default(threshold);
         slow.filter(|slow| slow.seconds >= minutes * 60)
             .map(|slow| (slow, pluralize(minutes, "minute")))
     };
     match kind {
-        AlertKind::LongTransaction => {
-            beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(slow, time)| {
-                let is_waiting =
-                    report.longest_lock_wait.is_some_and(|waiting| waiting.session == slow.session);
-                let advice = advice(cluster.as_str(), slow, is_waiting);
-                let sentence = format!(
-                    "session {} on node {name} of cluster {cluster} has had a transaction open \
-                     for more than {time}, so it keeps its locks and old row versions pile up. \
+        AlertKind::LongTransaction => over_threshold(
+            report.longest_transaction,
+            Threshold::TransactionMinutes,
+        )
+        .map(|(slow, duration)| {
+            let is_waiting =
+                report.longest_lock_wait.is_some_and(|waiting| waiting.session == slow.session);
+            let advice = advice(cluster.as_str(), slow, is_waiting);
+            let sentence = format!(
+                "session {} on node {name} of cluster {cluster} has had a transaction open \
+                     for more than {duration}, so it keeps its locks and old row versions pile up. \
                      {advice}",
-                    slow.session
-                );
-                Message::new(sentence, advice.actions)
-            })
+                slow.session
+            );
+            Message::new(sentence, advice.actions)
+        }),
+        AlertKind::LongLockWait => {
+            over_threshold(report.longest_lock_wait, Threshold::LockWaitMinutes).map(
+                |(slow, duration)| {
+                    let advice = advice(cluster.as_str(), slow, true);
+                    let sentence = format!(
+                        "session {} on node {name} of cluster {cluster} has waited for a lock for \
+                     more than {duration}. {advice}",
+                        slow.session
+                    );
+                    Message::new(sentence, advice.actions)
+                },
+            )
         }
-        AlertKind::LongLockWait => beyond(report.longest_lock_wait, Threshold::LockWaitMinutes)
-            .map(|(slow, time)| {
-                let advice = advice(cluster.as_str(), slow, true);
-                let sentence = format!(
-                    "session {} on node {name} of cluster {cluster} has waited for a lock for \
-                     more than {time}. {advice}",
-                    slow.session
-                );
-                Message::new(sentence, advice.actions)
-            }),
         _ => {
             // A replica repeats the prepared transactions of its primary.
-            let minutes = held.get_or_default(Threshold::PreparedMinutes);
-            let old = report.prepared.iter().find(|prepared| {
+            let minutes = thresholds.get_or_default(Threshold::PreparedMinutes);
+            let oldest = report.prepared.iter().find(|prepared| {
                 node.role == NodeRole::Primary && prepared.seconds >= Some(minutes * 60)
             })?;
-            let database = old
+            let database = oldest
                 .database
                 .as_ref()
                 .map(|database| format!(" in database {database}"))
@@ -115,9 +121,9 @@ fn problem(
                 "the transaction {} on node {name} of cluster {cluster} was prepared more than {} \
                  ago, and keeps its locks. Ask its coordinator how it should end; to roll it back, \
                  run `{}`{database}",
-                old.name,
+                oldest.name,
                 pluralize(minutes, "minute"),
-                old.rollback
+                oldest.rollback
             );
             Some(sentence.into())
         }

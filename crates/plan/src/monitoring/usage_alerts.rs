@@ -59,12 +59,16 @@ pub fn machine(
     projects.dedup();
     let mut all = vec![];
     for project in projects {
-        let own: Vec<&Held<'_>> =
+        let project_clusters: Vec<&Held<'_>> =
             clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
         let lowest = |threshold| {
-            own.iter().map(|(_, held)| held.get_or_default(threshold)).min().unwrap_or(100)
+            project_clusters
+                .iter()
+                .map(|(_, thresholds)| thresholds.get_or_default(threshold))
+                .min()
+                .unwrap_or(100)
         };
-        for (kind, threshold, used, what) in [
+        for (kind, threshold, used, resource) in [
             (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "CPU"),
             (
                 AlertKind::MemoryHigh,
@@ -75,22 +79,22 @@ pub fn machine(
         ] {
             let percent = lowest(threshold);
             let object = format!("{project}:{name}");
-            let told = open_alert(open, kind, &object);
-            let bad = used.map(|used| used > percent as f64);
+            let existing = open_alert(open, kind, &object);
+            let is_high = used.map(|used| used > percent as f64);
             let delays = delays(lowest(Threshold::UsageMinutes));
             let Some(since) =
-                pending.lasts((kind, &object), bad, delays, told.map(|a| a.raised_at), now)
+                pending.lasts((kind, &object), is_high, delays, existing.map(|a| a.raised_at), now)
             else {
                 continue;
             };
             let metrics = ActionKind::ShowMetrics.action();
             let sentence = format!(
-                "{what} above {percent} % on host {name} since {since}; {metrics} shows the \
+                "{resource} above {percent} % on host {name} since {since}; {metrics} shows the \
                  use of each node. Move load to another host, or add resources"
             );
             let sentence = Message::new(sentence, [metrics]);
-            all.push(told.map_or_else(
-                || of_machine(project, kind, name, object, &own, sentence),
+            all.push(existing.map_or_else(
+                || machine_condition(project, kind, name, object, &project_clusters, sentence),
                 |a| a.condition.clone(),
             ));
         }
@@ -98,7 +102,7 @@ pub fn machine(
     all
 }
 
-fn of_machine(
+fn machine_condition(
     project: &ProjectId,
     kind: AlertKind,
     name: &str,
@@ -127,12 +131,12 @@ pub fn lagging(
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let replicas = clusters.iter().flat_map(|(health, held)| {
+    let replicas = clusters.iter().flat_map(|(health, thresholds)| {
         let replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica);
-        replicas.map(move |node| (*health, node, held))
+        replicas.map(move |node| (*health, node, thresholds))
     });
     let mut all = vec![];
-    for (health, node, held) in replicas {
+    for (health, node, thresholds) in replicas {
         let cluster = &health.cluster;
         let error = stopped_replicas::reason(
             &node.node,
@@ -141,8 +145,8 @@ pub fn lagging(
         );
         let kind = AlertKind::ReplicationLag;
         let id = node.node.id.as_str();
-        let told = open_alert(open, kind, id);
-        let usual = delays(held.get_or_default(Threshold::LagMinutes));
+        let existing = open_alert(open, kind, id);
+        let usual = delays(thresholds.get_or_default(Threshold::LagMinutes));
         let delays = if error.is_some() || node.seen.is_ahead {
             Delays { raise: STOPPED_SECONDS, ..usual }
         } else {
@@ -150,26 +154,27 @@ pub fn lagging(
         };
         let Some(since) = pending.lasts(
             (kind, id),
-            is_behind(cluster, node, held),
+            is_behind(cluster, node, thresholds),
             delays,
-            told.map(|a| a.raised_at),
+            existing.map(|a| a.raised_at),
             now,
         ) else {
             continue;
         };
         all.push(match error {
-            _ if node.seen.is_ahead => ahead(cluster, node),
-            Some(error) => stopped(cluster, node, &error),
-            None => {
-                told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone())
-            }
+            _ if node.seen.is_ahead => ahead_condition(cluster, node),
+            Some(error) => stopped_condition(cluster, node, &error),
+            None => existing.map_or_else(
+                || behind_condition(cluster, node, thresholds, since),
+                |a| a.condition.clone(),
+            ),
         });
     }
     all
 }
 
 /// `None` if unknown. A node that is down has an alert of its own.
-fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<bool> {
+fn is_behind(cluster: &Cluster, node: &NodeHealth, thresholds: &Thresholds) -> Option<bool> {
     let seen = &node.seen;
     if cluster.desired_state != DesiredState::Running {
         return Some(false);
@@ -177,9 +182,10 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
     if seen.state != EngineState::Ready || node.node.phase.is_some() {
         return None;
     }
-    let bytes = seen.lag_bytes.map(|bytes| bytes > held.get_or_default(Threshold::LagBytes));
-    let seconds =
-        seen.lag_seconds.map(|seconds| seconds > held.get_or_default(Threshold::LagSeconds) as f64);
+    let bytes = seen.lag_bytes.map(|bytes| bytes > thresholds.get_or_default(Threshold::LagBytes));
+    let seconds = seen
+        .lag_seconds
+        .map(|seconds| seconds > thresholds.get_or_default(Threshold::LagSeconds) as f64);
     match (seen.link_up, bytes, seconds) {
         (Some(false), ..) => Some(true),
         (_, None, None) => None,
@@ -187,7 +193,7 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
     }
 }
 
-fn ahead(cluster: &Cluster, node: &NodeHealth) -> AlertCondition {
+fn ahead_condition(cluster: &Cluster, node: &NodeHealth) -> AlertCondition {
     let cluster_name = cluster.name.as_str();
     let name = &node.node.name;
     let hint = mainstay_model::remedy::repair_hint(cluster_name);
@@ -198,7 +204,7 @@ fn ahead(cluster: &Cluster, node: &NodeHealth) -> AlertCondition {
     AlertCondition::for_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
-fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> AlertCondition {
+fn stopped_condition(cluster: &Cluster, node: &NodeHealth, error: &str) -> AlertCondition {
     let cluster_name = &cluster.name;
     let name = &node.node.name;
     let hint = mainstay_model::remedy::repair_hint(cluster_name.as_str());
@@ -210,9 +216,14 @@ fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> AlertCondition 
     AlertCondition::for_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
-fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) -> AlertCondition {
-    let bytes = amount::approximate_size(held.get_or_default(Threshold::LagBytes));
-    let seconds = held.get_or_default(Threshold::LagSeconds);
+fn behind_condition(
+    cluster: &Cluster,
+    node: &NodeHealth,
+    thresholds: &Thresholds,
+    since: Time,
+) -> AlertCondition {
+    let bytes = amount::approximate_size(thresholds.get_or_default(Threshold::LagBytes));
+    let seconds = thresholds.get_or_default(Threshold::LagSeconds);
     let how = match node.seen.link_up {
         Some(false) => "has not been connected to the primary".into(),
         _ => format!("has been more than {bytes} or {seconds} s behind the primary"),
@@ -289,7 +300,7 @@ mod tests {
     #[test]
     fn a_replica_that_stays_behind() {
         const MIB: u64 = 1 << 20;
-        for (link_up, lag_bytes, lag_seconds, behind) in [
+        for (link_up, lag_bytes, lag_seconds, behind_condition) in [
             (Some(true), Some(16 * MIB), Some(60.0), Some(false)),
             (Some(true), Some(16 * MIB + 1), Some(0.0), Some(true)),
             (Some(true), Some(0), Some(61.0), Some(true)),
@@ -304,14 +315,14 @@ mod tests {
             let health = health(vec![NodeHealth { seen, ..replica }]);
             assert_eq!(
                 is_behind(&health.cluster, &health.nodes[0], &Thresholds::default()),
-                behind,
+                behind_condition,
                 "{link_up:?} {lag_bytes:?} {lag_seconds:?}"
             );
             let mut pending = PendingAlerts::default();
             let clusters = [(&health, Thresholds::default())];
             let after = (0..20)
                 .find(|minute| !lagging(&clusters, &[], &mut pending, at(minute * 60)).is_empty());
-            assert_eq!(after, behind.filter(|b| *b).map(|_| 5));
+            assert_eq!(after, behind_condition.filter(|b| *b).map(|_| 5));
         }
         let down = health(vec![node(NodeRole::Replica, None, EngineState::Crashed)]);
         assert_eq!(

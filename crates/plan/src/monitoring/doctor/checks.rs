@@ -10,12 +10,12 @@ use crate::monitoring::doctor::{
 pub struct Check {
     pub code: &'static str,
     pub title: &'static str,
-    /// It names no command, as the dashboard shows it too.
+    /// What to do about it. It names no command, as the dashboard shows it too.
     pub remedy: &'static str,
     pub test: Test,
 }
 
-/// By what it is about.
+/// The function of a check, by the kind of object that it examines.
 #[derive(Debug, Clone, Copy)]
 pub enum Test {
     Cluster(fn(&ClusterFacts) -> Option<Gap>),

@@ -14,67 +14,70 @@ const CERTIFICATE_DAYS_LEFT: i64 = 21;
 const OVERLAP_GRACE_SECONDS: i64 = 600;
 
 /// A copy gets its data from another cluster, and needs no backups of its own.
-fn needs_backups(f: &ClusterFacts) -> bool {
-    f.cluster.setup.copy.is_none()
+fn needs_backups(facts: &ClusterFacts) -> bool {
+    facts.cluster.setup.copy.is_none()
 }
 
 /// A copy that expires is not checked for availability. The checks of security apply to it, as it
 /// may hold real data.
-pub(super) fn is_temporary(f: &ClusterFacts) -> bool {
-    f.cluster.expires_at().is_some()
+pub(super) fn is_temporary(facts: &ClusterFacts) -> bool {
+    facts.cluster.expires_at().is_some()
 }
 
 /// Whether Mainstay runs its nodes and endpoints.
-fn is_managed(f: &ClusterFacts) -> bool {
-    !f.cluster.setup.attached
+fn is_managed(facts: &ClusterFacts) -> bool {
+    !facts.cluster.setup.attached
 }
 
-pub(super) fn is_running(f: &ClusterFacts) -> bool {
-    is_managed(f) && f.cluster.desired_state == DesiredState::Running
+pub(super) fn is_running(facts: &ClusterFacts) -> bool {
+    is_managed(facts) && facts.cluster.desired_state == DesiredState::Running
 }
 
 /// The arguments that name a schedule.
-fn schedule_arguments(f: &ClusterFacts, schedule: &ScheduleFacts) -> String {
+fn schedule_arguments(facts: &ClusterFacts, schedule: &ScheduleFacts) -> String {
     match &schedule.group {
         Some(group) => format!("--group {group} --name {}", schedule.name),
-        None => format!("{} --name {}", f.cluster.name, schedule.name),
+        None => format!("{} --name {}", facts.cluster.name, schedule.name),
     }
 }
 
-pub fn endpoint_address_lost(f: &ClusterFacts) -> Option<Gap> {
-    match &f.lost_endpoint {
+pub fn endpoint_address_lost(facts: &ClusterFacts) -> Option<Gap> {
+    match &facts.lost_endpoint {
         Ok(lost) => lost.as_ref().map(|lost| Gap::new(&lost.problem).run(&lost.command)),
         Err(why) => Some(Gap::unknown(format!("its address could not be checked: {why}"))),
     }
 }
 
-pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
-    if !needs_backups(f) || f.schedules.iter().any(|schedule| schedule.is_enabled) {
+pub fn no_schedule(facts: &ClusterFacts) -> Option<Gap> {
+    if !needs_backups(facts) || facts.schedules.iter().any(|schedule| schedule.is_enabled) {
         return None;
     }
-    let Some(paused) = f.schedules.iter().find(|schedule| schedule.group.is_none()) else {
+    let Some(paused) = facts.schedules.iter().find(|schedule| schedule.group.is_none()) else {
         return Some(
             Gap::new("the cluster has no schedule")
-                .run_in(f.project, &format!("schedule set {}", f.cluster.name)),
+                .run_in(facts.project, &format!("schedule set {}", facts.cluster.name)),
         );
     };
     let resume = ActionKind::ResumeSchedule
-        .on(&f.cluster.name)
+        .on(&facts.cluster.name)
         .without_names()
-        .with_args(schedule_arguments(f, paused));
-    Some(Gap::new(format!("the schedule {} is paused", paused.name)).advise_in(f.project, resume))
+        .with_args(schedule_arguments(facts, paused));
+    Some(
+        Gap::new(format!("the schedule {} is paused", paused.name))
+            .advise_in(facts.project, resume),
+    )
 }
 
-/// It goes by what has arrived off-site. A project without off-site storage, and a cluster without
-/// an active schedule, have findings of their own.
-pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
-    let assessment = f.offsite.as_ref()?;
-    let name = &f.cluster.name;
+/// Judges by the data that has arrived off-site. A project without off-site storage, and a cluster
+/// without an active schedule, have findings of their own.
+pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
+    let assessment = facts.offsite.as_ref()?;
+    let name = &facts.cluster.name;
     if let Some(stop) = &assessment.unsaved_stop {
-        let (why, action) = stop.advice(f.cluster, &assessment.storage);
+        let (why, action) = stop.advice(facts.cluster, &assessment.storage);
         let detail =
             format!("the last writes before the stop at {} are not off-site: {why}", stop.at);
-        return Some(Gap::new(detail).advise_in(f.project, action));
+        return Some(Gap::new(detail).advise_in(facts.project, action));
     }
     let use_storage = ActionKind::UseStorage.on(name).target(&assessment.storage);
     let point = match &assessment.offsite {
@@ -82,24 +85,25 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
         Err(obstacle) => {
             let gap = Gap::new(obstacle.reason());
             return Some(match obstacle {
-                Obstacle::NoStorage | Obstacle::NoBackup => gap.advise_in(f.project, use_storage),
+                Obstacle::NoStorage | Obstacle::NoBackup => {
+                    gap.advise_in(facts.project, use_storage)
+                }
                 Obstacle::KitNotSaved => gap.advise(
                     ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit"),
                 ),
                 Obstacle::OwnBackupMissing => gap.advise(ActionKind::BackUpControlPlane.action()),
-                Obstacle::StorageUnreachable => {
-                    gap.advise_in(f.project, ActionKind::CheckStorage.target(&assessment.storage))
-                }
+                Obstacle::StorageUnreachable => gap
+                    .advise_in(facts.project, ActionKind::CheckStorage.target(&assessment.storage)),
             });
         }
     };
-    let has_schedule = f.schedules.iter().any(|schedule| schedule.is_enabled);
-    let (why, action) = if f.cluster.pitr.is_some() && !assessment.archives_offsite {
+    let has_schedule = facts.schedules.iter().any(|schedule| schedule.is_enabled);
+    let (why, action) = if facts.cluster.pitr.is_some() && !assessment.archives_offsite {
         ("the WAL archive stays on this machine", use_storage)
     } else if has_schedule && assessment.interval_seconds.is_none() {
         ("no active schedule writes to an off-site storage", use_storage)
     } else {
-        match &assessment.outdated(f.cluster, f.now)?.group {
+        match &assessment.outdated(facts.cluster, facts.now)?.group {
             Some(group) if !point.replays_wal => {
                 ("its group has no newer backup there", ActionKind::BackUpGroup.target(group))
             }
@@ -108,66 +112,65 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
     };
     Some(
         Gap::new(format!("the off-site restore point is {}: {why}", point.at))
-            .advise_in(f.project, action),
+            .advise_in(facts.project, action),
     )
 }
 
-pub fn restore_not_tested(f: &ClusterFacts) -> Option<Gap> {
-    if f.is_restore_tested || !needs_backups(f) || !is_managed(f) {
+pub fn restore_not_tested(facts: &ClusterFacts) -> Option<Gap> {
+    if facts.is_restore_tested || !needs_backups(facts) || !is_managed(facts) {
         return None;
     }
-    Some(match &f.last_backup {
+    Some(match &facts.last_backup {
         Some(backup) => Gap::new("no restore test has passed")
-            .advise_in(f.project, ActionKind::TestRestore.target(backup)),
+            .advise_in(facts.project, ActionKind::TestRestore.target(backup)),
         None => Gap::new("the cluster has no good backup yet")
-            .advise_in(f.project, ActionKind::BackUp.on(&f.cluster.name)),
+            .advise_in(facts.project, ActionKind::BackUp.on(&facts.cluster.name)),
     })
 }
 
-pub fn tls_not_required(f: &ClusterFacts) -> Option<Gap> {
-    let cluster = f.cluster;
-    if cluster.setup.require_tls || cluster.read_write.is_local() || !is_managed(f) {
+pub fn tls_not_required(facts: &ClusterFacts) -> Option<Gap> {
+    let cluster = facts.cluster;
+    if cluster.setup.require_tls || cluster.read_write.is_local() || !is_managed(facts) {
         return None;
     }
     let detail = format!("the endpoint {} accepts connections without TLS", cluster.read_write);
-    Some(Gap::new(detail).advise_in(f.project, ActionKind::RequireTls.on(&cluster.name)))
+    Some(Gap::new(detail).advise_in(facts.project, ActionKind::RequireTls.on(&cluster.name)))
 }
 
-pub fn no_allow_list(f: &ClusterFacts) -> Option<Gap> {
-    if !f.cluster.is_open_to_all() {
+pub fn no_allow_list(facts: &ClusterFacts) -> Option<Gap> {
+    if !facts.cluster.is_open_to_all() {
         return None;
     }
-    let detail = format!("the endpoint {} has no allow-list", f.cluster.read_write);
+    let detail = format!("the endpoint {} has no allow-list", facts.cluster.read_write);
     Some(Gap::new(detail).advise_in(
-        f.project,
-        ActionKind::ChangeAllowList.on(&f.cluster.name).with_args("--set NETWORK"),
+        facts.project,
+        ActionKind::ChangeAllowList.on(&facts.cluster.name).with_args("--set NETWORK"),
     ))
 }
 
-pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
-    if !is_running(f) || is_temporary(f) {
+pub fn no_host_failover(facts: &ClusterFacts) -> Option<Gap> {
+    if !is_running(facts) || is_temporary(facts) {
         return None;
     }
-    let name = &f.cluster.name;
-    Some(match &f.host_loss {
+    let name = &facts.cluster.name;
+    Some(match &facts.host_loss {
         HostLoss::Survives => return None,
         HostLoss::OnlyHost => Gap::new("Mainstay has only one host")
             .advise(ActionKind::AddHost.action().with_args("NAME --ssh USER@ADDRESS")),
-        HostLoss::NodesOnOneHost => {
-            Gap::new("all nodes are on one host").advise_in(f.project, ActionKind::AddNode.on(name))
-        }
-        HostLoss::NotReady(why) if f.cluster.auto_failover => {
-            Gap::new(why.clone()).advise_in(f.project, ActionKind::ShowCluster.on(name))
+        HostLoss::NodesOnOneHost => Gap::new("all nodes are on one host")
+            .advise_in(facts.project, ActionKind::AddNode.on(name)),
+        HostLoss::NotReady(why) if facts.cluster.auto_failover => {
+            Gap::new(why.clone()).advise_in(facts.project, ActionKind::ShowCluster.on(name))
         }
         HostLoss::NotReady(why) => {
-            Gap::new(why.clone()).run_in(f.project, &format!("cluster failover {name} on"))
+            Gap::new(why.clone()).run_in(facts.project, &format!("cluster failover {name} on"))
         }
     })
 }
 
-pub fn updates_pending(f: &ClusterFacts) -> Option<Gap> {
-    let all = f.updates.sentences(f.cluster, f.now);
-    let waiting: Vec<Message> = all
+pub fn updates_pending(facts: &ClusterFacts) -> Option<Gap> {
+    let updates = facts.updates.sentences(facts.cluster, facts.now);
+    let waiting: Vec<Message> = updates
         .into_iter()
         .filter(|update| update.kind != PendingUpdateKind::EndOfLife)
         .map(|update| Message::new(update.sentence, update.actions))
@@ -175,55 +178,56 @@ pub fn updates_pending(f: &ClusterFacts) -> Option<Gap> {
     if waiting.is_empty() {
         return None;
     }
-    let name = &f.cluster.name;
+    let name = &facts.cluster.name;
     let upgrade = ActionKind::UpgradeCluster.on(name);
-    let action = match &f.updates.new_build {
+    let action = match &facts.updates.new_build {
         Some(version) => Action {
             target: Some(version.clone()),
             ..upgrade.with_args(format!("--to {}", shell_word(version)))
         },
-        None if f.updates.is_package_gone => upgrade,
+        None if facts.updates.is_package_gone => upgrade,
         None => ActionKind::RestartCluster.on(name),
     };
-    Some(Gap::new(Message::join(&waiting, "; ")).advise_in(f.project, action))
+    Some(Gap::new(Message::join(&waiting, "; ")).advise_in(facts.project, action))
 }
 
-pub fn end_of_life(f: &ClusterFacts) -> Option<Gap> {
-    let all = f.updates.sentences(f.cluster, f.now);
-    let update = all.into_iter().find(|update| update.kind == PendingUpdateKind::EndOfLife)?;
-    let upgrade = ActionKind::UpgradeCluster.on(&f.cluster.name).with_args("--to VERSION");
-    Some(Gap::new(Message::new(update.sentence, update.actions)).advise_in(f.project, upgrade))
+pub fn end_of_life(facts: &ClusterFacts) -> Option<Gap> {
+    let updates = facts.updates.sentences(facts.cluster, facts.now);
+    let update = updates.into_iter().find(|update| update.kind == PendingUpdateKind::EndOfLife)?;
+    let upgrade = ActionKind::UpgradeCluster.on(&facts.cluster.name).with_args("--to VERSION");
+    Some(Gap::new(Message::new(update.sentence, update.actions)).advise_in(facts.project, upgrade))
 }
 
-pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
-    let window = f.cluster.setup.maintenance_window.as_ref();
-    if window.is_some_and(|window| window.auto_upgrade) || !is_managed(f) || is_temporary(f) {
+pub fn no_maintenance_window(facts: &ClusterFacts) -> Option<Gap> {
+    let window = facts.cluster.setup.maintenance_window.as_ref();
+    if window.is_some_and(|window| window.auto_upgrade) || !is_managed(facts) || is_temporary(facts)
+    {
         return None;
     }
     if window.is_some() {
-        let command = format!("cluster maintenance {} --auto-upgrade on", f.cluster.name);
-        return Some(Gap::new("automatic updates are turned off").run_in(f.project, &command));
+        let command = format!("cluster maintenance {} --auto-upgrade on", facts.cluster.name);
+        return Some(Gap::new("automatic updates are turned off").run_in(facts.project, &command));
     }
     let command = format!(
         "cluster maintenance {} --window 'sun 03:00-05:00' --auto-upgrade on",
-        f.cluster.name
+        facts.cluster.name
     );
-    Some(Gap::new("the cluster has no maintenance window").run_in(f.project, &command))
+    Some(Gap::new("the cluster has no maintenance window").run_in(facts.project, &command))
 }
 
-pub fn limits_not_enforced(f: &ClusterFacts) -> Option<Gap> {
-    if is_temporary(f) {
+pub fn limits_not_enforced(facts: &ClusterFacts) -> Option<Gap> {
+    if is_temporary(facts) {
         return None;
     }
-    if f.has_unchecked_limits && is_running(f) {
+    if facts.has_unchecked_limits && is_running(facts) {
         return Some(Gap::unknown("not every node has confirmed its limits yet"));
     }
-    f.limit_problem.as_ref().map(Gap::new)
+    facts.limit_problem.as_ref().map(Gap::new)
 }
 
-pub fn node_certificate_not_renewed(f: &ClusterFacts) -> Option<Gap> {
-    let soon = f.now.plus_days(CERTIFICATE_DAYS_LEFT);
-    let gaps = f.certificates.iter().filter_map(|(node, certificate)| match *certificate {
+pub fn node_certificate_not_renewed(facts: &ClusterFacts) -> Option<Gap> {
+    let soon = facts.now.plus_days(CERTIFICATE_DAYS_LEFT);
+    let gaps = facts.certificates.iter().filter_map(|(node, certificate)| match *certificate {
         NodeCertificate::ValidUntil(until) if until > soon => None,
         NodeCertificate::ValidUntil(until) => {
             Some(Gap::new(format!("the certificate of node {node} is valid only until {until}")))
@@ -236,18 +240,22 @@ pub fn node_certificate_not_renewed(f: &ClusterFacts) -> Option<Gap> {
         ))),
     });
     let worst = gaps.min_by_key(|gap| gap.is_unknown)?;
-    Some(worst.advise_in(f.project, ActionKind::ShowCluster.on(&f.cluster.name)))
+    Some(worst.advise_in(facts.project, ActionKind::ShowCluster.on(&facts.cluster.name)))
 }
 
-pub fn old_password_overdue(f: &ClusterFacts) -> Option<Gap> {
-    if !is_running(f) {
+pub fn old_password_overdue(facts: &ClusterFacts) -> Option<Gap> {
+    if !is_running(facts) {
         return None;
     }
-    let (user, until) =
-        f.overlaps.iter().find(|(_, until)| until.plus_seconds(OVERLAP_GRACE_SECONDS) <= f.now)?;
+    let (user, until) = facts
+        .overlaps
+        .iter()
+        .find(|(_, until)| until.plus_seconds(OVERLAP_GRACE_SECONDS) <= facts.now)?;
     let detail = format!("the old password of user {user} should have been removed at {until}");
-    let end = ActionKind::EndOldPassword.on(&f.cluster.name).with_args(shell_word(user));
-    Some(Gap::new(detail).advise_in(f.project, Action { target: Some(user.to_string()), ..end }))
+    let end = ActionKind::EndOldPassword.on(&facts.cluster.name).with_args(shell_word(user));
+    Some(
+        Gap::new(detail).advise_in(facts.project, Action { target: Some(user.to_string()), ..end }),
+    )
 }
 
 /// The name of a database user can have any character, and people paste commands into a shell.
@@ -256,17 +264,18 @@ pub(super) fn shell_word(text: &str) -> String {
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-pub fn public_url_not_https(f: &ClusterFacts) -> Option<Gap> {
-    let setting = f.public_url_setting?;
-    let is_https = f.cluster.settings.get(setting).is_some_and(|url| url.starts_with("https://"));
-    if is_https || !f.cluster.setup.require_tls {
+pub fn public_url_not_https(facts: &ClusterFacts) -> Option<Gap> {
+    let setting = facts.public_url_setting?;
+    let is_https =
+        facts.cluster.settings.get(setting).is_some_and(|url| url.starts_with("https://"));
+    if is_https || !facts.cluster.setup.require_tls {
         return None;
     }
     let set = ActionKind::ChangeSettings
-        .on(&f.cluster.name)
+        .on(&facts.cluster.name)
         .with_args(format!("--set {setting}=https://NAME"));
     Some(
         Gap::new(format!("the setting {setting} is not an https:// address"))
-            .advise_in(f.project, set),
+            .advise_in(facts.project, set),
     )
 }

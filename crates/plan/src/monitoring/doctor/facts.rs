@@ -7,7 +7,7 @@ use crate::{
 use mainstay_model::{Action, Message, Time, cluster::Cluster, gateway::GatewayState, project};
 use std::cmp::Ordering;
 
-/// What the caller may see.
+/// The facts about all objects that the caller may see.
 #[derive(Debug, Default)]
 pub struct DoctorFacts<'a> {
     pub clusters: Vec<ClusterFacts<'a>>,
@@ -21,7 +21,7 @@ pub struct ClusterFacts<'a> {
     pub cluster: &'a Cluster,
     pub project: &'a str,
     pub now: Time,
-    /// Its own and those of its groups. Its own come first.
+    /// The schedules of the cluster, followed by those of its groups.
     pub schedules: Vec<ScheduleFacts>,
     /// `None` for a copy, and if the project has no off-site storage that takes backups.
     pub offsite: Option<Assessment>,
@@ -35,7 +35,8 @@ pub struct ClusterFacts<'a> {
     pub has_unchecked_limits: bool,
     /// Why a node is not held to its plan.
     pub limit_problem: Option<String>,
-    /// By the name of the node. Empty for engines whose nodes have no certificates.
+    /// The certificate of each node, with the node's name. Empty for engines whose nodes have no
+    /// certificates.
     pub certificates: Vec<(&'a str, NodeCertificate)>,
     /// Database users that have two passwords, each with the planned end of the old one.
     pub overlaps: Vec<(&'a str, Time)>,
@@ -80,7 +81,7 @@ pub enum HostLoss {
     /// The installation has no second host.
     OnlyHost,
     NodesOnOneHost,
-    /// With the reason.
+    /// No replica could take over now, for this reason.
     NotReady(Message),
 }
 
@@ -121,7 +122,7 @@ pub struct KitFacts {
     pub storages: Vec<(String, Time)>,
 }
 
-/// `None` is what could not be checked.
+/// The facts about a host. A field is `None` if it could not be checked.
 #[derive(Debug, Clone, Default)]
 pub struct HostFacts {
     pub id: String,
@@ -157,9 +158,9 @@ pub struct InstallationFacts {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Gap {
     pub detail: String,
-    /// Words in capitals are for the user to fill in.
+    /// The command that fixes it. Words in capitals are for the user to fill in.
     pub command: Option<String>,
-    /// Those that `detail` and `command` quote.
+    /// The actions that `detail` and `command` quote.
     pub actions: Vec<Action>,
     /// The check could not be made.
     pub is_unknown: bool,

@@ -32,61 +32,62 @@ fn kit_gap(kit: &KitFacts) -> Option<Gap> {
     )))
 }
 
-pub fn no_offsite_storage(f: &ProjectFacts) -> Option<Gap> {
+pub fn no_offsite_storage(facts: &ProjectFacts) -> Option<Gap> {
     let args =
         "offsite --kind s3 --endpoint URL --bucket BUCKET --access-key KEY --secret-key-file FILE";
     let add = ActionKind::AddStorage.action().with_args(args);
-    (!f.has_off_site_storage)
-        .then(|| Gap::new("all storages are on Mainstay's own machine").advise_in(&f.name, add))
+    (!facts.has_off_site_storage)
+        .then(|| Gap::new("all storages are on Mainstay's own machine").advise_in(&facts.name, add))
 }
 
-pub fn recovery_kit_not_saved(f: &ProjectFacts) -> Option<Gap> {
-    let save =
-        ActionKind::SaveRecoveryKit.target(&f.name).with_args(format!("--file {}.kit", f.name));
-    Some(kit_gap(&f.kit)?.advise(save))
+pub fn recovery_kit_not_saved(facts: &ProjectFacts) -> Option<Gap> {
+    let save = ActionKind::SaveRecoveryKit
+        .target(&facts.name)
+        .with_args(format!("--file {}.kit", facts.name));
+    Some(kit_gap(&facts.kit)?.advise(save))
 }
 
-pub fn no_notification_channel(f: &ProjectFacts) -> Option<Gap> {
+pub fn no_notification_channel(facts: &ProjectFacts) -> Option<Gap> {
     let command = "notifier add ops --kind webhook --url URL";
-    (!f.has_notifier).then(|| {
-        Gap::new("the project has no enabled channel that gets alerts").run_in(&f.name, command)
+    (!facts.has_notifier).then(|| {
+        Gap::new("the project has no enabled channel that gets alerts").run_in(&facts.name, command)
     })
 }
 
-/// `why` counts if the host has answered.
-fn not_checked(f: &HostFacts, why: &str) -> Gap {
-    Gap::unknown(if f.has_answered {
+/// The result of a check that could not be made. `why` is used only if the host has answered.
+fn not_checked(facts: &HostFacts, why: &str) -> Gap {
+    Gap::unknown(if facts.has_answered {
         why
     } else {
         "the host does not answer, or runs an older version of Mainstay"
     })
 }
 
-pub fn clock_not_synchronized(f: &HostFacts) -> Option<Gap> {
-    match f.is_clock_synchronized {
+pub fn clock_not_synchronized(facts: &HostFacts) -> Option<Gap> {
+    match facts.is_clock_synchronized {
         Some(true) => None,
         Some(false) => Some(
             Gap::new("the kernel reports that no time server sets the clock")
                 .run("sudo timedatectl set-ntp true"),
         ),
-        None => Some(not_checked(f, "the host has no timedatectl that answers")),
+        None => Some(not_checked(facts, "the host has no timedatectl that answers")),
     }
 }
 
-pub fn not_a_service(f: &HostFacts) -> Option<Gap> {
-    match f.is_service {
+pub fn not_a_service(facts: &HostFacts) -> Option<Gap> {
+    match facts.is_service {
         Some(true) => None,
         Some(false) => Some(
             Gap::new("Mainstay was not started by its systemd unit")
                 .run("sudo systemctl enable --now mainstay"),
         ),
-        None => Some(not_checked(f, "the host does not run systemd")),
+        None => Some(not_checked(facts, "the host does not run systemd")),
     }
 }
 
-pub fn gateway_outdated(f: &HostFacts) -> Option<Gap> {
-    let Some(gateway) = &f.gateway else {
-        return Some(not_checked(f, "the gateway does not answer"));
+pub fn gateway_outdated(facts: &HostFacts) -> Option<Gap> {
+    let Some(gateway) = &facts.gateway else {
+        return Some(not_checked(facts, "the gateway does not answer"));
     };
     let detail = match (&gateway.outdated, gateway.draining_connections()) {
         (Some(why), _) => {
@@ -95,27 +96,27 @@ pub fn gateway_outdated(f: &HostFacts) -> Option<Gap> {
         (None, 0) => return None,
         (None, open) => format!("a replaced gateway still holds {}", pluralize(open, "connection")),
     };
-    Some(Gap::new(detail).advise(ActionKind::ReplaceGateway.target(&f.name)))
+    Some(Gap::new(detail).advise(ActionKind::ReplaceGateway.target(&facts.name)))
 }
 
-pub fn control_plane_kit_not_saved(f: &InstallationFacts) -> Option<Gap> {
+pub fn control_plane_kit_not_saved(facts: &InstallationFacts) -> Option<Gap> {
     Some(
-        kit_gap(f.kit.as_ref()?)?
+        kit_gap(facts.kit.as_ref()?)?
             .advise(ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit")),
     )
 }
 
-pub fn no_second_factor(f: &InstallationFacts) -> Option<Gap> {
-    if !f.is_on_network || f.password_only.is_empty() {
+pub fn no_second_factor(facts: &InstallationFacts) -> Option<Gap> {
+    if !facts.is_on_network || facts.password_only.is_empty() {
         return None;
     }
-    let names: Vec<&str> = f.password_only.iter().map(String::as_str).collect();
+    let names: Vec<&str> = facts.password_only.iter().map(String::as_str).collect();
     Some(
         Gap::new(format!("a password is enough to sign in as {}", some_of(&names)))
             .run("mainstay second-factor require on"),
     )
 }
 
-pub fn identity_provider_unreachable(f: &InstallationFacts) -> Option<Gap> {
-    Some(Gap::new(f.sso_failure.as_ref()?).run("mainstay sso show"))
+pub fn identity_provider_unreachable(facts: &InstallationFacts) -> Option<Gap> {
+    Some(Gap::new(facts.sso_failure.as_ref()?).run("mainstay sso show"))
 }

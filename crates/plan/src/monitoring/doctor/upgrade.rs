@@ -8,10 +8,10 @@ use crate::monitoring::doctor::{
 use mainstay_model::{ActionKind, cluster::CopyConfig};
 use std::cmp::Ordering;
 
-const BY_HAND: &str = "sudo apt install ./PACKAGE.deb";
+const MANUAL_UPGRADE_COMMAND: &str = "sudo apt install ./PACKAGE.deb";
 
-pub fn host_outdated(f: &HostFacts) -> Option<Gap> {
-    let Some((version, order)) = &f.version else {
+pub fn host_outdated(facts: &HostFacts) -> Option<Gap> {
+    let Some((version, order)) = &facts.version else {
         return Some(Gap::unknown("the host does not answer"));
     };
     let older = format!("the host runs version {version}, which is older than the first host's");
@@ -20,82 +20,86 @@ pub fn host_outdated(f: &HostFacts) -> Option<Gap> {
         Ordering::Greater => Gap::new(format!(
             "the host runs version {version}, which is newer than the first host's; upgrade the first host"
         )),
-        Ordering::Less if f.has_ssh_login => {
-            Gap::new(older).advise(ActionKind::UpgradeHosts.target(&f.name))
+        Ordering::Less if facts.has_ssh_login => {
+            Gap::new(older).advise(ActionKind::UpgradeHosts.target(&facts.name))
         }
         Ordering::Less => {
             let how = "install the first host's package there, or run its install.sh";
-            Gap::new(format!("{older}; {how}")).run(BY_HAND)
+            Gap::new(format!("{older}; {how}")).run(MANUAL_UPGRADE_COMMAND)
         }
     })
 }
 
-pub fn restart_after_upgrade(f: &ClusterFacts) -> Option<Gap> {
-    let nodes: Vec<&str> = f.upgrade.outdated_nodes.iter().map(String::as_str).collect();
-    if nodes.is_empty() || !is_running(f) {
+pub fn restart_after_upgrade(facts: &ClusterFacts) -> Option<Gap> {
+    let nodes: Vec<&str> = facts.upgrade.outdated_nodes.iter().map(String::as_str).collect();
+    if nodes.is_empty() || !is_running(facts) {
         return None;
     }
     let detail = format!("an earlier version of Mainstay set up or started {}", some_of(&nodes));
-    Some(Gap::new(detail).advise_in(f.project, ActionKind::RestartCluster.on(&f.cluster.name)))
+    Some(
+        Gap::new(detail)
+            .advise_in(facts.project, ActionKind::RestartCluster.on(&facts.cluster.name)),
+    )
 }
 
-pub fn masked_copy_outdated(f: &ClusterFacts) -> Option<Gap> {
-    let copy = f.cluster.setup.copy.as_ref().filter(|_| f.cluster.is_masked())?;
-    let name = &f.cluster.name;
+pub fn masked_copy_outdated(facts: &ClusterFacts) -> Option<Gap> {
+    let copy = facts.cluster.setup.copy.as_ref().filter(|_| facts.cluster.is_masked())?;
+    let name = &facts.cluster.name;
     if copy.masking_revision < CopyConfig::MASKING_REVISION {
-        let found = "an earlier version of Mainstay masked its data";
-        let (detail, action) = if f.upgrade.is_source_deleted {
+        let problem = "an earlier version of Mainstay masked its data";
+        let (detail, action) = if facts.upgrade.is_source_deleted {
             // A final backup would keep the original values, and a stopped copy cannot have one.
-            let detail = format!("{found}, and its source is deleted");
+            let detail = format!("{problem}, and its source is deleted");
             (detail, ActionKind::DeleteCluster.on(name).with_args("--skip-final-backup"))
-        } else if is_running(f) {
-            (found.to_string(), ActionKind::RefreshCopy.on(name))
+        } else if is_running(facts) {
+            (problem.to_string(), ActionKind::RefreshCopy.on(name))
         } else {
-            (format!("{found}, and it must run for a refresh"), ActionKind::StartCluster.on(name))
+            (format!("{problem}, and it must run for a refresh"), ActionKind::StartCluster.on(name))
         };
-        return Some(Gap::new(detail).advise_in(f.project, action));
+        return Some(Gap::new(detail).advise_in(facts.project, action));
     }
-    let user = f.upgrade.replication_user.as_ref()?;
+    let user = facts.upgrade.replication_user.as_ref()?;
     let reads = "can read the original values in the copy's files";
     let gap = if user.is_refused {
         Gap::new(format!("the replication user {} {reads}", user.name))
     } else {
         Gap::unknown(format!("the primary did not say whether the user {} {reads}", user.name))
     };
-    Some(gap.run_in(f.project, &format!("db-user disable {name} {}", shell_word(&user.name))))
+    Some(gap.run_in(facts.project, &format!("db-user disable {name} {}", shell_word(&user.name))))
 }
 
-pub fn pooled_port_shared(f: &ClusterFacts) -> Option<Gap> {
+pub fn pooled_port_shared(facts: &ClusterFacts) -> Option<Gap> {
     let detail = "an earlier version of Mainstay restored it with the pooled port of its source";
-    let disable = ActionKind::DisablePooling.on(&f.cluster.name);
-    f.upgrade.shares_pooled_port.then(|| Gap::new(detail).advise_in(f.project, disable))
+    let disable = ActionKind::DisablePooling.on(&facts.cluster.name);
+    facts.upgrade.shares_pooled_port.then(|| Gap::new(detail).advise_in(facts.project, disable))
 }
 
-pub fn settings_outdated(f: &ClusterFacts) -> Option<Gap> {
-    if f.cluster.setup.server_defaults || !is_running(f) || is_temporary(f) {
+pub fn settings_outdated(facts: &ClusterFacts) -> Option<Gap> {
+    if facts.cluster.setup.server_defaults || !is_running(facts) || is_temporary(facts) {
         return None;
     }
     let detail = "its settings are those of Mainstay 0.1.0, which did not size them for the host";
-    let change = ActionKind::ChangeSettings.on(&f.cluster.name).with_args("--recommended --yes");
-    Some(Gap::new(detail).advise_in(f.project, change))
+    let change =
+        ActionKind::ChangeSettings.on(&facts.cluster.name).with_args("--recommended --yes");
+    Some(Gap::new(detail).advise_in(facts.project, change))
 }
 
-pub fn notification_channel_invalid(f: &ProjectFacts) -> Option<Gap> {
-    let InvalidNotifier { name, reason, has_secret } = f.invalid_notifier.as_ref()?;
+pub fn notification_channel_invalid(facts: &ProjectFacts) -> Option<Gap> {
+    let InvalidNotifier { name, reason, has_secret } = facts.invalid_notifier.as_ref()?;
     let gap = Gap::new(format!("the channel {name} gets no messages: {reason}"));
     // A stored secret is never used with another URL.
     let secret = if *has_secret { " --secret-file SECRET_FILE" } else { "" };
-    Some(gap.run_in(&f.name, &format!("notifier set {name} --url-file FILE{secret}")))
+    Some(gap.run_in(&facts.name, &format!("notifier set {name} --url-file FILE{secret}")))
 }
 
 /// The deletion is refused until each storage has a newer backup, and its key is saved.
-pub fn earlier_control_plane_backups(f: &InstallationFacts) -> Option<Gap> {
-    if !f.has_earlier_backups {
+pub fn earlier_control_plane_backups(facts: &InstallationFacts) -> Option<Gap> {
+    if !facts.has_earlier_backups {
         return None;
     }
-    let kit = f.kit.as_ref()?;
+    let kit = facts.kit.as_ref()?;
     let detail = "the owners of the project default can read the secrets of all projects in them";
-    Some(match (kit.saved_at, &f.storage_without_newer_backup) {
+    Some(match (kit.saved_at, &facts.storage_without_newer_backup) {
         (Some(_), None) => {
             Gap::new(detail).advise(ActionKind::DeleteEarlierControlPlaneBackups.action())
         }
@@ -109,10 +113,10 @@ pub fn earlier_control_plane_backups(f: &InstallationFacts) -> Option<Gap> {
 }
 
 /// Mainstay cannot see whether these steps were taken, so only an acceptance ends the finding.
-pub fn manual_steps_after_upgrade(f: &InstallationFacts) -> Option<Gap> {
+pub fn manual_steps_after_upgrade(facts: &InstallationFacts) -> Option<Gap> {
     let detail = "version 0.1.0 let database users read password verifiers, and left its SSH key on removed hosts; \
                   change the passwords of the roles that you created with SQL, delete that key from those hosts, \
                   and then accept this finding";
     let command = "mainstay doctor accept manual_steps_after_upgrade --reason done";
-    f.is_from_first_release.then(|| Gap::unknown(detail).run(command))
+    facts.is_from_first_release.then(|| Gap::unknown(detail).run(command))
 }
