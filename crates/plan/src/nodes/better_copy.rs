@@ -17,11 +17,11 @@ pub fn is_ahead(id: &NodeId, replica: &NodeObservation, primary: &NodeObservatio
 
 /// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has
 /// any, as the histories have parted.
-pub fn is_writable_replica(role: NodeRole, node: &Node, seen: &NodeObservation) -> bool {
+pub fn is_writable_replica(role: NodeRole, node: &Node, observation: &NodeObservation) -> bool {
     role == NodeRole::Replica
         && !node.is_fenced()
-        && seen.state == EngineState::Ready
-        && seen.role == Some(NodeRole::Primary)
+        && observation.state == EngineState::Ready
+        && observation.role == Some(NodeRole::Primary)
 }
 
 /// How the writes of a replica that accepts some are saved.
@@ -67,13 +67,13 @@ mod tests {
                 unverified: None,
                 created_at: Time(0),
             };
-            let seen = NodeObservation {
+            let observation = NodeObservation {
                 state,
                 role: Some(seen_role),
                 ..NodeObservation::unknown(Time(0), "")
             };
             assert_eq!(
-                is_writable_replica(role, &node, &seen),
+                is_writable_replica(role, &node, &observation),
                 expected,
                 "{role:?} {phase:?} {state:?} {seen_role:?}"
             );

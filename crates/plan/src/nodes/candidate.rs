@@ -69,18 +69,20 @@ pub fn may_promote(
             "it is not connected to the primary".into(),
         );
     }
-    let (Some(theirs), Some(ours)) = (&candidate.position, &primary.position) else {
+    let (Some(candidate_position), Some(primary_position)) =
+        (&candidate.position, &primary.position)
+    else {
         return refuse_loss(
             ErrorCode::PositionUnknown,
             "its replication position is unknown".into(),
         );
     };
-    match theirs.bytes_behind(ours) {
+    match candidate_position.bytes_behind(primary_position) {
         None => refuse(
             ErrorCode::CandidateDiverged,
             format!(
                 "its history (timeline) is {}, but the primary's is {}",
-                theirs.history, ours.history
+                candidate_position.history, primary_position.history
             ),
         ),
         Some(lag) if lag > max_lag => refuse_loss(
@@ -139,64 +141,65 @@ pub fn may_force(
             "the database on it accepts writes, so its data may differ from the primary's".into(),
         );
     }
-    let here = candidate.position.as_ref();
+    let own_position = candidate.position.as_ref();
     Ok(DataLoss {
-        bytes: here
+        bytes: own_position
             .zip(primary)
-            .and_then(|(here, (there, _))| here.bytes_behind(there))
+            .and_then(|(own_position, (last_position, _))| own_position.bytes_behind(last_position))
             .filter(|_| candidate.apply_error.is_none()),
         seconds: primary.map(|(_, at)| now.seconds_since(*at).max(0.0)),
         primary: primary.map(|(p, _)| p.text.clone()),
-        node: here.map(|p| p.text.clone()),
+        node: own_position.map(|p| p.text.clone()),
         log_taken: false,
-        unit: here.map(|here| here.unit).unwrap_or_default(),
+        unit: own_position.map(|own_position| own_position.unit).unwrap_or_default(),
         apply_error: candidate.apply_error.clone(),
     })
 }
 
 /// Whether the node may be started and promoted whatever its role is: it has data, and either the
 /// records do not say which node has the right data, or neither the primary nor a replica can
-/// serve. `looks` are all nodes with their probes.
-pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, NodeObservation)]) -> bool {
-    let seen_of =
-        |id: &NodeId| looks.iter().find(|(other, _)| other.id == *id).map(|(_, seen)| seen);
-    let (Some(seen), Some(primary)) =
-        (seen_of(&node.id), cluster.primary.as_ref().and_then(seen_of))
+/// serve. `probes` are all nodes with their probes.
+pub fn may_reinstate(cluster: &Cluster, node: &Node, probes: &[(&Node, NodeObservation)]) -> bool {
+    let observation_of = |id: &NodeId| {
+        probes.iter().find(|(other, _)| other.id == *id).map(|(_, observation)| observation)
+    };
+    let (Some(observation), Some(primary)) =
+        (observation_of(&node.id), cluster.primary.as_ref().and_then(observation_of))
     else {
         return false;
     };
     if cluster.has_own_failover()
-        || seen.needs_data()
-        || !matches!(seen.state, EngineState::Ready | EngineState::Stopped)
+        || observation.needs_data()
+        || !matches!(observation.state, EngineState::Ready | EngineState::Stopped)
     {
         return false;
     }
     let is_read_only =
         primary.state == EngineState::Ready && primary.role == Some(NodeRole::Replica);
     let is_down = !primary.is_serving() && cluster.primary.as_ref() != Some(&node.id);
-    let all: Vec<_> = looks.iter().map(|(node, seen)| (*node, seen)).collect();
+    let all: Vec<_> = probes.iter().map(|(node, observation)| (*node, observation)).collect();
     cluster.setup.interrupted_by.is_some() || is_read_only || is_down && best(&all).is_none()
 }
 
-/// Of the replicas that answer, the one with the most of the primary's data. One that has stopped
+/// Returns the serving replica with the most of the primary's data. A replica that has stopped
 /// applying comes last, and a verified one wins a tie.
 pub fn best<'n, 'o>(
     replicas: &[(&'n Node, &'o NodeObservation)],
 ) -> Option<(&'n Node, &'o NodeObservation)> {
-    let is_able = |(node, seen): &(&Node, &NodeObservation)| {
+    let is_eligible = |(node, observation): &(&Node, &NodeObservation)| {
         node.phase.is_none()
-            && seen.state == EngineState::Ready
-            && seen.role == Some(NodeRole::Replica)
+            && observation.state == EngineState::Ready
+            && observation.role == Some(NodeRole::Replica)
     };
-    let rank = |(node, seen): &(&Node, &NodeObservation)| {
+    let rank = |(node, observation): &(&Node, &NodeObservation)| {
         (
-            seen.apply_error.is_none(),
-            seen.position.as_ref().map(|position| position.bytes),
+            observation.apply_error.is_none(),
+            observation.position.as_ref().map(|position| position.bytes),
             node.trust(),
             Reverse(node.number),
         )
     };
-    replicas.iter().copied().filter(is_able).max_by_key(rank)
+    replicas.iter().copied().filter(is_eligible).max_by_key(rank)
 }
 
 /// An error that names the better replica, if a promotion of `node` would lose what that one has.
@@ -204,28 +207,31 @@ pub fn best<'n, 'o>(
 /// behind.
 pub fn no_better(
     cluster: &str,
-    (node, seen): (&Node, &NodeObservation),
+    (node, observation): (&Node, &NodeObservation),
     replicas: &[(&Node, &NodeObservation)],
     max_lag: u64,
 ) -> Result<()> {
-    for (other, theirs) in replicas {
-        let has_all = theirs.apply_error.is_none() && behind(theirs, seen) == Some(0);
-        if has_all && best(&[(*other, *theirs)]).is_some() {
+    for (other, other_state) in replicas {
+        let has_all_writes = other_state.apply_error.is_none()
+            && bytes_behind_other(other_state, observation) == Some(0);
+        if has_all_writes && best(&[(*other, *other_state)]).is_some() {
             refuse_unverified(node, other)?;
         }
     }
     let comparable: Vec<_> = replicas
         .iter()
         .copied()
-        .filter(|(_, other)| seen.apply_error.is_some() || behind(seen, other).is_some())
+        .filter(|(_, other)| {
+            observation.apply_error.is_some() || bytes_behind_other(observation, other).is_some()
+        })
         .collect();
-    let Some((better, theirs)) = best(&comparable)
-        .filter(|(other, theirs)| other.id != node.id && theirs.apply_error.is_none())
+    let Some((better, other_state)) = best(&comparable)
+        .filter(|(other, other_state)| other.id != node.id && other_state.apply_error.is_none())
     else {
         return Ok(());
     };
-    let tolerated = if seen.link_up == Some(true) { max_lag } else { 0 };
-    let why = match (&seen.apply_error, behind(seen, theirs)) {
+    let tolerated = if observation.link_up == Some(true) { max_lag } else { 0 };
+    let why = match (&observation.apply_error, bytes_behind_other(observation, other_state)) {
         (Some(error), _) => apply_error_message(error),
         (None, Some(bytes)) if bytes > tolerated => {
             format!("{} has writes that it lacks", better.name)
@@ -239,28 +245,29 @@ pub fn no_better(
     Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
 
-fn behind(node: &NodeObservation, other: &NodeObservation) -> Option<u64> {
+fn bytes_behind_other(node: &NodeObservation, other: &NodeObservation) -> Option<u64> {
     node.position.as_ref()?.bytes_behind(other.position.as_ref()?)
 }
 
-fn detail(o: &NodeObservation) -> String {
-    o.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
+fn detail(observation: &NodeObservation) -> String {
+    observation.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
 }
 
 /// Replicas that get no reads: those that are known to be disconnected, while another one is known
 /// to be connected.
 pub fn outdated(replicas: &[(&Node, NodeObservation)], now: Time) -> Vec<NodeId> {
-    let link = |seen: &NodeObservation| {
-        seen.link_up.filter(|_| {
-            seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS
+    let link = |observation: &NodeObservation| {
+        observation.link_up.filter(|_| {
+            observation.state == EngineState::Ready
+                && now.seconds_since(observation.at) <= STALE_SECONDS
         })
     };
-    let has_current = replicas
-        .iter()
-        .any(|(node, seen)| node.phase.is_none() && node.is_verified() && link(seen) == Some(true));
+    let has_current = replicas.iter().any(|(node, observation)| {
+        node.phase.is_none() && node.is_verified() && link(observation) == Some(true)
+    });
     replicas
         .iter()
-        .filter(|(_, seen)| has_current && link(seen) == Some(false))
+        .filter(|(_, observation)| has_current && link(observation) == Some(false))
         .map(|(node, _)| node.id.clone())
         .collect()
 }
@@ -362,12 +369,12 @@ mod tests {
             assert!(unknown.bytes.is_none());
             assert!(unknown.warning("abc-2").starts_with("the data loss is unknown"));
         }
-        for (node, seen, code) in [
+        for (node, observation, code) in [
             (node(Some(mainstay_model::node::NodeStatus::Fenced)), here.clone(), "fenced"),
             (node(None), look(Stopped, Replica, false, "h", 900), "candidate_unhealthy"),
             (node(None), look(Ready, Primary, false, "h", 900), "candidate_diverged"),
         ] {
-            assert_eq!(may_force(&node, &seen, None, now).unwrap_err().code, code);
+            assert_eq!(may_force(&node, &observation, None, now).unwrap_err().code, code);
         }
     }
 
@@ -388,7 +395,7 @@ mod tests {
         };
         let chosen = node(2);
         let other = node(3);
-        for (what, seen, theirs, refusal) in [
+        for (what, observation, other_state, refusal) in [
             ("equal", at(false, 900), at(false, 900), None),
             ("behind", at(false, 899), at(true, 900), Some("shop-3 has writes")),
             ("both are connected", at(true, 899), at(true, 900), None),
@@ -409,9 +416,13 @@ mod tests {
             ("it has stopped applying", broken(900), at(false, 1), Some("Duplicate entry")),
             ("both have", broken(1), broken(900), None),
         ] {
-            let refused =
-                no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500)
-                    .err();
+            let refused = no_better(
+                "shop",
+                (&chosen, &observation),
+                &[(&chosen, &observation), (&other, &other_state)],
+                500,
+            )
+            .err();
             assert_eq!(refused.is_some(), refusal.is_some(), "{what}: {refused:?}");
             for (refused, why) in refused.iter().zip(refusal) {
                 assert!(refused.message.contains(why), "{what}: {refused}");
@@ -421,13 +432,15 @@ mod tests {
         let unverified = Some(Box::new(UnverifiedData::new(Time(0))));
         let rewound = Node { unverified, ..chosen.clone() };
         for (bytes, is_allowed) in [(900, false), (901, true)] {
-            let seen = at(false, bytes);
-            let theirs = at(false, 900);
-            let both = [(&rewound, &seen), (&other, &theirs)];
+            let observation = at(false, bytes);
+            let other_state = at(false, 900);
+            let both = [(&rewound, &observation), (&other, &other_state)];
             assert_eq!(no_better("shop", both[0], &both, 500).is_ok(), is_allowed, "{bytes}");
             assert_eq!(best(&both).unwrap().0.id == rewound.id, is_allowed, "{bytes}");
         }
-        let without_reads = |seen, theirs| outdated(&[(&chosen, seen), (&other, theirs)], Time(0));
+        let without_reads = |observation, other_state| {
+            outdated(&[(&chosen, observation), (&other, other_state)], Time(0))
+        };
         assert_eq!(without_reads(at(false, 1), at(true, 9)), std::slice::from_ref(&chosen.id));
         assert_eq!(without_reads(at(false, 1), at(false, 9)), [], "old data is better than none");
         let loss = may_force(

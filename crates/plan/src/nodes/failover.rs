@@ -15,18 +15,18 @@ use mainstay_model::{
 };
 
 /// After this many failed starts, or this long without an answer, a replica takes over.
-const FAILED_STARTS: u32 = 3;
+const MAX_FAILED_STARTS: u32 = 3;
 const SILENT_SECONDS: f64 = 10.0;
 /// If the new primary fails too, another failover would not help.
-const AT_MOST_EVERY_SECONDS: f64 = 600.0;
+const MIN_INTERVAL_SECONDS: f64 = 600.0;
 /// A new primary needs at least this much free disk space.
-const ROOM_BYTES: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// How long a primary has been down, from its crashes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Outage {
     /// The number of crashes until it last answered.
-    before: u32,
+    earlier_crashes: u32,
     failed_starts: u32,
     since: Option<Time>,
     replicas_ahead: Vec<NodeId>,
@@ -34,26 +34,26 @@ pub struct Outage {
 
 impl Outage {
     /// Starts with the first probe of a primary.
-    pub fn new(seen: &NodeObservation) -> Outage {
-        Outage { before: seen.crashes.unwrap_or_default(), ..Outage::default() }
+    pub fn new(observation: &NodeObservation) -> Outage {
+        Outage { earlier_crashes: observation.crashes.unwrap_or_default(), ..Outage::default() }
     }
 
     /// Adds the result of another probe.
-    pub fn note(&mut self, seen: &NodeObservation, now: Time) {
-        let Some(crashes) = seen.crashes else { return };
-        if seen.is_serving() || crashes < self.before {
-            *self = Outage::new(seen);
-        } else if crashes > self.before {
-            self.failed_starts = crashes - self.before - 1;
+    pub fn note(&mut self, observation: &NodeObservation, now: Time) {
+        let Some(crashes) = observation.crashes else { return };
+        if observation.is_serving() || crashes < self.earlier_crashes {
+            *self = Outage::new(observation);
+        } else if crashes > self.earlier_crashes {
+            self.failed_starts = crashes - self.earlier_crashes - 1;
             self.since.get_or_insert(now);
         }
-        if seen.is_held_back() {
+        if observation.is_held_back() {
             self.since.get_or_insert(now);
         } else if !self.replicas_ahead.is_empty() {
             // It is being started after all.
-            *self = Outage::new(seen);
+            *self = Outage::new(observation);
         }
-        self.replicas_ahead.clone_from(&seen.replicas_ahead);
+        self.replicas_ahead.clone_from(&observation.replicas_ahead);
     }
 
     fn has_better_than(&self, replica: &Node) -> bool {
@@ -71,7 +71,7 @@ impl Outage {
 
     fn is_final(&self, now: Time) -> bool {
         self.since.is_some_and(|since| {
-            self.failed_starts >= FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS
+            self.failed_starts >= MAX_FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS
         })
     }
 }
@@ -79,7 +79,7 @@ impl Outage {
 pub struct Candidate<'a> {
     pub node: &'a Node,
     pub seen: NodeObservation,
-    /// On the disk of its data.
+    /// The free space on the disk with the node's data.
     pub free_bytes: Option<u64>,
 }
 
@@ -108,56 +108,61 @@ pub enum FailoverDecision<'a> {
     Tell(String),
 }
 
-pub fn decide<'a>(f: &FailoverFacts<'a>) -> FailoverDecision<'a> {
-    let is_final = f.outage.is_final(f.now);
-    if !is_final && f.outage.replicas_ahead.is_empty() {
+pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
+    let is_final = facts.outage.is_final(facts.now);
+    if !is_final && facts.outage.replicas_ahead.is_empty() {
         return FailoverDecision::Wait;
     }
-    let able = f.candidates.iter().map(|c| may_take_over(f, c).map(|()| (c.node, &c.seen)));
-    let (able, unable): (Vec<_>, Vec<_>) = able.partition(Result::is_ok);
-    let chosen = best(&able.into_iter().flatten().collect::<Vec<_>>()).map(|(node, _)| node);
-    let lately = f.last.is_some_and(|last| f.now.seconds_since(last) < AT_MOST_EVERY_SECONDS);
+    let eligible =
+        facts.candidates.iter().map(|c| may_take_over(facts, c).map(|()| (c.node, &c.seen)));
+    let (eligible, refusals): (Vec<_>, Vec<_>) = eligible.partition(Result::is_ok);
+    let chosen = best(&eligible.into_iter().flatten().collect::<Vec<_>>()).map(|(node, _)| node);
+    let failed_over_recently =
+        facts.last.is_some_and(|last| facts.now.seconds_since(last) < MIN_INTERVAL_SECONDS);
     let why = match chosen {
-        _ if !f.is_on => "automatic failover is turned off".into(),
-        _ if lately => "the last automatic failover was less than 10 minutes ago".into(),
+        _ if !facts.is_on => "automatic failover is turned off".into(),
+        _ if failed_over_recently => {
+            "the last automatic failover was less than 10 minutes ago".into()
+        }
         Some(node) => return FailoverDecision::Promote(node),
         // The replica may be starting too.
         None if !is_final => return FailoverDecision::Wait,
-        None if unable.is_empty() => "no replica is connected to it".into(),
-        None => unable.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
+        None if refusals.is_empty() => "no replica is connected to it".into(),
+        None => refusals.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    FailoverDecision::Tell(without_failover(f, &why))
+    FailoverDecision::Tell(without_failover(facts, &why))
 }
 
 /// The error says why the replica cannot take over automatically.
-fn may_take_over(f: &FailoverFacts, c: &Candidate) -> Result<(), String> {
-    let name = &c.node.name;
-    if let Some(error) = &c.seen.apply_error {
+fn may_take_over(facts: &FailoverFacts, candidate: &Candidate) -> Result<(), String> {
+    let name = &candidate.node.name;
+    if let Some(error) = &candidate.seen.apply_error {
         return Err(format!("{name} cannot take over, as {}", apply_error_message(error)));
     }
-    if f.outage.has_better_than(c.node) {
+    if facts.outage.has_better_than(candidate.node) {
         return Err(format!("another replica has more than {name}"));
     }
-    let loss = may_force(c.node, &c.seen, f.position.as_ref(), f.now).map_err(|e| e.message)?;
-    match (loss.bytes, c.free_bytes) {
-        (None, _) if f.outage.replicas_ahead.is_empty() => {
+    let loss = may_force(candidate.node, &candidate.seen, facts.position.as_ref(), facts.now)
+        .map_err(|e| e.message)?;
+    match (loss.bytes, candidate.free_bytes) {
+        (None, _) if facts.outage.replicas_ahead.is_empty() => {
             Err(format!("it is unknown how much data {name} is missing"))
         }
-        (Some(bytes), _) if bytes > f.max_loss_bytes => {
-            Err(format!("{name} is missing more than {} bytes", f.max_loss_bytes))
+        (Some(bytes), _) if bytes > facts.max_loss_bytes => {
+            Err(format!("{name} is missing more than {} bytes", facts.max_loss_bytes))
         }
         (_, None) => Err(format!("the free disk space of {name} is unknown")),
-        (_, Some(free)) if free < ROOM_BYTES => Err(format!("the disk of {name} is full")),
+        (_, Some(free)) if free < MIN_FREE_BYTES => Err(format!("the disk of {name} is full")),
         _ => Ok(()),
     }
 }
 
-fn without_failover(f: &FailoverFacts, why: &str) -> String {
-    let cluster = f.cluster;
-    let primary = &f.primary.name;
-    let what = f.outage.cause();
+fn without_failover(facts: &FailoverFacts, why: &str) -> String {
+    let cluster = facts.cluster;
+    let primary = &facts.primary.name;
+    let cause = facts.outage.cause();
     format!(
-        "{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}",
+        "{primary}, the primary of {cluster}, {cause}. No automatic failover: {why}. {}",
         remedy::repair_hint(cluster)
     )
 }
@@ -189,7 +194,7 @@ mod tests {
         serde_json::from_value(value).unwrap()
     }
 
-    fn seen(state: EngineState, crashes: Option<u32>, second: i64) -> NodeObservation {
+    fn observation(state: EngineState, crashes: Option<u32>, second: i64) -> NodeObservation {
         NodeObservation { state, crashes, ..NodeObservation::unknown(at(second), "") }
     }
 
@@ -202,7 +207,7 @@ mod tests {
         NodeObservation {
             role: Some(NodeRole::Replica),
             position,
-            ..seen(EngineState::Ready, Some(0), 0)
+            ..observation(EngineState::Ready, Some(0), 0)
         }
     }
 
@@ -216,65 +221,80 @@ mod tests {
     fn a_primary_is_given_up_after_three_failed_starts_or_ten_silent_seconds() {
         use EngineState::*;
         let cases = [
-            ("it serves", vec![seen(Ready, Some(7), 0)], 100, false),
+            ("it serves", vec![observation(Ready, Some(7), 0)], 100, false),
             (
                 "it was stopped, or is started for the first time",
-                vec![seen(Ready, Some(7), 0), seen(Stopped, Some(7), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Stopped, Some(7), 1)],
                 100,
                 false,
             ),
             (
                 "it recovers after a power cut",
-                vec![seen(Crashed, Some(7), 0), seen(Starting, Some(7), 1)],
+                vec![observation(Crashed, Some(7), 0), observation(Starting, Some(7), 1)],
                 100,
                 false,
             ),
-            ("it hangs", vec![seen(Ready, Some(0), 0), seen(Unknown, Some(0), 1)], 100, false),
-            ("unknown", vec![seen(Ready, Some(0), 0), seen(Unknown, None, 1)], 100, false),
+            (
+                "it hangs",
+                vec![observation(Ready, Some(0), 0), observation(Unknown, Some(0), 1)],
+                100,
+                false,
+            ),
+            (
+                "unknown",
+                vec![observation(Ready, Some(0), 0), observation(Unknown, None, 1)],
+                100,
+                false,
+            ),
             (
                 "it crashed and starts",
-                vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Starting, Some(8), 1)],
                 10,
                 false,
             ),
             (
                 "it crashed and has not answered since",
-                vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Starting, Some(8), 1)],
                 11,
                 true,
             ),
             (
                 "new settings were refused once, and old ones are tried",
-                vec![seen(Ready, Some(7), 0), seen(Starting, Some(9), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Starting, Some(9), 1)],
                 2,
                 false,
             ),
             (
                 "the third start runs",
-                vec![seen(Ready, Some(7), 0), seen(Starting, Some(10), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Starting, Some(10), 1)],
                 2,
                 false,
             ),
             (
                 "the third start failed",
-                vec![seen(Ready, Some(7), 0), seen(Starting, Some(11), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Starting, Some(11), 1)],
                 2,
                 true,
             ),
-            ("it was given up", vec![seen(Ready, Some(7), 0), seen(Crashed, Some(13), 1)], 2, true),
+            (
+                "it was given up",
+                vec![observation(Ready, Some(7), 0), observation(Crashed, Some(13), 1)],
+                2,
+                true,
+            ),
             (
                 "it came back",
                 vec![
-                    seen(Ready, Some(7), 0),
-                    seen(Starting, Some(11), 1),
-                    seen(Ready, Some(11), 2),
+                    observation(Ready, Some(7), 0),
+                    observation(Starting, Some(11), 1),
+                    observation(Ready, Some(11), 2),
                 ],
                 100,
                 false,
             ),
             (
                 "its record began anew",
-                vec![seen(Ready, Some(7), 0), seen(Starting, Some(0), 1)],
+                vec![observation(Ready, Some(7), 0), observation(Starting, Some(0), 1)],
                 100,
                 false,
             ),
@@ -290,28 +310,29 @@ mod tests {
         let nodes = [node(2), node(3)];
         let held = NodeObservation {
             replicas_ahead: vec![nodes[1].id.clone()],
-            ..seen(EngineState::Crashed, Some(0), 0)
+            ..observation(EngineState::Crashed, Some(0), 0)
         };
-        let decision = |best: NodeObservation, is_on, second| {
-            let candidates = nodes
-                .iter()
-                .zip([replica("h", 700), best])
-                .map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
-            let outage = outage(std::slice::from_ref(&held));
-            let candidates = candidates.collect();
-            decide(&FailoverFacts {
-                cluster: "shop",
-                is_on,
-                last: None,
-                primary: &primary,
-                outage,
-                position: None,
-                candidates,
-                max_loss_bytes: MAX,
-                now: at(second),
-            })
-        };
-        let starting = || seen(EngineState::Starting, Some(0), 0);
+        let decision =
+            |best: NodeObservation, is_on, second| {
+                let candidates =
+                    nodes.iter().zip([replica("h", 700), best]).map(|(node, observation)| {
+                        Candidate { node, seen: observation, free_bytes: Some(1 << 40) }
+                    });
+                let outage = outage(std::slice::from_ref(&held));
+                let candidates = candidates.collect();
+                decide(&FailoverFacts {
+                    cluster: "shop",
+                    is_on,
+                    last: None,
+                    primary: &primary,
+                    outage,
+                    position: None,
+                    candidates,
+                    max_loss_bytes: MAX,
+                    now: at(second),
+                })
+            };
+        let starting = || observation(EngineState::Starting, Some(0), 0);
         assert_eq!(decision(replica("h", 800), true, 0), FailoverDecision::Promote(&nodes[1]));
         assert_eq!(decision(starting(), true, 5), FailoverDecision::Wait);
         assert!(
@@ -324,8 +345,10 @@ mod tests {
 
     #[test]
     fn a_replica_takes_over_where_it_is_able_and_does_not_share_the_cause() {
-        let gone =
-            outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]);
+        let gone = outage(&[
+            observation(EngineState::Ready, Some(0), 0),
+            observation(EngineState::Crashed, Some(6), 1),
+        ]);
         let primary = node(1);
         let nodes = [node(2), node(3)];
         let room = Some(1 << 40);
@@ -334,8 +357,9 @@ mod tests {
         let lately = (true, Some(at(-500)));
         let once = (true, Some(at(-700)));
         let known = Some((position("h", 900), at(0)));
-        let stopped = seen(EngineState::Stopped, Some(0), 0);
-        let one = |seen: NodeObservation, free_bytes| vec![(&nodes[0], seen, free_bytes)];
+        let stopped = observation(EngineState::Stopped, Some(0), 0);
+        let one =
+            |observation: NodeObservation, free_bytes| vec![(&nodes[0], observation, free_bytes)];
         let both = vec![(&nodes[0], replica("h", 700), room), (&nodes[1], replica("h", 800), room)];
         let cases = [
             (on, &known, one(replica("h", 900), room), Ok("shop-2")),
@@ -382,7 +406,11 @@ mod tests {
         for ((is_on, last), position, candidates, expected) in cases {
             let candidates = candidates
                 .into_iter()
-                .map(|(node, seen, free_bytes)| Candidate { node, seen, free_bytes })
+                .map(|(node, observation, free_bytes)| Candidate {
+                    node,
+                    seen: observation,
+                    free_bytes,
+                })
                 .collect();
             let facts = FailoverFacts {
                 cluster: "shop",
@@ -415,8 +443,8 @@ mod tests {
             last: None,
             primary: &primary,
             outage: outage(&[
-                seen(EngineState::Ready, Some(0), 0),
-                seen(EngineState::Crashed, Some(6), 1),
+                observation(EngineState::Ready, Some(0), 0),
+                observation(EngineState::Crashed, Some(6), 1),
             ]),
             position: Some((position("h", 1), at(0))),
             candidates,

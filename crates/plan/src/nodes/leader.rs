@@ -11,15 +11,19 @@ use mainstay_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Three of these hosts, those that are members now first, then in different regions. None if there
-/// are fewer.
-pub fn etcd_members(able: &[&Host], now: &[HostId]) -> Vec<HostId> {
+/// Chooses three hosts for etcd: current members first, then hosts in different regions. The result
+/// is empty if there are fewer than three.
+pub fn etcd_members(eligible: &[&Host], current_members: &[HostId]) -> Vec<HostId> {
     let mut chosen: Vec<&Host> = vec![];
     while chosen.len() < 3 {
         let rank = |host: &&&Host| {
-            (!now.contains(&host.id), chosen.iter().any(|other| other.region == host.region))
+            (
+                !current_members.contains(&host.id),
+                chosen.iter().any(|other| other.region == host.region),
+            )
         };
-        let Some(next) = able.iter().filter(|host| !chosen.contains(host)).min_by_key(rank) else {
+        let Some(next) = eligible.iter().filter(|host| !chosen.contains(host)).min_by_key(rank)
+        else {
             return vec![];
         };
         chosen.push(next);
@@ -41,7 +45,7 @@ pub fn spans_hosts<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> bool {
     hosts.next().is_some_and(|first| hosts.any(|other| other != first))
 }
 
-/// Why the agents do not look after this cluster, if they do not.
+/// Returns why the agents do not fail this cluster over by themselves, or `None` if they do.
 pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<Message> {
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
     let why = match primary {
@@ -50,14 +54,14 @@ pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<Mes
         _ if cluster.phase.is_some() => "an operation is working on the cluster",
         _ if cluster.has_own_failover() => "its engine fails over by itself",
         Some(primary) if nodes.iter().any(|node| node.host != primary.host) => {
-            return (!has_etcd).then(|| about_etcd("it needs three hosts that have etcd"));
+            return (!has_etcd).then(|| etcd_message("it needs three hosts that have etcd"));
         }
         _ => "no replica with all data is on another host",
     };
     Some(why.into())
 }
 
-fn about_etcd(problem: &str) -> Message {
+fn etcd_message(problem: &str) -> Message {
     let show = ActionKind::ShowCoordination.action();
     Message::new(format!("{problem}; see {show}"), [show])
 }
@@ -66,7 +70,7 @@ fn about_etcd(problem: &str) -> Message {
 #[derive(Debug, Clone, PartialEq)]
 pub struct FailoverForecast {
     pub replication: ReplicationMode,
-    /// What the primary does now, if that is known.
+    /// The mode in which the primary works now, if that is known.
     pub in_force: Option<ReplicationMode>,
     pub is_ready: bool,
     pub sentence: Message,
@@ -74,7 +78,7 @@ pub struct FailoverForecast {
     pub nodes: Vec<(String, bool, Message)>,
     /// The cluster accepts no writes, and `sentence` says why.
     pub is_blocked: bool,
-    /// The one that is under way, or else the last one.
+    /// The takeover that is under way, or else the last one.
     pub takeover: Option<Takeover>,
 }
 
@@ -90,7 +94,7 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    /// Each with its seconds, once it has ended.
+    /// The steps of the takeover, each with its seconds once it has ended.
     pub fn steps(&self) -> [(&'static str, Option<f64>); 3] {
         let seconds = |part: fn(FailoverTimings) -> Option<u64>| {
             self.timeline.and_then(part).map(|ms| ms as f64 / 1000.0)
@@ -106,10 +110,10 @@ impl Takeover {
     }
 }
 
-fn under_way(f: &LeaderFacts) -> Option<Takeover> {
-    let key = f.key.filter(|key| !key.paused && key.phase != LeaderPhase::Open)?;
+fn running_takeover(facts: &LeaderFacts) -> Option<Takeover> {
+    let key = facts.key.filter(|key| !key.paused && key.phase != LeaderPhase::Open)?;
     let name = |id: &NodeId| {
-        f.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone())
+        facts.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone())
     };
     let old = key
         .replaced
@@ -129,22 +133,22 @@ fn under_way(f: &LeaderFacts) -> Option<Takeover> {
 }
 
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
-fn blockage(f: &LeaderFacts) -> Option<Message> {
-    let key = f.key.filter(|key| !key.paused);
+fn blockage(facts: &LeaderFacts) -> Option<Message> {
+    let key = facts.key.filter(|key| !key.paused);
     let id = match key {
         Some(key) => (key.phase == LeaderPhase::Open).then_some(&key.last_primary)?,
-        None => f.cluster.primary.as_ref().filter(|_| f.waits == Some(true))?,
+        None => facts.cluster.primary.as_ref().filter(|_| facts.waits == Some(true))?,
     };
-    let (primary, _) = f.nodes.iter().find(|(node, answers)| node.id == *id && *answers)?;
+    let (primary, _) = facts.nodes.iter().find(|(node, answers)| node.id == *id && *answers)?;
     let can_confirm = |(node, answers): &(&Node, bool)| {
         *answers
             && node.phase.is_none()
             && node.host != primary.host
-            && !f.disconnected.contains(&node.id)
+            && !facts.disconnected.contains(&node.id)
     };
-    let name = &f.cluster.name;
-    if f.etcd_answers == Some(false)
-        && f.nodes.iter().any(|(node, answers)| {
+    let name = &facts.cluster.name;
+    if facts.etcd_answers == Some(false)
+        && facts.nodes.iter().any(|(node, answers)| {
             key.is_some_and(|key| key.candidates.contains(&node.id)) && !answers
         })
     {
@@ -155,8 +159,8 @@ fn blockage(f: &LeaderFacts) -> Option<Message> {
         );
         return Some(Message::new(sentence, hint.actions));
     }
-    (key.map_or(f.replication, |key| key.replication) == ReplicationMode::Strict
-        && !f.nodes.iter().any(can_confirm))
+    (key.map_or(facts.replication, |key| key.replication) == ReplicationMode::Strict
+        && !facts.nodes.iter().any(can_confirm))
     .then(|| {
         let add = ActionKind::AddNode.on(name);
         let sync = ActionKind::UseSyncReplication.on(name);
@@ -170,7 +174,7 @@ fn blockage(f: &LeaderFacts) -> Option<Message> {
 
 pub struct LeaderFacts<'a> {
     pub cluster: &'a Cluster,
-    /// Each with whether its host answers.
+    /// The nodes, each with whether its host answers.
     pub nodes: &'a [(&'a Node, bool)],
     pub replication: ReplicationMode,
     /// Whether the primary waits for a replica, if that is known.
@@ -185,18 +189,19 @@ pub struct LeaderFacts<'a> {
     pub last: Option<&'a Takeover>,
 }
 
-pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
-    let whole: Vec<&Node> =
-        f.nodes.iter().map(|(node, _)| *node).filter(|node| node.phase.is_none()).collect();
-    let silent = |key: &LeaderRecord| {
-        f.nodes.iter().filter(|(n, answers)| key.candidates.contains(&n.id) && !answers).count()
+/// Returns why no replica could take over now, if so.
+fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
+    let complete_nodes: Vec<&Node> =
+        facts.nodes.iter().map(|(node, _)| *node).filter(|node| node.phase.is_none()).collect();
+    let silent_candidates = |key: &LeaderRecord| {
+        facts.nodes.iter().filter(|(n, answers)| key.candidates.contains(&n.id) && !answers).count()
     };
-    let hindrance = match (
-        why_not(f.cluster, &whole, f.etcd_answers.is_some()),
-        f.key.filter(|key| !key.paused),
+    match (
+        why_not(facts.cluster, &complete_nodes, facts.etcd_answers.is_some()),
+        facts.key.filter(|key| !key.paused),
     ) {
         (Some(why), _) => Some(why),
-        _ if f.etcd_answers == Some(false) => Some(about_etcd("etcd does not answer")),
+        _ if facts.etcd_answers == Some(false) => Some(etcd_message("etcd does not answer")),
         (_, None) => Some(
             "failover is paused during an operation and for some seconds after it, or until \
              the primary answers"
@@ -207,35 +212,42 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
         }
         (_, Some(key))
             if !key.allows_takeover()
-                || key.candidates.iter().all(|candidate| f.broken.contains(candidate)) =>
+                || key.candidates.iter().all(|candidate| facts.broken.contains(candidate)) =>
         {
             Some("no replica on another host is up to date".into())
         }
         (_, Some(key))
-            if silent(key) == key.candidates.len()
-                || key.candidate_has_all_writes && silent(key) > 0 =>
+            if silent_candidates(key) == key.candidates.len()
+                || key.candidate_has_all_writes && silent_candidates(key) > 0 =>
         {
             Some("the host of a replica does not answer".into())
         }
         _ => None,
-    };
-    let primary = f
+    }
+}
+
+/// Forecasts what happens if the primary's host is lost now.
+pub fn outlook(facts: &LeaderFacts) -> FailoverForecast {
+    let obstacle = takeover_obstacle(facts);
+    let primary_host = facts
         .nodes
         .iter()
-        .find(|(node, _)| f.cluster.primary.as_ref() == Some(&node.id))
+        .find(|(node, _)| facts.cluster.primary.as_ref() == Some(&node.id))
         .map(|(node, _)| &node.host);
-    let one = |(node, answers): &(&Node, bool)| {
+    let node_forecast = |(node, answers): &(&Node, bool)| {
         let rebuild = |problem: &str| {
-            let resync = ActionKind::Resync.on(&f.cluster.name).target(&node.name).short();
+            let resync = ActionKind::Resync.on(&facts.cluster.name).target(&node.name).short();
             Some(Message::new(format!("{problem}; rebuild it with {resync}"), [resync]))
         };
-        let why = match &hindrance {
+        let why = match &obstacle {
             _ if node.is_fenced() => rebuild("it is fenced"),
             _ if node.phase.is_some() => Some("it does not have all data yet".into()),
-            _ if Some(&node.host) == primary => Some("it is on the host of the primary".into()),
+            _ if Some(&node.host) == primary_host => {
+                Some("it is on the host of the primary".into())
+            }
             _ if !answers => Some("its host does not answer".into()),
-            _ if f.broken.contains(&node.id) => rebuild("it has stopped applying changes"),
-            None if f.key.is_some_and(|key| !key.candidates.contains(&node.id)) => {
+            _ if facts.broken.contains(&node.id) => rebuild("it has stopped applying changes"),
+            None if facts.key.is_some_and(|key| !key.candidates.contains(&node.id)) => {
                 Some("it is not connected to the primary, or is behind".into())
             }
             other => other.clone(),
@@ -246,7 +258,7 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
             why.unwrap_or_else(|| "it is connected to the primary and on another host".into()),
         )
     };
-    let sentence = match (&hindrance, f.replication) {
+    let sentence = match (&obstacle, facts.replication) {
         (Some(why), _) => {
             let sentence = format!(
                 "no replica takes over by itself if the host of the primary is lost: {why}"
@@ -262,24 +274,24 @@ pub fn outlook(f: &LeaderFacts) -> FailoverForecast {
                 .into()
         }
     };
-    let nodes = f
+    let nodes = facts
         .nodes
         .iter()
-        .filter(|(node, _)| f.cluster.primary.as_ref() != Some(&node.id))
-        .map(one)
+        .filter(|(node, _)| facts.cluster.primary.as_ref() != Some(&node.id))
+        .map(node_forecast)
         .collect();
-    let blockage = blockage(f);
-    let takeover = under_way(f).or_else(|| f.last.cloned());
-    let is_ready = hindrance.is_none() && blockage.is_none();
+    let blockage = blockage(facts);
+    let takeover = running_takeover(facts).or_else(|| facts.last.cloned());
+    let is_ready = obstacle.is_none() && blockage.is_none();
     let is_blocked = blockage.is_some();
-    let in_force = match (f.replication, f.waits) {
+    let in_force = match (facts.replication, facts.waits) {
         (ReplicationMode::Async, None) | (_, Some(false)) => Some(ReplicationMode::Async),
         (ReplicationMode::Async, Some(true)) => Some(ReplicationMode::Sync),
         (mode, waits) => waits.map(|_| mode),
     };
     FailoverForecast {
         in_force,
-        replication: f.replication,
+        replication: facts.replication,
         is_ready,
         sentence: blockage.unwrap_or(sentence),
         nodes,

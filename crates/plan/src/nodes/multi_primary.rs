@@ -6,10 +6,10 @@ use mainstay_model::{
     node::{EngineState, Node, NodeObservation, WalPosition},
 };
 
-/// Codes of nodes whose data is a part of a copy. The node that was copied has all of it.
-const IS_COPY: [ErrorCode; 2] = [ErrorCode::NotInitialised, ErrorCode::CopyIncomplete];
+/// The errors of nodes that have only a partial copy of another node's data.
+const PARTIAL_COPY_CODES: [ErrorCode; 2] = [ErrorCode::NotInitialised, ErrorCode::CopyIncomplete];
 
-/// What an even number of nodes is worth, for people who choose it.
+/// Warns that an even number of nodes survives no more crashes than one node less.
 pub fn too_few(nodes: u32) -> Option<String> {
     let survives = |failed: u32| {
         format!(
@@ -26,13 +26,13 @@ pub fn too_few(nodes: u32) -> Option<String> {
 
 /// An error if a node does not answer: it may serve clients all the same, and a cluster that serves
 /// is not started anew.
-pub fn refuse_silent(cluster: &str, looks: &[(&Node, NodeObservation)]) -> Result<()> {
-    let is_silent = |(node, seen): &&(&Node, NodeObservation)| {
-        !node.is_fenced() && !seen.missing && seen.state == EngineState::Unknown
+pub fn refuse_silent(cluster: &str, probes: &[(&Node, NodeObservation)]) -> Result<()> {
+    let is_silent = |(node, observation): &&(&Node, NodeObservation)| {
+        !node.is_fenced() && !observation.missing && observation.state == EngineState::Unknown
     };
-    let Some((node, seen)) = looks.iter().find(is_silent) else { return Ok(()) };
+    let Some((node, observation)) = probes.iter().find(is_silent) else { return Ok(()) };
     let name = &node.name;
-    let why = seen.detail.as_deref().unwrap_or("no answer");
+    let why = observation.detail.as_deref().unwrap_or("no answer");
     let sentence = format!(
         "it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}"
     );
@@ -42,7 +42,10 @@ pub fn refuse_silent(cluster: &str, looks: &[(&Node, NodeObservation)]) -> Resul
 /// The node with the newest data, the first of several. An error unless that is known of every
 /// node: one that is left out may have writes that no other node has. Only an unfinished copy has
 /// none.
-pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<WalPosition>)]) -> Result<&'a Node> {
+pub fn newest<'a>(
+    cluster: &str,
+    positions: &[(&'a Node, Result<WalPosition>)],
+) -> Result<&'a Node> {
     let refuse = |why: String| {
         Err(Error::conflict(
             ErrorCode::NewestUnknown,
@@ -50,11 +53,11 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<WalPosition>)]) -> R
         ))
     };
     let mut known = vec![];
-    for (node, position) in found {
+    for (node, position) in positions {
         let name = &node.name;
         match position {
             Ok(position) => known.push((*node, position)),
-            Err(e) if IS_COPY.contains(&e.code) => {}
+            Err(e) if PARTIAL_COPY_CODES.contains(&e.code) => {}
             Err(e) => {
                 return refuse(format!(
                     "it is unknown how new the data of {name} is: {}",
@@ -68,13 +71,13 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<WalPosition>)]) -> R
     };
     if let Some((other, _)) = known.iter().find(|(_, position)| position.history != newest.history)
     {
-        let one = &first.name;
-        let two = &other.name;
+        let first_name = &first.name;
+        let other_name = &other.name;
         return refuse(format!(
-            "{one} and {two} have data of different histories, which cannot be compared"
+            "{first_name} and {other_name} have data of different histories, which cannot be compared"
         ));
     }
-    // Of equal ones the last would win.
+    // The order is reversed because `max_by_key` returns the last of equal elements.
     Ok(known
         .iter()
         .rev()
@@ -106,22 +109,22 @@ pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
 
 /// The nodes that clients should not be sent to while others serve. One that does not answer may
 /// serve as long as the others see it.
-pub fn absent(looks: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
-    let serving: Vec<_> = looks
+pub fn absent(probes: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
+    let serving: Vec<_> = probes
         .iter()
-        .map(|(_, seen)| seen)
-        .filter(|seen| seen.state == EngineState::Ready)
+        .map(|(_, observation)| observation)
+        .filter(|observation| observation.state == EngineState::Ready)
         .collect();
-    let is_absent = |node: &Node, seen: &NodeObservation| match seen.state {
+    let is_absent = |node: &Node, observation: &NodeObservation| match observation.state {
         EngineState::Ready => false,
         EngineState::Unknown => {
-            !seen.slow && !serving.iter().any(|other| other.replicas.contains(&node.name))
+            !observation.slow && !serving.iter().any(|other| other.replicas.contains(&node.name))
         }
         EngineState::Starting | EngineState::Stopped | EngineState::Crashed => true,
     };
-    looks
+    probes
         .iter()
-        .filter(|(node, seen)| !serving.is_empty() && is_absent(node, seen))
+        .filter(|(node, observation)| !serving.is_empty() && is_absent(node, observation))
         .map(|(node, _)| node.id.clone())
         .collect()
 }

@@ -28,7 +28,7 @@ impl Coverage {
     pub fn risk(&self, node: &str) -> Option<String> {
         match self {
             Coverage::Covered | Coverage::GivenUp => None,
-            Coverage::OnlyCopy(what) => Some(format!("{node} has the only copy of {what}")),
+            Coverage::OnlyCopy(data) => Some(format!("{node} has the only copy of {data}")),
             Coverage::Unknown(why) => {
                 Some(format!("{node} may have writes that no other node has, as {why}"))
             }
@@ -72,8 +72,8 @@ pub fn of_replica(
         .position
         .as_ref()
         .zip(primary.position.as_ref())
-        .map(|(own, theirs)| (&own.history, &theirs.history));
-    match without_data(seen) {
+        .map(|(own, of_primary)| (&own.history, &of_primary.history));
+    match coverage_without_data(seen) {
         Some(coverage) => coverage,
         None if seen.is_ahead && !node.is_fenced() => {
             Coverage::OnlyCopy("writes that the primary lacks".into())
@@ -84,7 +84,7 @@ pub fn of_replica(
             unknown("it accepts writes of its own")
         }
         None if seen.state == EngineState::Ready && seen.link_up == Some(true) => Coverage::Covered,
-        None if histories.is_some_and(|(own, theirs)| own != theirs) => {
+        None if histories.is_some_and(|(own, of_primary)| own != of_primary) => {
             unknown("its history differs from the primary's")
         }
         None if incidents.into_iter().max().flatten() > *connected_at => {
@@ -94,28 +94,28 @@ pub fn of_replica(
     }
 }
 
-/// For one of several primaries. `sole_copies` is what a node that serves and stays says of it, or
-/// `None` if there is no such node. Missing data that the others still wait for is not given up
-/// yet: its disk may come back.
+/// The coverage of a node in a multi-primary cluster. `sole_copies` names the data that only this
+/// node has, according to a node that serves and stays; it is `None` if there is no such node.
+/// Missing data that the others still wait for is not given up yet: its disk may come back.
 pub fn of_member(
     node: &Node,
     seen: &NodeObservation,
     sole_copies: Option<Result<Option<String>>>,
 ) -> Coverage {
-    match (without_data(seen), sole_copies) {
+    match (coverage_without_data(seen), sole_copies) {
         (Some(coverage), None | Some(Ok(None))) => coverage,
         (None, None) => Coverage::Unknown("no other node serves clients".into()),
         (coverage, Some(_)) if node.is_fenced() => coverage.unwrap_or(Coverage::GivenUp),
         (None, Some(Ok(None))) => Coverage::Covered,
-        (None, Some(Ok(Some(what)))) => Coverage::OnlyCopy(what),
-        (Some(_), Some(Ok(Some(what)))) => {
-            Coverage::Unknown(format!("its data is missing, and the other nodes wait for {what}"))
+        (None, Some(Ok(Some(data)))) => Coverage::OnlyCopy(data),
+        (Some(_), Some(Ok(Some(data)))) => {
+            Coverage::Unknown(format!("its data is missing, and the other nodes wait for {data}"))
         }
         (_, Some(Err(e))) => Coverage::Unknown(e.message),
     }
 }
 
-fn without_data(seen: &NodeObservation) -> Option<Coverage> {
+fn coverage_without_data(seen: &NodeObservation) -> Option<Coverage> {
     seen.needs_data().then_some(if seen.is_data_lost {
         Coverage::GivenUp
     } else {
@@ -156,7 +156,7 @@ mod tests {
         let connected = replica(Ready, Some(true));
         let dead = replica(Crashed, None);
         let cut_off = replica(Ready, Some(false));
-        for (what, seen, primary, expected) in [
+        for (data, seen, primary, expected) in [
             ("connected", connected.clone(), crashed_at(9), "covered"),
             ("dead, and the primary has served ever since", dead.clone(), crashed_at(4), "covered"),
             ("dead, and the primary has crashed since", dead.clone(), crashed_at(6), "unknown"),
@@ -208,7 +208,7 @@ mod tests {
                 connected_at: Some(Time(5)),
                 failed_over_at: None,
             });
-            assert_eq!(word(&found), expected, "{what}");
+            assert_eq!(word(&found), expected, "{data}");
         }
     }
 

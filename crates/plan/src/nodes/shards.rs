@@ -11,25 +11,26 @@ use mainstay_model::{
     shard::{HashSlots, Shard, ShardState},
 };
 
-/// With fewer, the primaries that are left after a failure are no majority.
+/// With fewer shards, the primaries that are left after a failure are no majority.
 pub const LEAST_FOR_FAILOVER: usize = 3;
 
-/// A plan names so many large keys of one node.
-const NAMED_KEYS: usize = 10;
+/// A plan lists at most this many large keys of one node.
+const MAX_LISTED_KEYS: usize = 10;
 
+/// The nodes of a cluster, each with the result of its latest probe.
 pub type Looks<'a> = [(&'a Node, NodeObservation)];
 
 fn state_as(seen: &NodeObservation, role: NodeRole) -> Option<&ShardState> {
     seen.shard.as_deref().filter(|_| seen.state == EngineState::Ready && seen.role == Some(role))
 }
 
-fn seen<'a>(looks: &'a Looks, node: &NodeId) -> Option<&'a NodeObservation> {
-    looks.iter().find(|(other, _)| other.id == *node).map(|(_, seen)| seen)
+fn observation_of<'a>(probes: &'a Looks, node: &NodeId) -> Option<&'a NodeObservation> {
+    probes.iter().find(|(other, _)| other.id == *node).map(|(_, seen)| seen)
 }
 
 /// What the shard's primary reports, if it serves.
-pub fn state<'a>(shard: &Shard, looks: &'a Looks) -> Option<&'a ShardState> {
-    state_as(seen(looks, &shard.primary)?, NodeRole::Primary)
+pub fn state<'a>(shard: &Shard, probes: &'a Looks) -> Option<&'a ShardState> {
+    state_as(observation_of(probes, &shard.primary)?, NodeRole::Primary)
 }
 
 /// The shards with the primaries that the engine has elected. A node without slots counts for
@@ -40,7 +41,7 @@ pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> NodeObservation)
             .filter(|state| !state.slots.is_empty())
             .map(|state| state.epoch)
     };
-    let one = |shard: &Shard| {
+    let with_new_primary = |shard: &Shard| {
         let claims = shard
             .nodes
             .iter()
@@ -50,12 +51,12 @@ pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> NodeObservation)
             ..shard.clone()
         }
     };
-    shards.iter().map(one).collect()
+    shards.iter().map(with_new_primary).collect()
 }
 
 /// Why not every shard serves its keys, if so.
-pub fn down(cluster: &Cluster, looks: &Looks) -> Option<String> {
-    cluster.setup.shards.iter().find_map(|shard| match state(shard, looks) {
+pub fn down(cluster: &Cluster, probes: &Looks) -> Option<String> {
+    cluster.setup.shards.iter().find_map(|shard| match state(shard, probes) {
         None => Some(format!("shard {} has no running primary", shard.number)),
         Some(state) => (!state.is_up).then(|| {
             format!("the primary of shard {} reaches no majority of the primaries", shard.number)
@@ -63,33 +64,34 @@ pub fn down(cluster: &Cluster, looks: &Looks) -> Option<String> {
     })
 }
 
-fn uncovered(cluster: &Cluster, looks: &Looks) -> Option<String> {
+fn uncovered(cluster: &Cluster, probes: &Looks) -> Option<String> {
     let slots = cluster
         .setup
         .shards
         .iter()
-        .filter_map(|shard| state(shard, looks))
+        .filter_map(|shard| state(shard, probes))
         .map(|state| &state.slots);
     (!HashSlots::is_partition(slots))
         .then(|| "the primaries do not have every slot exactly once".into())
 }
 
-/// The same, or that the running nodes do not agree on roles and slots.
-pub fn unsettled(cluster: &Cluster, looks: &Looks) -> Option<String> {
+/// Why the cluster is not settled, if so: a shard is down, or the running nodes do not agree on
+/// roles and slots.
+pub fn unsettled(cluster: &Cluster, probes: &Looks) -> Option<String> {
     let mut views =
-        looks.iter().filter_map(|(node, seen)| Some((&node.name, &seen.shard.as_ref()?.view)));
+        probes.iter().filter_map(|(node, seen)| Some((&node.name, &seen.shard.as_ref()?.view)));
     let differing = views
         .next()
         .and_then(|(one, view)| Some((one, views.find(|(_, other)| *other != view)?.0)));
     let differing = differing
         .map(|(one, other)| format!("{one} and {other} do not agree on the nodes and their slots"));
-    down(cluster, looks).or(differing).or_else(|| uncovered(cluster, looks))
+    down(cluster, probes).or(differing).or_else(|| uncovered(cluster, probes))
 }
 
 /// Corrects a status that counts only the nodes that run. `is_resharding`: open slots are expected.
 pub fn status(
     cluster: &Cluster,
-    looks: &Looks,
+    probes: &Looks,
     is_resharding: bool,
     (status, reason): (ClusterStatus, Option<Message>),
 ) -> (ClusterStatus, Option<Message>) {
@@ -100,19 +102,23 @@ pub fn status(
         return (status, reason);
     }
     let is_new = |shard: &Shard| {
-        looks.iter().any(|(node, _)| node.id == shard.primary && node.phase.is_some())
+        probes.iter().any(|(node, _)| node.id == shard.primary && node.phase.is_some())
     };
     let mut serving = cluster.clone();
     serving.setup.shards.retain(|shard| !is_new(shard));
-    if let Some(why) = down(&serving, looks) {
-        let any = shards.iter().any(|shard| state(shard, looks).is_some_and(|state| state.is_up));
+    if let Some(why) = down(&serving, probes) {
+        let is_any_up =
+            shards.iter().any(|shard| state(shard, probes).is_some_and(|state| state.is_up));
         let hint = mainstay_model::remedy::repair_hint(name.as_str());
-        let whose = if any { "its" } else { "all" };
+        let whose = if is_any_up { "its" } else { "all" };
         let sentence =
             Message::new(format!("{why}, so {whose} keys are unavailable; {hint}"), hint.actions);
-        return (if any { ClusterStatus::Degraded } else { ClusterStatus::Failed }, Some(sentence));
+        return (
+            if is_any_up { ClusterStatus::Degraded } else { ClusterStatus::Failed },
+            Some(sentence),
+        );
     }
-    match (unfinished_move(cluster, looks), uncovered(cluster, looks)) {
+    match (unfinished_move(cluster, probes), uncovered(cluster, probes)) {
         _ if is_resharding => (status, reason),
         (Some(why), _) => (ClusterStatus::Degraded, Some(why)),
         (None, Some(why)) => (
@@ -124,38 +130,41 @@ pub fn status(
 }
 
 /// Why no backup can be made now, if so.
-pub fn unreadable(cluster: &Cluster, looks: &Looks) -> Option<Message> {
-    down(cluster, looks)
+pub fn unreadable(cluster: &Cluster, probes: &Looks) -> Option<Message> {
+    down(cluster, probes)
         .map(Message::from)
-        .or_else(|| unfinished_move(cluster, looks))
-        .or_else(|| uncovered(cluster, looks).map(Message::from))
+        .or_else(|| unfinished_move(cluster, probes))
+        .or_else(|| uncovered(cluster, probes).map(Message::from))
 }
 
-pub fn unfinished_move(cluster: &Cluster, looks: &Looks) -> Option<Message> {
+pub fn unfinished_move(cluster: &Cluster, probes: &Looks) -> Option<Message> {
     let name = &cluster.name;
     let shards = &cluster.setup.shards;
-    shards.iter().any(|shard| state(shard, looks).is_some_and(|state| !state.open.is_empty())).then(
-        || {
+    shards
+        .iter()
+        .any(|shard| state(shard, probes).is_some_and(|state| !state.open.is_empty()))
+        .then(|| {
             let finish =
                 ActionKind::ChangeShards.on(name).with_args(format!("--set {}", shards.len()));
             let sentence =
                 format!("a move of slots was not finished, so no backup can be made; run {finish}");
             Message::new(sentence, [finish])
-        },
-    )
+        })
 }
 
 /// An error unless the replica's slots are known to be no other shard's. One that has missed a move
 /// would take the slot back, and its present shard would delete the keys.
-pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
+pub fn may_force(cluster: &Cluster, node: &Node, probes: &Looks) -> Result<()> {
     let refuse = |code, why: String| {
         Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)))
     };
-    let Some(own) = seen(looks, &node.id).and_then(|seen| state_as(seen, NodeRole::Replica)) else {
+    let Some(own) =
+        observation_of(probes, &node.id).and_then(|seen| state_as(seen, NodeRole::Replica))
+    else {
         return refuse(ErrorCode::CandidateUnhealthy, "it is not running as a replica".into());
     };
     let position = |id: &NodeId| {
-        seen(looks, id)
+        observation_of(probes, id)
             .filter(|seen| state_as(seen, NodeRole::Replica).is_some())?
             .position
             .as_ref()
@@ -165,7 +174,7 @@ pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
             .zip(position(&other.id))
             .is_some_and(|(own, theirs)| own.bytes_behind(theirs) > Some(0))
     };
-    let mut siblings = looks
+    let mut siblings = probes
         .iter()
         .map(|(other, _)| *other)
         .filter(|other| cluster.shard_of(&other.id) == cluster.shard_of(&node.id));
@@ -176,9 +185,13 @@ pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
         );
     }
     for shard in cluster.setup.shards.iter().filter(|shard| !shard.nodes.contains(&node.id)) {
-        let of_replica =
-            || shard.nodes.iter().find_map(|node| state_as(seen(looks, node)?, NodeRole::Replica));
-        let Some(other) = state(shard, looks).or_else(of_replica) else {
+        let replica_state = || {
+            shard
+                .nodes
+                .iter()
+                .find_map(|node| state_as(observation_of(probes, node)?, NodeRole::Replica))
+        };
+        let Some(other) = state(shard, probes).or_else(replica_state) else {
             return refuse(
                 ErrorCode::ShardDown,
                 format!(
@@ -187,9 +200,9 @@ pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
                 ),
             );
         };
-        if let both @ 1.. = own.slots.intersection(&other.slots).len() {
+        if let shared_slots @ 1.. = own.slots.intersection(&other.slots).len() {
             let why = format!(
-                "it would take {both} slots from shard {}, which would delete their keys; restore a backup",
+                "it would take {shared_slots} slots from shard {}, which would delete their keys; restore a backup",
                 shard.number
             );
             return refuse(ErrorCode::SlotsOutdated, why);
@@ -198,8 +211,8 @@ pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
     Ok(())
 }
 
-fn primaries_on(cluster: &Cluster, looks: &Looks, host: &Option<HostId>) -> usize {
-    looks
+fn primaries_on(cluster: &Cluster, probes: &Looks, host: &Option<HostId>) -> usize {
+    probes
         .iter()
         .filter(|(node, _)| node.host == *host && cluster.role_of(&node.id) == NodeRole::Primary)
         .count()
@@ -209,37 +222,37 @@ fn primaries_on(cluster: &Cluster, looks: &Looks, host: &Option<HostId>) -> usiz
 /// there is no failover anyway.
 pub fn fullest_host<'a>(
     cluster: &Cluster,
-    looks: &'a Looks,
+    probes: &'a Looks,
 ) -> Option<(&'a Option<HostId>, usize)> {
-    let counts = cluster.setup.shards.len() >= LEAST_FOR_FAILOVER
-        && super::leader::spans_hosts(looks.iter().map(|(node, _)| *node));
-    looks
+    let is_relevant = cluster.setup.shards.len() >= LEAST_FOR_FAILOVER
+        && super::leader::spans_hosts(probes.iter().map(|(node, _)| *node));
+    probes
         .iter()
-        .filter(|_| counts)
-        .map(|(node, _)| (&node.host, primaries_on(cluster, looks, &node.host)))
+        .filter(|_| is_relevant)
+        .map(|(node, _)| (&node.host, primaries_on(cluster, probes, &node.host)))
         .max_by_key(|(_, count)| *count)
 }
 
-/// While the loss of one host would leave no majority of the primaries: a replica whose promotion
-/// takes one from that host.
-pub fn to_spread<'a>(cluster: &Cluster, looks: &Looks<'a>) -> Option<&'a Node> {
+/// Returns a replica whose promotion takes a primary off the fullest host, if the loss of that host
+/// would leave no majority of the primaries.
+pub fn to_spread<'a>(cluster: &Cluster, probes: &Looks<'a>) -> Option<&'a Node> {
     let (host, most) =
-        fullest_host(cluster, looks).filter(|(_, most)| most * 2 >= cluster.setup.shards.len())?;
-    let follows_there = |node: &Node| {
-        looks.iter().any(|(other, _)| {
+        fullest_host(cluster, probes).filter(|(_, most)| most * 2 >= cluster.setup.shards.len())?;
+    let follows_primary_on_host = |node: &Node| {
+        probes.iter().any(|(other, _)| {
             cluster.primary_of(&node.id) == Some(&other.id) && other.host == *host
         })
     };
-    let fit = looks.iter().filter(|(node, seen)| {
-        node.phase.is_none() && seen.link_up == Some(true) && follows_there(node)
+    let eligible = probes.iter().filter(|(node, seen)| {
+        node.phase.is_none() && seen.link_up == Some(true) && follows_primary_on_host(node)
     });
-    let load = fit.map(|(node, _)| (primaries_on(cluster, looks, &node.host), *node));
-    load.filter(|(count, _)| count + 1 < most && unsettled(cluster, looks).is_none())
+    let load = eligible.map(|(node, _)| (primaries_on(cluster, probes, &node.host), *node));
+    load.filter(|(count, _)| count + 1 < most && unsettled(cluster, probes).is_none())
         .min_by_key(|(count, _)| *count)
         .map(|(_, node)| node)
 }
 
-/// What people should know of a cluster of this shape.
+/// The warnings for a cluster with this many shards and replicas.
 pub fn warnings(shards: usize, replicas: usize) -> Vec<Message> {
     let failover = match (shards < LEAST_FOR_FAILOVER, replicas) {
         (_, 0) => {
@@ -268,15 +281,17 @@ pub fn warnings(shards: usize, replicas: usize) -> Vec<Message> {
     ]
 }
 
-/// Of the sizes that suit a node when the new nodes share the machine: those that are lower than
-/// the cluster's.
+/// Keeps the recommended size settings that are lower than the cluster's current ones. They apply
+/// when the new nodes share the machine.
 pub fn lower_sizes(
     cluster: &Cluster,
     mut recommended: Vec<RecommendedSetting>,
 ) -> Vec<RecommendedSetting> {
     recommended.retain(|setting| {
-        let now = cluster.settings.get(&setting.name).and_then(|value| parse_size(value));
-        parse_size(&setting.value).zip(now).is_some_and(|(suitable, now)| suitable < now)
+        let current = cluster.settings.get(&setting.name).and_then(|value| parse_size(value));
+        parse_size(&setting.value)
+            .zip(current)
+            .is_some_and(|(suitable, current)| suitable < current)
     });
     recommended
 }
@@ -300,10 +315,10 @@ pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> Message 
     Message::new(warning, [lower])
 }
 
-/// What people should know of the keys that leave this node.
-pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
-    let LargeKeys { mut keys, is_partial } = match found {
-        Ok(found) => found,
+/// The warnings about large keys that move away from this node.
+pub fn large_key_warnings(node: &str, search: Result<LargeKeys>) -> Vec<String> {
+    let LargeKeys { mut keys, is_partial } = match search {
+        Ok(search) => search,
         Err(e) => {
             return vec![format!("{node} could not be searched for large keys: {}", e.message)];
         }
@@ -311,11 +326,11 @@ pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
     keys.sort_by_key(|key| std::cmp::Reverse(key.bytes));
     let mut names: Vec<String> = keys
         .iter()
-        .take(NAMED_KEYS)
+        .take(MAX_LISTED_KEYS)
         .map(|key| format!("{} ({})", key.name, approximate_size(key.bytes)))
         .collect();
-    if keys.len() > NAMED_KEYS {
-        names.push(format!("and {} more", keys.len() - NAMED_KEYS));
+    if keys.len() > MAX_LISTED_KEYS {
+        names.push(format!("and {} more", keys.len() - MAX_LISTED_KEYS));
     }
     let mut warnings = vec![];
     if !names.is_empty() {
@@ -399,8 +414,9 @@ pub(crate) mod tests {
                 Some(NodeRole::Primary),
                 Some(Box::new(ShardState { slots, epoch, ..ShardState::default() })),
             );
-            let shards =
-                with_elected(&cluster.setup.shards, |id| seen(&looks(&all), id).unwrap().clone());
+            let shards = with_elected(&cluster.setup.shards, |id| {
+                observation_of(&looks(&all), id).unwrap().clone()
+            });
             assert_eq!(shards[0].primary, all[elected].0.id, "{epoch} {has_slots} {old_runs}");
         }
     }

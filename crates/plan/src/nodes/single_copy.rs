@@ -24,7 +24,7 @@ pub fn condition(
     let cluster = &health.cluster;
     let kind = AlertKind::SingleCopy;
     let is_spread = spans_hosts(health.nodes.iter().map(|n| &n.node));
-    let is_asked_for = match cluster.setup.replication {
+    let requires_second_copy = match cluster.setup.replication {
         Some(ReplicationMode::Async) => false,
         Some(ReplicationMode::Strict) => true,
         Some(ReplicationMode::Sync) | None => is_spread,
@@ -34,24 +34,26 @@ pub fn condition(
         .iter()
         .find(|n| n.role == NodeRole::Primary && now.seconds_since(n.seen.at) <= STALE_SECONDS);
     // A replica that is being added has not been lost.
-    let is_built =
+    let is_being_built =
         |node: &Node| matches!(node.phase, Some(NodeStatus::Creating | NodeStatus::Seeding));
     let is_worked_on = cluster.phase.is_some()
         || is_spread
-            && !spans_hosts(health.nodes.iter().map(|n| &n.node).filter(|node| !is_built(node)));
-    let is_alone = match is_asked_for && cluster.desired_state == DesiredState::Running {
+            && !spans_hosts(
+                health.nodes.iter().map(|n| &n.node).filter(|node| !is_being_built(node)),
+            );
+    let is_alone = match requires_second_copy && cluster.desired_state == DesiredState::Running {
         true => primary
             .filter(|_| !is_worked_on)
             .and_then(|n| n.seen.waits_for_replica)
             .map(|waits| !waits),
         false => Some(false),
     };
-    let told = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
+    let open_alert = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
     let since = pending.lasts(
         (kind, cluster.id.as_str()),
         is_alone,
         Delays { raise: 5.0, pause: 5.0, clear: 5.0 },
-        told.map(|a| a.raised_at),
+        open_alert.map(|a| a.raised_at),
         now,
     )?;
     let name = &cluster.name;
@@ -67,7 +69,7 @@ pub fn condition(
          {action}"
     );
     let sentence = Message::new(sentence, [action]);
-    Some(told.map_or_else(
+    Some(open_alert.map_or_else(
         || AlertCondition::for_cluster(cluster, kind, sentence),
         |a| a.condition.clone(),
     ))

@@ -9,7 +9,7 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-/// By the number of the shard.
+/// The slots of each shard, by the shard's number.
 pub type SlotMap = BTreeMap<u32, HashSlots>;
 /// What the primaries report, by the number of their shard.
 pub type States = BTreeMap<u32, ShardState>;
@@ -32,20 +32,21 @@ pub fn numbers(existing: impl Iterator<Item = u32> + Clone, count: u32) -> Vec<u
 }
 
 /// The same number of slots for each of these shards, with as few moves as possible.
-pub fn balanced(now: &SlotMap, numbers: &[u32]) -> SlotMap {
+pub fn balanced(current: &SlotMap, numbers: &[u32]) -> SlotMap {
     let mut by_size = numbers.to_vec();
-    by_size.sort_by_key(|number| std::cmp::Reverse(now.get(number).map_or(0, HashSlots::len)));
+    by_size.sort_by_key(|number| std::cmp::Reverse(current.get(number).map_or(0, HashSlots::len)));
     let mut quotas: Vec<usize> =
         HashSlots::split_evenly(numbers.len()).iter().map(HashSlots::len).collect();
     quotas.sort_by(|a, b| b.cmp(a));
-    let keep = |(number, quota): (u32, usize)| {
+    let retained_slots = |(number, quota): (u32, usize)| {
         (
             number,
             quota,
-            now.get(&number).into_iter().flat_map(HashSlots::iter).take(quota).collect(),
+            current.get(&number).into_iter().flat_map(HashSlots::iter).take(quota).collect(),
         )
     };
-    let kept: Vec<(u32, usize, HashSlots)> = by_size.into_iter().zip(quotas).map(keep).collect();
+    let kept: Vec<(u32, usize, HashSlots)> =
+        by_size.into_iter().zip(quotas).map(retained_slots).collect();
     let free = kept.iter().fold(HashSlots::all(), |free, (_, _, slots)| free.without(slots));
     let mut free = free.iter();
     kept.iter()
@@ -55,23 +56,24 @@ pub fn balanced(now: &SlotMap, numbers: &[u32]) -> SlotMap {
         .collect()
 }
 
-pub fn moves(now: &SlotMap, wanted: &SlotMap) -> Vec<Move> {
-    let between = |(from, has): (&u32, &HashSlots), (to, gets): (&u32, &HashSlots)| Move {
+pub fn moves(current: &SlotMap, wanted: &SlotMap) -> Vec<Move> {
+    let between = |(from, source_slots): (&u32, &HashSlots),
+                   (to, target_slots): (&u32, &HashSlots)| Move {
         from: *from,
         to: *to,
-        slots: has.intersection(gets),
+        slots: source_slots.intersection(target_slots),
     };
-    let all = now.iter().flat_map(|from| {
+    let all = current.iter().flat_map(|from| {
         wanted.iter().filter(move |to| to.0 != from.0).map(move |to| between(from, to))
     });
-    all.filter(|one| !one.slots.is_empty()).collect()
+    all.filter(|slot_move| !slot_move.slots.is_empty()).collect()
 }
 
-/// About how much of `amount` of its source goes with a move, if keys are spread evenly.
-pub fn share(states: &States, one: &Move, amount: fn(&ShardState) -> u64) -> u64 {
-    states
-        .get(&one.from)
-        .map_or(0, |from| amount(from) * one.slots.len() as u64 / from.slots.len().max(1) as u64)
+/// Estimates how much of the source shard's `amount` a move takes along, if keys are spread evenly.
+pub fn share(states: &States, slot_move: &Move, amount: fn(&ShardState) -> u64) -> u64 {
+    states.get(&slot_move.from).map_or(0, |from| {
+        amount(from) * slot_move.slots.len() as u64 / from.slots.len().max(1) as u64
+    })
 }
 
 /// An error if a shard would need more than its memory: it would refuse writes, or evict keys.
@@ -79,8 +81,8 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
     for (number, state) in states {
         let gained: u64 = moves
             .iter()
-            .filter(|one| one.to == *number)
-            .map(|one| share(states, one, |from| from.memory_bytes))
+            .filter(|slot_move| slot_move.to == *number)
+            .map(|slot_move| share(states, slot_move, |from| from.memory_bytes))
             .sum();
         if let Some(limit) = state
             .memory_limit_bytes
@@ -106,9 +108,13 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
 /// that has as many shards.
 pub fn for_restore(cluster: &Cluster, backup: Option<&BackupMetadata>) -> Vec<(NodeId, HashSlots)> {
     let shards = &cluster.setup.shards;
-    let had = backup.into_iter().flat_map(|facts| &facts.shards).map(ShardMetadata::slots);
-    let had: Vec<HashSlots> = had.filter(|slots| !slots.is_empty()).collect();
-    let slots = if had.len() == shards.len() { had } else { HashSlots::split_evenly(shards.len()) };
+    let backup_slots = backup.into_iter().flat_map(|facts| &facts.shards).map(ShardMetadata::slots);
+    let backup_slots: Vec<HashSlots> = backup_slots.filter(|slots| !slots.is_empty()).collect();
+    let slots = if backup_slots.len() == shards.len() {
+        backup_slots
+    } else {
+        HashSlots::split_evenly(shards.len())
+    };
     shards.iter().map(|shard| shard.primary.clone()).zip(slots).collect()
 }
 

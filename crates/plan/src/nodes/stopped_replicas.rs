@@ -9,31 +9,31 @@ use mainstay_model::{
 /// which WAL it has deleted.
 pub fn reason<'a>(
     node: &Node,
-    seen: &NodeObservation,
+    observation: &NodeObservation,
     mut cluster: impl Iterator<Item = &'a NodeObservation>,
 ) -> Option<String> {
-    if seen.link_up == Some(true) {
+    if observation.link_up == Some(true) {
         return None;
     }
     let is_lost = cluster.any(|other| other.health.lost_replicas.contains(&node.name));
     let lost = is_lost.then(|| "the primary has deleted WAL that the replica needs".to_string());
-    seen.apply_error.clone().or_else(|| seen.health.receive_error.clone()).or(lost)
+    observation.apply_error.clone().or_else(|| observation.health.receive_error.clone()).or(lost)
 }
 
 /// Whether this probe may show that a replica is disconnected or has stopped. Without such a probe,
 /// all replicas get reads.
-pub fn shows_trouble(seen: &NodeObservation) -> bool {
-    seen.link_up == Some(false)
-        || seen.apply_error.is_some()
-        || seen.health.receive_error.is_some()
-        || !seen.health.lost_replicas.is_empty()
+pub fn shows_trouble(observation: &NodeObservation) -> bool {
+    observation.link_up == Some(false)
+        || observation.apply_error.is_some()
+        || observation.health.receive_error.is_some()
+        || !observation.health.lost_replicas.is_empty()
 }
 
-/// `nodes` are all nodes of a cluster with their probes.
+/// Returns the stopped replicas. `nodes` are all nodes of a cluster with their probes.
 pub fn all(nodes: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
-    let stopped = nodes
-        .iter()
-        .filter(|(node, seen)| reason(node, seen, nodes.iter().map(|(_, other)| other)).is_some());
+    let stopped = nodes.iter().filter(|(node, observation)| {
+        reason(node, observation, nodes.iter().map(|(_, other)| other)).is_some()
+    });
     stopped.map(|(node, _)| node.id.clone()).collect()
 }
 
@@ -44,12 +44,14 @@ pub fn without_reads(
     stopped: &[NodeId],
     gets_reads: impl Fn(&Node) -> bool,
 ) -> Option<Vec<NodeId>> {
-    let should_get_reads = |node: &Node, seen: &NodeObservation| {
-        !stopped.contains(&node.id) && (gets_reads(node) || seen.link_up == Some(true))
+    let should_get_reads = |node: &Node, observation: &NodeObservation| {
+        !stopped.contains(&node.id) && (gets_reads(node) || observation.link_up == Some(true))
     };
-    let needs_change =
-        replicas.iter().any(|(node, seen)| should_get_reads(node, seen) != gets_reads(node));
-    let left_out = replicas.iter().filter(|(node, seen)| !should_get_reads(node, seen));
+    let needs_change = replicas
+        .iter()
+        .any(|(node, observation)| should_get_reads(node, observation) != gets_reads(node));
+    let left_out =
+        replicas.iter().filter(|(node, observation)| !should_get_reads(node, observation));
     needs_change.then(|| left_out.map(|(node, _)| node.id.clone()).collect())
 }
 
@@ -70,12 +72,13 @@ mod tests {
             let mut primary = node(NodeRole::Primary, None, EngineState::Ready);
             let replica = node(NodeRole::Replica, None, EngineState::Ready);
             primary.seen.health.lost_replicas.extend(is_lost.then(|| replica.node.name.clone()));
-            let seen = NodeObservation {
+            let observation = NodeObservation {
                 link_up,
                 apply_error: apply_error.map(Into::into),
                 ..replica.seen.clone()
             };
-            let stopped = all(&[(&primary.node, primary.seen.clone()), (&replica.node, seen)]);
+            let stopped =
+                all(&[(&primary.node, primary.seen.clone()), (&replica.node, observation)]);
             assert_eq!(
                 stopped.contains(&replica.node.id),
                 has_stopped,

@@ -12,27 +12,27 @@ use mainstay_model::{
     node::{Node, NodeObservation, NodeRole},
 };
 
-/// `partitions_data`: not every node has all data.
-pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> FailoverForecast {
-    let hosts = || looks.iter().map(|(node, _)| &node.host);
-    let hindrance = match () {
+/// Forecasts the loss of one host. `partitions_data` means that not every node has all data.
+pub fn outlook(cluster: &Cluster, probes: &Looks, partitions_data: bool) -> FailoverForecast {
+    let hosts = || probes.iter().map(|(node, _)| &node.host);
+    let obstacle = match () {
         () if cluster.desired_state != DesiredState::Running => {
             Some("the cluster is stopped".into())
         }
-        () if !spans_hosts(looks.iter().map(|(node, _)| *node)) => {
+        () if !spans_hosts(probes.iter().map(|(node, _)| *node)) => {
             Some("all nodes are on one host".into())
         }
-        () if cluster.is_sharded() => hosts().find_map(|host| without_shards(cluster, looks, host)),
-        () => hosts().find_map(|host| without_members(looks, host, partitions_data)),
+        () if cluster.is_sharded() => hosts().find_map(|host| shard_problem(cluster, probes, host)),
+        () => hosts().find_map(|host| majority_problem(probes, host, partitions_data)),
     };
-    let sentence = match &hindrance {
+    let sentence = match &obstacle {
         Some(why) => format!("the loss of one host can stop the cluster: {why}"),
         None if cluster.is_sharded() => {
             "replicas take over if a host is lost; the last writes may be lost".into()
         }
         None => "a majority of the nodes continues if a host is lost".into(),
     };
-    let is_ready = hindrance.is_none();
+    let is_ready = obstacle.is_none();
     FailoverForecast {
         replication: ReplicationMode::Async,
         in_force: None,
@@ -44,43 +44,52 @@ pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> Failo
     }
 }
 
-fn stays((node, seen): &(&Node, NodeObservation), lost: &Option<HostId>) -> bool {
-    node.host != *lost && node.phase.is_none() && seen.is_serving()
+fn survives((node, seen): &(&Node, NodeObservation), lost_host: &Option<HostId>) -> bool {
+    node.host != *lost_host && node.phase.is_none() && seen.is_serving()
 }
 
-fn without_members(looks: &Looks, lost: &Option<HostId>, partitions_data: bool) -> Option<String> {
-    let there: Vec<&str> = looks
+fn majority_problem(
+    probes: &Looks,
+    lost_host: &Option<HostId>,
+    partitions_data: bool,
+) -> Option<String> {
+    let lost_nodes: Vec<&str> = probes
         .iter()
-        .filter(|(node, _)| node.host == *lost)
+        .filter(|(node, _)| node.host == *lost_host)
         .map(|(node, _)| node.name.as_str())
         .collect();
-    match looks.iter().filter(|look| stays(look, lost)).count() * 2 > looks.len() {
-        false => Some(format!("without {}, no majority of the nodes runs", there.join(" and "))),
-        true => (partitions_data && there.len() > 1).then(|| {
-            format!("{} are on one host, and may have all copies of some data", there.join(" and "))
+    match probes.iter().filter(|probe| survives(probe, lost_host)).count() * 2 > probes.len() {
+        false => {
+            Some(format!("without {}, no majority of the nodes runs", lost_nodes.join(" and ")))
+        }
+        true => (partitions_data && lost_nodes.len() > 1).then(|| {
+            format!(
+                "{} are on one host, and may have all copies of some data",
+                lost_nodes.join(" and ")
+            )
         }),
     }
 }
 
-fn without_shards(cluster: &Cluster, looks: &Looks, lost: &Option<HostId>) -> Option<String> {
+fn shard_problem(cluster: &Cluster, probes: &Looks, lost_host: &Option<HostId>) -> Option<String> {
     let shards = &cluster.setup.shards;
     if shards.len() < LEAST_FOR_FAILOVER {
         return Some(format!("a failover needs {LEAST_FOR_FAILOVER} shards"));
     }
-    let left: Vec<_> = looks
+    let survivors: Vec<_> = probes
         .iter()
-        .filter(|look| stays(look, lost) && look.1.link_up != Some(false))
+        .filter(|probe| survives(probe, lost_host) && probe.1.link_up != Some(false))
         .map(|(node, _)| &node.id)
         .collect();
     if let Some(shard) =
-        shards.iter().find(|shard| !shard.nodes.iter().any(|node| left.contains(&node)))
+        shards.iter().find(|shard| !shard.nodes.iter().any(|node| survivors.contains(&node)))
     {
         return Some(format!(
             "shard {} has no running replica on another host than its primary",
             shard.number
         ));
     }
-    let voters = left.iter().filter(|node| cluster.role_of(node) == NodeRole::Primary).count();
+    let voters = survivors.iter().filter(|node| cluster.role_of(node) == NodeRole::Primary).count();
     (voters * 2 <= shards.len())
         .then(|| format!("after that, only {voters} of {} primaries could vote", shards.len()))
 }

@@ -16,12 +16,12 @@ pub struct Origin {
     pub deleted: Vec<DeletedDbUser>,
 }
 
-/// The users of the moment `at`. `recorded` are those of its backup. One that the origin has
-/// deleted since is disabled.
+/// Returns the users that the data of the time `at` contains. `recorded` are the users of its
+/// backup. A user that the origin has deleted since is disabled.
 pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<DbUser> {
     let Some(origin) = origin else { return recorded.to_vec() };
     let was_recorded = |user: &DbUser| recorded.iter().any(|known| known.name == user.name);
-    let mut all: Vec<DbUser> = origin
+    let mut users: Vec<DbUser> = origin
         .users
         .iter()
         .filter(|user| user.created_at <= at || was_recorded(user))
@@ -34,11 +34,11 @@ pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<Db
         .filter(|deleted| deleted.user.created_at <= at && at < deleted.at)
         .map(|deleted| &deleted.user);
     for user in deleted.chain(recorded) {
-        if all.iter().all(|known| known.name != user.name) {
-            all.push(DbUser { disabled: true, ..user.clone() });
+        if users.iter().all(|known| known.name != user.name) {
+            users.push(DbUser { disabled: true, ..user.clone() });
         }
     }
-    all
+    users
 }
 
 /// The warning about users that come with restored data, and that the cluster does not have.

@@ -52,8 +52,8 @@ pub fn warnings(compares: bool) -> Vec<String> {
         }
     };
     let outage = "the outage is longer than in an ordinary restore: clients cannot connect until the restored data is complete and checked";
-    let forward = "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
-    [files, outage, forward].map(String::from).into()
+    let no_way_back = "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
+    [files, outage, no_way_back].map(String::from).into()
 }
 
 #[cfg(test)]

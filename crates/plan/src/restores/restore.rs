@@ -60,7 +60,7 @@ impl RestorePlan {
 
     /// `basis` identifies the state of the target: its nodes and its primary.
     pub fn hash(&self, basis: &str) -> String {
-        let mut h = Sha256::new();
+        let mut hasher = Sha256::new();
         let until = self.until.map(|t| t.to_string()).unwrap_or_default();
         for part in [
             self.backup.as_str(),
@@ -71,10 +71,10 @@ impl RestorePlan {
             basis,
             &until,
         ] {
-            h.update((part.len() as u64).to_be_bytes());
-            h.update(part.as_bytes());
+            hasher.update((part.len() as u64).to_be_bytes());
+            hasher.update(part.as_bytes());
         }
-        hex::encode(h.finalize())
+        hex::encode(hasher.finalize())
     }
 }
 
@@ -105,10 +105,10 @@ pub fn whole_second(until: Time) -> Option<String> {
 }
 
 /// Adds what a new cluster inherits from the cluster that was backed up, if that is known.
-pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) {
+pub fn add_heritage(plan: &mut RestorePlan, origin_name: &str, origin: Option<&Cluster>) {
     let Some(origin) = origin else {
         plan.warn(format!(
-            "only the data of {of} is available here: the new cluster gets default settings, and \
+            "only the data of {origin_name} is available here: the new cluster gets default settings, and \
              any IP address can connect until you set an allow-list"
         ));
         return;
@@ -120,7 +120,7 @@ pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) 
         "; it has no replicas until you add them"
     };
     plan.notes.push(format!(
-        "the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"
+        "the new cluster gets the settings and the allow-list of {origin_name}{tls}{replicas}"
     ));
     if origin.is_open_to_all() {
         plan.warn("any IP address can connect to the new cluster");

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// The time between two comparisons of a storage.
 pub const PERIOD_SECONDS: i64 = 6 * 3600;
-/// The same after a comparison that could not read everything.
+/// The time until the next comparison, after one that could not read everything.
 pub const RETRY_SECONDS: i64 = 3600;
 
 /// What Mainstay's database says about one cluster at one moment.
@@ -64,9 +64,10 @@ pub struct Memory {
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Differences {
-    /// The repository lacks them. Those that are still good have to be withdrawn.
+    /// Recorded snapshots that the repository lacks. Those that still count as good have to be
+    /// withdrawn.
     pub missing: Vec<Entry>,
-    /// They were missing, and are in the repository again.
+    /// Snapshots that were missing, and are in the repository again.
     pub returned: Vec<Entry>,
     /// Snapshots without a record that are worth reading.
     pub unrecorded: Vec<Snapshot>,
@@ -85,31 +86,31 @@ pub fn compare(
     memory: &mut Memory,
     now: Time,
 ) -> Differences {
-    let there: HashSet<&str> = listed.iter().map(|snapshot| snapshot.id.as_str()).collect();
-    memory.declined.retain(|id| there.contains(id.as_str()));
-    memory.postponed.retain(|id, at| there.contains(id.as_str()) && now < at.plus_days(1));
+    let listed_ids: HashSet<&str> = listed.iter().map(|snapshot| snapshot.id.as_str()).collect();
+    memory.declined.retain(|id| listed_ids.contains(id.as_str()));
+    memory.postponed.retain(|id, at| listed_ids.contains(id.as_str()) && now < at.plus_days(1));
     let earlier: HashSet<Entry> = before.entries().into_iter().collect();
     let was_missing = std::mem::take(&mut memory.missing);
-    let mut found = Differences::default();
+    let mut differences = Differences::default();
     for entry in after.entries() {
         let since = was_missing.get(&entry.snapshot).copied().filter(|_| !entry.is_good);
-        let is_there = there.contains(entry.snapshot.as_str());
-        if !is_there && (since.is_some() || earlier.contains(&entry)) {
+        let is_listed = listed_ids.contains(entry.snapshot.as_str());
+        if !is_listed && (since.is_some() || earlier.contains(&entry)) {
             memory.missing.insert(entry.snapshot.clone(), since.unwrap_or(now));
-            found.missing.push(entry);
+            differences.missing.push(entry);
         } else if let Some(since) = since {
             memory.missing.insert(entry.snapshot.clone(), since);
             if !memory.postponed.contains_key(&entry.snapshot) {
-                found.returned.push(entry);
+                differences.returned.push(entry);
             }
         }
     }
-    let mut taken = before.taken_ids();
-    taken.extend(after.taken_ids());
-    let is_emptied =
-        |left: &UndeletableObject| left.storage == after.storage && left.snapshot.is_none();
-    if after.undeletable.iter().any(is_emptied) {
-        return found;
+    let mut reserved = before.reserved_ids();
+    reserved.extend(after.reserved_ids());
+    let is_whole_repository =
+        |object: &UndeletableObject| object.storage == after.storage && object.snapshot.is_none();
+    if after.undeletable.iter().any(is_whole_repository) {
+        return differences;
     }
     let known_before: HashSet<&BackupId> = before.backups.iter().map(|backup| &backup.id).collect();
     let known: HashMap<&BackupId, &Backup> =
@@ -120,15 +121,15 @@ pub fn compare(
             snapshot.label.kind == WAL_KIND || backup_kind(&snapshot.label.kind).is_some();
         let was_read =
             memory.declined.contains(&snapshot.id) || memory.postponed.contains_key(&snapshot.id);
-        let is_open = match known.get(id) {
-            Some(backup) => after.takes_copy(backup, snapshot),
+        let lacks_record = match known.get(id) {
+            Some(backup) => after.accepts_copy(backup, snapshot),
             None => !known_before.contains(id),
         };
-        if is_data && is_open && !was_read && !taken.contains(id) {
-            found.unrecorded.push(snapshot.clone());
+        if is_data && lacks_record && !was_read && !reserved.contains(id) {
+            differences.unrecorded.push(snapshot.clone());
         }
     }
-    found
+    differences
 }
 
 impl Records {
@@ -142,13 +143,20 @@ impl Records {
 
     /// What the storage should have. What is being stored or deleted may or may not be there.
     pub fn entries(&self) -> Vec<Entry> {
-        let copies = self.backups.iter().filter(|backup| is_settled(backup)).filter_map(|backup| {
-            let copy = self.copy_of(backup).filter(|copy| copy.is_good() || copy.is_damaged())?;
-            let snapshot = copy.snapshot.clone()?;
-            Some(Entry { id: backup.id.clone(), snapshot, is_part: false, is_good: copy.is_good() })
-        });
-        let here = self.parts.iter().filter(|part| part.storage == self.storage);
-        let parts = here.filter(|part| self.is_needed(part.until)).map(|part| Entry {
+        let copies =
+            self.backups.iter().filter(|backup| is_finished(backup)).filter_map(|backup| {
+                let copy =
+                    self.copy_of(backup).filter(|copy| copy.is_good() || copy.is_damaged())?;
+                let snapshot = copy.snapshot.clone()?;
+                Some(Entry {
+                    id: backup.id.clone(),
+                    snapshot,
+                    is_part: false,
+                    is_good: copy.is_good(),
+                })
+            });
+        let stored_parts = self.parts.iter().filter(|part| part.storage == self.storage);
+        let parts = stored_parts.filter(|part| self.is_needed(part.until)).map(|part| Entry {
             id: part.id.clone(),
             snapshot: part.snapshot.clone(),
             is_part: true,
@@ -158,7 +166,7 @@ impl Records {
     }
 
     /// The IDs of all parts, also of those being stored or deleted, and of deleted backups.
-    fn taken_ids(&self) -> HashSet<&BackupId> {
+    fn reserved_ids(&self) -> HashSet<&BackupId> {
         let mut ids: HashSet<&BackupId> = self.parts.iter().map(|part| &part.id).collect();
         ids.extend(self.undeletable.iter().filter_map(|left| left.backup.as_ref()));
         for state in self.archive.storages.values() {
@@ -170,16 +178,16 @@ impl Records {
 
     /// Whether the snapshot may become a copy of this recorded backup. A backup that was cancelled
     /// or has failed stays failed, unless a recovery has ended it.
-    fn takes_copy(&self, backup: &Backup, snapshot: &Snapshot) -> bool {
-        let is_free = self.copy_of(backup).is_none_or(|copy| {
+    fn accepts_copy(&self, backup: &Backup, snapshot: &Snapshot) -> bool {
+        let has_no_copy = self.copy_of(backup).is_none_or(|copy| {
             copy.status == BackupStatus::Failed && copy.snapshot.as_ref() != Some(&snapshot.id)
         });
         let was_stored = backup.is_restorable() || backup.copies.iter().any(StoredCopy::is_damaged);
         let ended = backup.finished_at.zip(self.recovered_at);
         let was_interrupted =
             ended.is_some_and(|(at, recovery)| at.seconds_since(recovery).abs() < 1.0);
-        let is_condemned = backup.restore_test.as_ref().is_some_and(|test| !test.ok);
-        is_settled(backup) && is_free && !is_condemned && (was_stored || was_interrupted)
+        let has_failed_test = backup.restore_test.as_ref().is_some_and(|test| !test.ok);
+        is_finished(backup) && has_no_copy && !has_failed_test && (was_stored || was_interrupted)
     }
 
     /// Whether good parts in the storage have all of this WAL.
@@ -221,11 +229,13 @@ impl Records {
     /// How to replace the copies that have been missing since `limit` or longer.
     pub fn refill(&self, memory: &Memory, limit: Time, now: Time) -> Refill {
         let mut refill = Refill::default();
-        let stored = self.backups.iter().filter(|backup| is_settled(backup)).filter_map(|backup| {
-            let copy = self.copy_of(backup).filter(|copy| copy.is_good() || copy.is_damaged())?;
-            Some((backup, copy))
-        });
-        for (place, (backup, copy)) in stored.enumerate() {
+        let stored =
+            self.backups.iter().filter(|backup| is_finished(backup)).filter_map(|backup| {
+                let copy =
+                    self.copy_of(backup).filter(|copy| copy.is_good() || copy.is_damaged())?;
+                Some((backup, copy))
+            });
+        for (index, (backup, copy)) in stored.enumerate() {
             let since = copy.snapshot.as_ref().and_then(|id| memory.missing.get(id));
             let is_wanted = !copy.is_good() && copy.expires_at.is_none_or(|end| end > now);
             let Some(since) = since.filter(|_| is_wanted) else { continue };
@@ -233,7 +243,7 @@ impl Records {
                 refill.is_waiting = true;
             } else if backup.is_restorable() {
                 refill.copies.push(backup.id.clone());
-            } else if place == 0 {
+            } else if index == 0 {
                 refill.needs_backup = true;
             }
         }
@@ -251,7 +261,7 @@ pub struct Refill {
     pub is_waiting: bool,
 }
 
-fn is_settled(backup: &Backup) -> bool {
+fn is_finished(backup: &Backup) -> bool {
     matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial | BackupStatus::Failed)
 }
 
@@ -260,7 +270,7 @@ pub fn is_foreign(own: &Provenance, claim: &LeadershipClaim) -> bool {
     *claim != own.claim && (claim.number >= own.claim.number || own.overrules(claim))
 }
 
-/// Whether something passes that failed in the check before, or there was none.
+/// Whether a row that failed in the previous check passes now, or there was no previous check.
 pub fn has_returned(before: Option<&LastHealthCheck>, rows: &[Check]) -> bool {
     let still_fails = |old: &Check| rows.iter().any(|row| row.failed() && row.name == old.name);
     before.is_none_or(|before| before.rows.iter().any(|old| old.failed() && !still_fails(old)))

@@ -11,13 +11,13 @@ const PAUSE_SECONDS: f64 = 3600.0;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Incident {
-    /// Just before it began.
+    /// A time just before the first deletion.
     pub as_of: Time,
     pub detail: String,
 }
 
 fn incident(deletions: &[ForeignDeletion]) -> Option<Incident> {
-    let began = deletions.iter().map(|deletion| deletion.at).min()?;
+    let started_at = deletions.iter().map(|deletion| deletion.at).min()?;
     let clusters: BTreeSet<&str> =
         deletions.iter().map(|deletion| deletion.cluster.as_str()).collect();
     let more = if clusters.len() > 1 {
@@ -26,21 +26,21 @@ fn incident(deletions: &[ForeignDeletion]) -> Option<Incident> {
         String::new()
     };
     let first = clusters.first()?;
-    let what: Vec<&str> = deletions
+    let objects: Vec<&str> = deletions
         .iter()
         .filter(|d| d.cluster.as_str() == *first)
         .map(|d| d.what.as_str())
         .collect();
     let detail = format!(
-        "backups were deleted or overwritten at {began} in the repository {first} ({}){more}",
-        what.join(", ")
+        "backups were deleted or overwritten at {started_at} in the repository {first} ({}){more}",
+        objects.join(", ")
     );
     // Servers give times in milliseconds at best.
-    Some(Incident { as_of: Time(began.micros() - 1000), detail })
+    Some(Incident { as_of: Time(started_at.micros() - 1000), detail })
 }
 
-/// Newest first. An old deletion, perhaps an intended one, must not push the time for a new one
-/// back.
+/// Groups the deletions into incidents, newest first. An old deletion, perhaps an intended one,
+/// must not push back the time for a new one.
 pub fn incidents(mut deletions: Vec<ForeignDeletion>) -> Vec<Incident> {
     deletions.sort_by_key(|deletion| deletion.at);
     deletions
@@ -50,7 +50,8 @@ pub fn incidents(mut deletions: Vec<ForeignDeletion>) -> Vec<Incident> {
         .collect()
 }
 
-/// With an offset: a time that ends with Z is rewritten for people, and loses its fraction.
+/// Formats the `--as-of` option with an offset, because a time that ends with Z is rewritten for
+/// people and loses its fraction.
 pub fn flag(as_of: Time) -> String {
     format!("--as-of {}", as_of.format_for_flag())
 }
@@ -61,10 +62,10 @@ pub fn row(storage: &str, deletions: &[ForeignDeletion]) -> Check {
     match incident(deletions) {
         None => Check::new(CHECK, true, "no sign that somebody else deleted or overwrote backups"),
         Some(Incident { as_of, detail }) => {
-            let act = format!(
+            let advice = format!(
                 "Replace the access key, and act before the old versions expire: mainstay storage undelete {storage}"
             );
-            Check::new(CHECK, false, format!("{detail}. {act} {}", flag(as_of)))
+            Check::new(CHECK, false, format!("{detail}. {advice} {}", flag(as_of)))
         }
     }
 }

@@ -23,14 +23,15 @@ impl Drift {
 /// `expected` is read before the storage is listed and `known` after it, so that backups made or
 /// deleted in between are neither missing nor unknown.
 pub fn drift(expected: &[Held], found: &[Held], known: &BTreeSet<BackupId>) -> Drift {
-    let there: BTreeSet<&str> = found.iter().map(|(snapshot, _)| snapshot.as_str()).collect();
+    let found_snapshots: BTreeSet<&str> =
+        found.iter().map(|(snapshot, _)| snapshot.as_str()).collect();
     let unknown = found
         .iter()
         .filter(|(_, backup)| !known.contains(backup))
         .map(|(snapshot, _)| snapshot.clone());
-    let missing = expected
-        .iter()
-        .filter(|(snapshot, backup)| !there.contains(snapshot.as_str()) && known.contains(backup));
+    let missing = expected.iter().filter(|(snapshot, backup)| {
+        !found_snapshots.contains(snapshot.as_str()) && known.contains(backup)
+    });
     Drift {
         unknown: unknown.collect(),
         missing: missing.map(|(_, backup)| backup.clone()).collect(),

@@ -23,8 +23,8 @@ const OUTAGE_ROWS: [&str; 9] = [
 /// The rows that fail if the storage cannot be read either: it does not answer, or it rejects the
 /// login.
 const REACH_ROWS: [&str; 3] = ["reach", "reachable", "directory"];
-const DAY_SECONDS: f64 = 86_400.0;
-const OUTAGE_SECONDS: f64 = 120.0;
+const CHECK_PERIOD_SECONDS: f64 = 86_400.0;
+const OUTAGE_CHECK_PERIOD_SECONDS: f64 = 120.0;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct FailedUpload {
@@ -73,15 +73,15 @@ pub fn with_uploads(
     })
 }
 
-/// Daily, every two minutes during an outage, after a backup to the storage has failed, and if the
-/// clock was set back.
+/// A check is due daily, every two minutes during an outage, after a backup to the storage has
+/// failed, and if the clock was set back.
 pub fn is_check_due(
     last: Option<&LastHealthCheck>,
     backup_failed_at: Option<Time>,
     now: Time,
 ) -> bool {
     let Some(last) = last else { return true };
-    let period = if is_outage(last) { OUTAGE_SECONDS } else { DAY_SECONDS };
+    let period = if is_outage(last) { OUTAGE_CHECK_PERIOD_SECONDS } else { CHECK_PERIOD_SECONDS };
     !(0.0..period).contains(&now.seconds_since(last.at))
         || backup_failed_at.is_some_and(|at| last.at < at && at <= now)
 }

@@ -14,14 +14,14 @@ pub struct StorageRegion<'a> {
 /// The first two storages with different region labels. Storages on other hosts come first.
 pub fn two<'a>(storages: &[StorageRegion<'a>]) -> Result<(&'a str, &'a str)> {
     let mut storages = storages.to_vec();
-    storages.sort_by_key(|place| place.is_here);
+    storages.sort_by_key(|storage| storage.is_here);
     let labelled: Vec<(&'a str, &str)> =
-        storages.iter().filter_map(|place| Some((place.name, place.region?))).collect();
-    let pair = labelled.first().and_then(|(one, here)| {
-        Some((*one, labelled.iter().find(|(_, region)| region != here)?.0))
+        storages.iter().filter_map(|storage| Some((storage.name, storage.region?))).collect();
+    let pair = labelled.first().and_then(|(first, first_region)| {
+        Some((*first, labelled.iter().find(|(_, region)| region != first_region)?.0))
     });
     pair.ok_or_else(|| {
-        let found = match labelled.is_empty() {
+        let problem = match labelled.is_empty() {
             true => "none of the storages has a region label".into(),
             false => labelled
                 .iter()
@@ -31,7 +31,7 @@ pub fn two<'a>(storages: &[StorageRegion<'a>]) -> Result<(&'a str, &'a str)> {
         };
         let add = ActionKind::AddStorage.action().with_args("… --region LABEL");
         let how = format!("two storages must be in different regions; add one with {add}");
-        Error::invalid("dual_region", format!("{found}; {how}"))
+        Error::invalid("dual_region", format!("{problem}; {how}"))
             .with_code(ErrorCode::OneRegion)
             .with_action(add)
     })

@@ -8,8 +8,8 @@ use mainstay_model::{
 };
 use mainstay_store::storages::StorageRow;
 
-/// After a failed attempt, or one that found damage.
-const AGAIN_SECONDS: f64 = 86_400.0;
+/// The delay after a failed scrub, or one that found damage.
+const RETRY_SECONDS: f64 = 86_400.0;
 
 /// When the wait for the first scrub began. New data was read back, so a storage with a budget does
 /// not pay for it again at once.
@@ -23,12 +23,14 @@ pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
 /// `known_since` is when the first reading was possible. Readings with a date in the future were
 /// recorded with a wrong clock.
 pub fn is_due(now: Time, known_since: Time, last: Option<&ScrubRecord>, days: i64) -> bool {
-    let whole = (days * 86_400) as f64;
-    match last.filter(|r| r.at <= now) {
+    let period_seconds = (days * 86_400) as f64;
+    match last.filter(|scrub| scrub.at <= now) {
         _ if days <= 0 => false,
-        None => now.seconds_since(known_since) >= whole,
-        Some(r) if r.error.is_some() => now.seconds_since(r.at) >= AGAIN_SECONDS.min(whole),
-        Some(r) => now.seconds_since(r.at) >= whole,
+        None => now.seconds_since(known_since) >= period_seconds,
+        Some(scrub) if scrub.error.is_some() => {
+            now.seconds_since(scrub.at) >= RETRY_SECONDS.min(period_seconds)
+        }
+        Some(scrub) => now.seconds_since(scrub.at) >= period_seconds,
     }
 }
 
@@ -38,12 +40,12 @@ pub fn conditions(readings: &[ScrubRecord]) -> Vec<AlertCondition> {
     readings.chunk_by(|a, b| a.cluster == b.cluster).filter_map(condition).collect()
 }
 
-fn condition(of_cluster: &[ScrubRecord]) -> Option<AlertCondition> {
-    let first = of_cluster.first()?;
-    let bad: Vec<Message> =
-        of_cluster.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
-    let why = Message::join(&bad, "; ");
-    (!bad.is_empty()).then(|| AlertCondition {
+fn condition(cluster_scrubs: &[ScrubRecord]) -> Option<AlertCondition> {
+    let first = cluster_scrubs.first()?;
+    let failures: Vec<Message> =
+        cluster_scrubs.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
+    let why = Message::join(&failures, "; ");
+    (!failures.is_empty()).then(|| AlertCondition {
         project: first.project.clone(),
         kind: AlertKind::CopyUnreadable,
         object_kind: "cluster".into(),
@@ -61,12 +63,12 @@ fn condition(of_cluster: &[ScrubRecord]) -> Option<AlertCondition> {
 }
 
 fn sentence(reading: &ScrubRecord, why: &str) -> Message {
-    let good = reading
+    let last_success = reading
         .good_at
         .map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
     let repair = ActionKind::RepairStorage.target(&reading.storage_name);
     let sentence = format!(
-        "backup {} in storage {}: {why}; {good}; to read it again now, run {repair}",
+        "backup {} in storage {}: {why}; {last_success}; to read it again now, run {repair}",
         reading.backup, reading.storage_name
     );
     Message::new(sentence, [repair])

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const SLOT_MICROS: i64 = 15 * 60 * 1_000_000;
-const SLOTS: i64 = 24 * 4;
+const SLOTS_PER_DAY: i64 = 24 * 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct TrafficHistory {
@@ -16,21 +16,21 @@ pub struct TrafficHistory {
     began: Option<Time>,
     meter: u64,
     total: TrafficCounters,
-    /// By the quarter of an hour.
+    /// The traffic in each quarter of an hour.
     slots: BTreeMap<i64, TrafficCounters>,
-    /// By the day in UTC.
+    /// The traffic on each day in UTC.
     #[serde(default)]
     days: BTreeMap<i64, TrafficCounters>,
 }
 
-fn month(now: Time) -> std::ops::RangeInclusive<i64> {
-    let day = now.micros().div_euclid(SLOTS * SLOT_MICROS);
+fn days_of_last_month(now: Time) -> std::ops::RangeInclusive<i64> {
+    let day = now.micros().div_euclid(SLOTS_PER_DAY * SLOT_MICROS);
     day - MONTH_DAYS + 1..=day
 }
 
-fn window(now: Time) -> std::ops::RangeInclusive<i64> {
+fn slots_of_last_day(now: Time) -> std::ops::RangeInclusive<i64> {
     let slot = now.micros().div_euclid(SLOT_MICROS);
-    slot - SLOTS + 1..=slot
+    slot - SLOTS_PER_DAY + 1..=slot
 }
 
 impl TrafficHistory {
@@ -43,28 +43,31 @@ impl TrafficHistory {
         if new == TrafficCounters::default() {
             return false;
         }
-        (self.meter, self.total) = (reading.meter, before.plus(new));
+        self.meter = reading.meter;
+        self.total = before.plus(new);
         self.began.get_or_insert(now);
-        self.slots.retain(|slot, _| window(now).contains(slot));
-        let slot = self.slots.entry(*window(now).end()).or_default();
+        self.slots.retain(|slot, _| slots_of_last_day(now).contains(slot));
+        let slot = self.slots.entry(*slots_of_last_day(now).end()).or_default();
         *slot = slot.plus(new);
-        self.days.retain(|day, _| month(now).contains(day));
-        let day = self.days.entry(*month(now).end()).or_default();
+        self.days.retain(|day, _| days_of_last_month(now).contains(day));
+        let day = self.days.entry(*days_of_last_month(now).end()).or_default();
         *day = day.plus(new);
         true
     }
 
     pub fn last_month(&self, now: Time) -> TrafficCounters {
-        self.days.range(month(now)).fold(TrafficCounters::default(), |sum, (_, day)| sum.plus(*day))
+        self.days
+            .range(days_of_last_month(now))
+            .fold(TrafficCounters::default(), |sum, (_, day)| sum.plus(*day))
     }
 
     /// Since when it was counted, and the sum. `None` if nothing was ever counted.
     pub fn last_day(&self, now: Time) -> Option<(Time, TrafficCounters)> {
-        let since = self.began?.max(Time(window(now).start() * SLOT_MICROS));
+        let since = self.began?.max(Time(slots_of_last_day(now).start() * SLOT_MICROS));
         Some((
             since,
             self.slots
-                .range(window(now))
+                .range(slots_of_last_day(now))
                 .fold(TrafficCounters::default(), |sum, (_, slot)| sum.plus(*slot)),
         ))
     }
@@ -93,7 +96,10 @@ mod tests {
         let day = |n| history.last_day(minute(n)).map(|(since, sum)| (since, sum.reads));
         assert_eq!((day(3 * 1440 - 1), history.slots.len()), (Some((minute(2 * 1440), 1440)), 96));
         assert_eq!(day(5 * 1440), Some((minute(4 * 1440 + 15), 0)));
-        let month = |day: u64| history.last_month(minute(day * 1440)).reads;
-        assert_eq!((month(30), month(31), month(33)), (3 * 1440, 2 * 1440, 0));
+        let days_of_last_month = |day: u64| history.last_month(minute(day * 1440)).reads;
+        assert_eq!(
+            (days_of_last_month(30), days_of_last_month(31), days_of_last_month(33)),
+            (3 * 1440, 2 * 1440, 0)
+        );
     }
 }

@@ -43,49 +43,51 @@ pub struct QueuePosition {
 /// write to a storage at once.
 pub fn next(tickets: &[QueueTicket], limit: impl Fn(&StorageId) -> Option<u32>) -> Vec<usize> {
     let mut used: HashMap<&StorageId, u32> = HashMap::new();
-    let mut host = 0;
+    let mut host_load = 0;
     for ticket in tickets.iter().filter(|t| t.taken) {
-        host += ticket.weight();
+        host_load += ticket.weight();
         ticket.storages.iter().for_each(|s| *used.entry(s).or_default() += 1);
     }
     let mut reserved = HashSet::new();
-    let mut come = vec![];
-    for (at, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.taken) {
+    let mut admitted = vec![];
+    for (index, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.taken) {
         let limited: Vec<_> = ticket.storages.iter().filter_map(|s| Some((s, limit(s)?))).collect();
-        if limited
-            .iter()
-            .any(|(s, most)| reserved.contains(s) || used.get(s).copied().unwrap_or(0) >= *most)
-        {
+        if limited.iter().any(|(s, max_writers)| {
+            reserved.contains(s) || used.get(s).copied().unwrap_or(0) >= *max_writers
+        }) {
             reserved.extend(limited.into_iter().map(|(s, _)| s));
             continue;
         }
-        if host + ticket.weight() > HOST {
+        if host_load + ticket.weight() > HOST {
             break;
         }
-        host += ticket.weight();
+        host_load += ticket.weight();
         ticket.storages.iter().for_each(|s| *used.entry(s).or_default() += 1);
-        come.push(at);
+        admitted.push(index);
     }
-    come
+    admitted
 }
 
-/// What the ticket at position `at` waits for.
+/// What the ticket at position `index` waits for.
 pub fn waits(
     tickets: &[QueueTicket],
-    at: usize,
+    index: usize,
     limit: impl Fn(&StorageId) -> Option<u32>,
 ) -> QueuePosition {
-    let first = |wanted: &dyn Fn(&QueueTicket) -> bool| {
-        let comes_first =
-            |(n, t): &(usize, &QueueTicket)| *n != at && (t.taken || *n < at) && wanted(t);
+    let count_ahead = |is_relevant: &dyn Fn(&QueueTicket) -> bool| {
+        let comes_first = |(n, t): &(usize, &QueueTicket)| {
+            *n != index && (t.taken || *n < index) && is_relevant(t)
+        };
         tickets.iter().enumerate().filter(comes_first).count()
     };
-    let of = |s: &StorageId| first(&|t: &QueueTicket| t.storages.contains(s));
-    let full =
-        tickets[at].storages.iter().filter(|s| limit(s).is_some_and(|most| of(s) >= most as usize));
-    match full.map(|s| (of(s), s)).max_by_key(|(before, _)| *before) {
+    let ahead_for = |s: &StorageId| count_ahead(&|t: &QueueTicket| t.storages.contains(s));
+    let full = tickets[index]
+        .storages
+        .iter()
+        .filter(|s| limit(s).is_some_and(|max_writers| ahead_for(s) >= max_writers as usize));
+    match full.map(|s| (ahead_for(s), s)).max_by_key(|(before, _)| *before) {
         Some((before, storage)) => QueuePosition { storage: Some(storage.clone()), before },
-        None => QueuePosition { storage: None, before: first(&|_| true) },
+        None => QueuePosition { storage: None, before: count_ahead(&|_| true) },
     }
 }
 
