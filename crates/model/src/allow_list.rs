@@ -39,24 +39,24 @@ impl AllowEntry {
     /// Parses one address or network. `index` is the entry's position in the list, for the error's
     /// field name.
     pub fn parse(text: &str, note: &str, index: usize) -> Result<Self> {
-        let bad = |why: String| {
+        let invalid = |why: String| {
             Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr)
         };
         let cidr = parse_network(text).ok_or_else(|| {
-            bad(format!(
+            invalid(format!(
                 "\"{}\" is not a valid IP address or network (example: 10.0.0.0/8)",
                 sanitize(text)
             ))
         })?;
         if cidr.trunc() != cidr {
-            return Err(bad(format!(
+            return Err(invalid(format!(
                 "{cidr} is not a valid network address; did you mean {}?",
                 cidr.trunc()
             )));
         }
         if note.chars().count() > 200 || note.chars().any(char::is_control) {
-            return Err(bad(
-                "a note can have at most 200 characters and no control characters".into()
+            return Err(invalid(
+                "a note can have at most 200 characters and no control characters".into(),
             ));
         }
         Ok(AllowEntry { cidr, note: note.into() })
@@ -99,7 +99,7 @@ fn covers_family(list: &[AllowEntry], v4: bool) -> bool {
 
 /// Warnings about effects of the list that its author may not have intended.
 pub fn warnings(list: &[AllowEntry]) -> Vec<&'static str> {
-    let has = |v4| list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)) == v4);
+    let has_family = |v4| list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)) == v4);
     let cases = [
         (
             list.is_empty() || covers_family(list, true) && covers_family(list, false),
@@ -110,7 +110,7 @@ pub fn warnings(list: &[AllowEntry]) -> Vec<&'static str> {
             "with this list, any IPv4 address can connect to the endpoint; to allow all IPv6 addresses too, add ::/0",
         ),
         (
-            covers_family(list, false) && !has(true),
+            covers_family(list, false) && !has_family(true),
             "::/0 covers IPv6 only, so no IPv4 address can connect; to allow all IPv4 addresses too, add 0.0.0.0/0",
         ),
     ];

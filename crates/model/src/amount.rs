@@ -40,7 +40,7 @@ pub fn parse_duration(text: &str) -> Option<u64> {
 /// Parses a bandwidth into bytes per second: `20MB/s`, `512KiB/s`, `1.5GB/s`. Bits are refused,
 /// because `Mb` looks like `MB` but is an eighth of it.
 pub fn parse_rate(text: &str) -> Result<u64> {
-    let bad = || {
+    let invalid = || {
         Error::invalid(
             "bandwidth",
             format!("\"{}\" is not a valid bandwidth; examples: 20MB/s, 512KiB/s", sanitize(text)),
@@ -49,7 +49,7 @@ pub fn parse_rate(text: &str) -> Result<u64> {
     let (number, unit) = split_unit(text.trim().strip_suffix("/s").unwrap_or(text));
     let is_plain = unit.is_empty() || unit.ends_with('B') || unit == "b";
     let bytes = factor(unit, 1000).filter(|_| is_plain).and_then(|factor| scaled(number, factor));
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(bad)
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(invalid)
 }
 
 /// Parses a boolean in any of the spellings that engines use.
@@ -107,9 +107,10 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
     if whole.is_empty() || fraction.is_empty() || fraction.len() > 12 {
         return None;
     }
-    let ten = 10u128.pow(fraction.len() as u32);
-    let digits = u128::from(whole.parse::<u64>().ok()?) * ten + fraction.parse::<u128>().ok()?;
-    u64::try_from((digits.checked_mul(factor.into())? + ten / 2) / ten).ok()
+    let divisor = 10u128.pow(fraction.len() as u32);
+    let digits =
+        u128::from(whole.parse::<u64>().ok()?) * divisor + fraction.parse::<u128>().ok()?;
+    u64::try_from((digits.checked_mul(factor.into())? + divisor / 2) / divisor).ok()
 }
 
 /// Formats a size exactly, in the largest unit that gives a whole number: `64MB`.

@@ -100,18 +100,18 @@ impl FromStr for Expectation {
         if text == "equals" {
             return Ok(Expectation::Equals(String::new()));
         }
-        let after = |word: &str| text.strip_prefix(word).map(str::trim);
-        if let Some(of) = after("equals ") {
-            return Ok(Expectation::Equals(of.into()));
+        let after_keyword = |word: &str| text.strip_prefix(word).map(str::trim);
+        if let Some(operand) = after_keyword("equals ") {
+            return Ok(Expectation::Equals(operand.into()));
         }
-        if let Some(of) = after("at least ") {
-            return Ok(Expectation::AtLeast(number(of)?));
+        if let Some(operand) = after_keyword("at least ") {
+            return Ok(Expectation::AtLeast(number(operand)?));
         }
-        if let Some(of) = after("at most ") {
-            return Ok(Expectation::AtMost(number(of)?));
+        if let Some(operand) = after_keyword("at most ") {
+            return Ok(Expectation::AtMost(number(operand)?));
         }
-        if let Some(of) = after("matches ") {
-            return regex(of).map(|_| Expectation::Matches(of.into()));
+        if let Some(operand) = after_keyword("matches ") {
+            return regex(operand).map(|_| Expectation::Matches(operand.into()));
         }
         Err(Error::invalid("expect", format!("the expected result must be one of {FORMS}")))
     }

@@ -147,20 +147,22 @@ pub const COLLATIONS_CHECK: &str = "collations";
 /// Returns an error for the first failed check, comparisons of counts last. If only counts differ,
 /// it suggests `--accept-differences`.
 pub fn ensure_checks_passed(checks: &[Check]) -> crate::Result<()> {
-    let Some(bad) = checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts()) else {
+    let Some(failed_check) =
+        checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts())
+    else {
         return Ok(());
     };
     let error = crate::Error::integrity(format!(
         "the restored data failed the check {}: {}",
-        bad.name, bad.detail
+        failed_check.name, failed_check.detail
     ));
     let restore = ActionKind::Restore.action();
-    let way_out = format!(
+    let hint = format!(
         "the files are intact and the server starts, so to use this data anyway, run {restore} \
          with --accept-differences"
     );
-    let way_out = Message::new(way_out, [restore]);
-    Err(if bad.compares_counts() { error.with_hint(way_out) } else { error })
+    let hint = Message::new(hint, [restore]);
+    Err(if failed_check.compares_counts() { error.with_hint(hint) } else { error })
 }
 
 /// One step of the instructions for a manual restore, for a cluster that Mainstay only backs up.
@@ -557,20 +559,23 @@ impl Backup {
         if self.pinned || matches!(self.status, BackupStatus::Running | BackupStatus::Deleting) {
             return None;
         }
-        let said =
+        let by_retention =
             self.retention.as_ref().and_then(|r| r.days).map(|d| self.created_at.plus_days(d));
-        let failed = (self.status == BackupStatus::Failed)
+        let by_failure = (self.status == BackupStatus::Failed)
             .then(|| self.created_at.plus_days(KEEP_FAILED_DAYS));
-        let own = [said, self.expires_at].into_iter().flatten().min().or(failed);
-        self.copies.iter().filter_map(StoredCopy::next_expiry).chain(own).min()
+        let backup_expiry =
+            [by_retention, self.expires_at].into_iter().flatten().min().or(by_failure);
+        self.copies.iter().filter_map(StoredCopy::next_expiry).chain(backup_expiry).min()
     }
     /// Cancels the pending deletions of copies. Returns whether there were any.
     pub fn undelete_copies(&mut self) -> bool {
-        let mut any = false;
+        let mut has_undeleted = false;
         for copy in self.copies.iter_mut().filter(|c| c.deleting_until.is_some()) {
-            (copy.status, copy.deleting_until, any) = (BackupStatus::Completed, None, true);
+            copy.status = BackupStatus::Completed;
+            copy.deleting_until = None;
+            has_undeleted = true;
         }
-        any
+        has_undeleted
     }
     /// Whether it counts as "last good": restorable and not suspicious.
     pub fn is_good(&self) -> bool {

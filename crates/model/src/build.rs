@@ -129,12 +129,12 @@ impl EngineBuild {
 
     /// The title, version and extensions, for display: `PostgreSQL 18.6 with pgvector`.
     pub fn label(&self) -> String {
-        let with = if self.extensions.is_empty() {
+        let extensions_text = if self.extensions.is_empty() {
             String::new()
         } else {
             format!(" with {}", self.extensions.join(" and "))
         };
-        format!("{} {}{with}", self.title, self.version)
+        format!("{} {}{extensions_text}", self.title, self.version)
     }
 
     /// A warning with the build's advisories and how to get a newer build. `None` if it has no
@@ -300,7 +300,7 @@ pub fn choose_build(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
         return Ok(best.clone());
     }
     let (name, wanted) = parse_spec(spec);
-    let same: Vec<EngineBuild> =
+    let same_name: Vec<EngineBuild> =
         builds.iter().filter(|build| is_named(build, name)).cloned().collect();
     let names: BTreeSet<&str> = builds.iter().map(|build| build.name.as_str()).collect();
     let hint = match builds
@@ -313,16 +313,16 @@ pub fn choose_build(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
         ),
         None if name.contains('/') || name.contains(".t") => "for a file, use --from".into(),
         None if names.is_empty() => "it has no builds for this kind of processor".into(),
-        None if same.is_empty() => format!(
+        None if same_name.is_empty() => format!(
             "it has builds of {}, and uses packages for the rest",
             Vec::from_iter(names).join(", ")
         ),
         None if wanted.tags.is_empty() => {
-            format!("it has {}; {OTHER_VERSIONS_HINT}", describe_builds(&same))
+            format!("it has {}; {OTHER_VERSIONS_HINT}", describe_builds(&same_name))
         }
         None => format!(
             "it has {}; extensions that are a part of the engine need no --with",
-            describe_builds(&same)
+            describe_builds(&same_name)
         ),
     };
     Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", sanitize(spec))))

@@ -304,17 +304,17 @@ impl ParameterUnit {
     /// Parses a size or duration into a number of this unit. `None` if the text is invalid or not a
     /// whole number of this unit.
     pub fn parse_amount(self, text: &str) -> Option<i64> {
-        let whole = |all: u64, one: u64| {
+        let whole_count = |all: u64, one: u64| {
             all.is_multiple_of(one).then(|| i64::try_from(all / one).ok()).flatten()
         };
         match self {
             ParameterUnit::Microseconds => {
-                whole(amount::parse_duration(text)?.checked_mul(1000)?, 1)
+                whole_count(amount::parse_duration(text)?.checked_mul(1000)?, 1)
             }
-            ParameterUnit::Milliseconds => whole(amount::parse_duration(text)?, 1),
-            ParameterUnit::Seconds => whole(amount::parse_duration(text)?, 1000),
-            ParameterUnit::Minutes => whole(amount::parse_duration(text)?, 60_000),
-            ParameterUnit::Kilobytes => whole(amount::parse_size(text)?, 1024),
+            ParameterUnit::Milliseconds => whole_count(amount::parse_duration(text)?, 1),
+            ParameterUnit::Seconds => whole_count(amount::parse_duration(text)?, 1000),
+            ParameterUnit::Minutes => whole_count(amount::parse_duration(text)?, 60_000),
+            ParameterUnit::Kilobytes => whole_count(amount::parse_size(text)?, 1024),
         }
     }
 

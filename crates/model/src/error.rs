@@ -266,10 +266,10 @@ impl From<std::io::Error> for Error {
 
 /// User text as it may appear in a message: control characters escaped, at most 80 characters.
 pub fn sanitize(text: &str) -> String {
-    let one = |c: char| {
+    let escape_char = |c: char| {
         if matches!(c, '\\' | '"' | '\'') { c.to_string() } else { c.escape_debug().to_string() }
     };
-    let mut out: String = text.chars().take(80).map(one).collect();
+    let mut out: String = text.chars().take(80).map(escape_char).collect();
     if text.chars().count() > 80 {
         out.push('…');
     }

@@ -321,9 +321,9 @@ pub type TunnelProblems = BTreeMap<SocketAddr, String>;
 /// Validates the name of a host or region, or a label's key, and returns it in lower case.
 pub fn parse_name(field: &str, text: &str) -> Result<String> {
     let word = text.trim().to_ascii_lowercase();
-    let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';
+    let is_inner_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';
     let fits = word.len() <= 63
-        && word.bytes().all(inner)
+        && word.bytes().all(is_inner_byte)
         && word.starts_with(|c: char| c.is_ascii_alphanumeric());
     if fits && HostId::parse(&word).is_none() {
         return Ok(word);
@@ -343,7 +343,7 @@ pub fn normalize_labels(given: BTreeMap<String, String>) -> Result<BTreeMap<Stri
             format!("a host can have at most {MAX_LABELS} labels"),
         ));
     }
-    let one = |(key, value): (String, String)| match value.chars().count() <= 200
+    let check_label = |(key, value): (String, String)| match value.chars().count() <= 200
         && !value.contains(char::is_control)
     {
         true => Ok((parse_name("labels", &key)?, value.trim().to_string())),
@@ -355,7 +355,7 @@ pub fn normalize_labels(given: BTreeMap<String, String>) -> Result<BTreeMap<Stri
             ),
         )),
     };
-    given.into_iter().map(one).collect()
+    given.into_iter().map(check_label).collect()
 }
 
 /// Returns the address in canonical form, or an error if other machines could not reach it

@@ -12,17 +12,17 @@ const MAX_NAME_BYTES: usize = 253;
 /// Parses a host name or an IP address. An IPv6 address may be in brackets, and is returned without
 /// them.
 pub fn parse(field: &str, text: &str) -> Result<String> {
-    let bad = || {
+    let invalid = || {
         let why = format!(
             "\"{}\" is not a valid host; examples: db.example.com, 192.0.2.7, 2001:db8::7",
             sanitize(text)
         );
         Error::invalid(field, why).with_code(ErrorCode::InvalidHost)
     };
-    let bare = text
-        .strip_prefix('[')
-        .map_or(Some(text), |inner| inner.strip_suffix(']').filter(|inner| inner.contains(':')));
-    let bare = bare.ok_or_else(bad)?;
+    let bare = text.strip_prefix('[').map_or(Some(text), |is_inner_byte| {
+        is_inner_byte.strip_suffix(']').filter(|is_inner_byte| is_inner_byte.contains(':'))
+    });
+    let bare = bare.ok_or_else(invalid)?;
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
@@ -32,14 +32,14 @@ pub fn parse(field: &str, text: &str) -> Result<String> {
         || last.starts_with("0x")
         || last.starts_with("0X");
     let is_name = name.len() <= MAX_NAME_BYTES && name.split('.').all(is_label) && !is_number;
-    if is_name { Ok(bare.into()) } else { Err(bad()) }
+    if is_name { Ok(bare.into()) } else { Err(invalid()) }
 }
 
 /// Whether the text is a DNS label. Underscores are allowed, because container names have them.
 fn is_label(label: &str) -> bool {
-    let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
+    let is_inner_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
     (1..=63).contains(&label.len())
-        && label.bytes().all(inner)
+        && label.bytes().all(is_inner_byte)
         && !label.starts_with('-')
         && !label.ends_with('-')
 }

@@ -21,8 +21,8 @@ fn encode(prefix: &str, mut n: u128) -> [u8; LENGTH] {
 
 /// The creation time, to the millisecond, that is encoded at the start of an ID's 26 characters.
 fn made_at(body: &str) -> Time {
-    let place = |b: u8| ALPHABET.iter().position(|a| *a == b).unwrap_or_default() as u128;
-    let number = body.bytes().fold(0u128, |n, b| (n << 5) | place(b));
+    let digit_value = |b: u8| ALPHABET.iter().position(|a| *a == b).unwrap_or_default() as u128;
+    let number = body.bytes().fold(0u128, |n, b| (n << 5) | digit_value(b));
     Time::from_micros((number >> 80) as i64 * 1000)
 }
 

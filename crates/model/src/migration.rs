@@ -162,12 +162,12 @@ impl MigrationCheck {
 /// none.
 pub fn describe_blockers(checks: &[MigrationCheck]) -> Option<String> {
     let stops = checks.iter().filter(|check| check.result == MigrationCheckResult::Stop);
-    let told = stops.map(|check| match &check.fix {
+    let sentences = stops.map(|check| match &check.fix {
         Some(fix) => format!("{} ({fix})", check.detail),
         None => check.detail.clone(),
     });
-    let told: Vec<String> = told.collect();
-    (!told.is_empty()).then(|| told.join("; "))
+    let sentences: Vec<String> = sentences.collect();
+    (!sentences.is_empty()).then(|| sentences.join("; "))
 }
 
 /// State of a live migration that waits for its cutover, the switch of writes from the external

@@ -9,10 +9,10 @@ pub const PATTERN: &str = "^[a-z][a-z0-9-]{0,38}[a-z0-9]$";
 
 fn check(field: &str, s: &str) -> Result<()> {
     let b = s.as_bytes();
-    let inner = |c: &u8| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'-';
+    let is_inner_byte = |c: &u8| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'-';
     let fits = (2..=40).contains(&b.len())
         && b[0].is_ascii_lowercase()
-        && b.iter().all(inner)
+        && b.iter().all(is_inner_byte)
         && b[b.len() - 1] != b'-';
     if fits {
         return Ok(());

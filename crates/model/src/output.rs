@@ -579,35 +579,35 @@ impl DataLoss {
     /// The warning before the promotion.
     pub fn warning(&self, node: &str) -> String {
         let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
-        let there = position(&self.primary);
-        let here = position(&self.node);
+        let primary_position = position(&self.primary);
+        let node_position = position(&self.node);
         let since =
             |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
         if let Some(error) = &self.apply_error {
             return format!(
-                "the data loss is unknown: {node} is at {here}, the primary was at {there}; {}",
+                "the data loss is unknown: {node} is at {node_position}, the primary was at {primary_position}; {}",
                 apply_error_message(error)
             );
         }
         match (self.bytes, self.seconds) {
             (Some(0), Some(s)) => format!(
-                "the data loss is unknown: {node} has everything that the primary had ({here}) {}",
+                "the data loss is unknown: {node} has everything that the primary had ({node_position}) {}",
                 since(s)
             ),
             (Some(bytes), Some(s)) => {
                 let amount = self.unit.format_amount(bytes);
                 format!(
-                    "{amount} will be lost: {node} is at {here}, the primary was at {there} {}",
+                    "{amount} will be lost: {node} is at {node_position}, the primary was at {primary_position} {}",
                     since(s)
                 )
             }
             (None, Some(s)) => format!(
-                "the data loss is unknown: {node} is at {here}, the primary was at {there} {}; these positions cannot be compared",
+                "the data loss is unknown: {node} is at {node_position}, the primary was at {primary_position} {}; these positions cannot be compared",
                 since(s)
             ),
             (_, None) => {
                 format!(
-                    "the data loss is unknown: the primary has not answered since Mainstay started; {node} is at {here}"
+                    "the data loss is unknown: the primary has not answered since Mainstay started; {node} is at {node_position}"
                 )
             }
         }

@@ -94,10 +94,10 @@ impl FromIterator<u16> for HashSlots {
 
 impl fmt::Display for HashSlots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let one = |r: &RangeInclusive<u16>| {
+        let format_range = |r: &RangeInclusive<u16>| {
             if r.len() == 1 { r.start().to_string() } else { format!("{}-{}", r.start(), r.end()) }
         };
-        f.write_str(&self.0.iter().map(one).collect::<Vec<_>>().join(","))
+        f.write_str(&self.0.iter().map(format_range).collect::<Vec<_>>().join(","))
     }
 }
 

@@ -149,8 +149,8 @@ impl LinkedAccount {
 impl UserRights {
     /// Grants a role in a project. If the user has a role there already, the higher one stays.
     pub fn grant(&mut self, project: ProjectId, role: Role) {
-        let held = self.roles.entry(project).or_insert(role);
-        *held = role.max(*held);
+        let current_role = self.roles.entry(project).or_insert(role);
+        *current_role = role.max(*current_role);
     }
 
     /// Whether the user is an administrator, or has at least the role `needed` in the project.

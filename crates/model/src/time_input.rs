@@ -22,13 +22,13 @@ fn invalid_time(why: String) -> Error {
     Error::invalid("time", why).with_code(ErrorCode::InvalidTime)
 }
 
-/// Parses a point in time that a user entered. `here` is the user's time zone. If it is unknown,
-/// the text must contain one. The result has the time zone that was used.
-pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
+/// Parses a point in time that a user entered. `local_zone` is the user's time zone. If it is
+/// unknown, the text must contain one. The result has the time zone that was used.
+pub fn parse(text: &str, now: Time, local_zone: Option<&TimeZone>) -> Result<Zoned> {
     let text = text.trim();
     let unread = || invalid_time(format!("\"{}\" is not a valid time; {FORMS}", sanitize(text)));
     let now = Timestamp::from_microsecond(now.micros()).map_err(Error::internal)?;
-    let now = now.to_zoned(here.cloned().unwrap_or(TimeZone::UTC));
+    let now = now.to_zoned(local_zone.cloned().unwrap_or(TimeZone::UTC));
     if text.eq_ignore_ascii_case("now") {
         return Ok(now);
     }
@@ -40,11 +40,12 @@ pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
     if let Ok(exact) = text.parse::<Zoned>() {
         return Ok(exact);
     }
-    let says = |typed: &TimeInput| typed.day != Day::Unnamed || typed.time.is_some();
-    let TimeInput { day, time, zone } = TimeInput::parse(text).filter(says).ok_or_else(unread)?;
-    let zone = match (zone, here) {
+    let names_a_time = |typed: &TimeInput| typed.day != Day::Unnamed || typed.time.is_some();
+    let TimeInput { day, time, zone } =
+        TimeInput::parse(text).filter(names_a_time).ok_or_else(unread)?;
+    let zone = match (zone, local_zone) {
         (Some(zone), _) => zone,
-        (None, Some(here)) => here.clone(),
+        (None, Some(local_zone)) => local_zone.clone(),
         (None, None) => {
             return Err(invalid_time(format!(
                 "\"{}\" has no time zone; add one: {text} Europe/Berlin, or {text} +01:00",

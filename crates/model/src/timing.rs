@@ -68,7 +68,7 @@ impl Weekday {
 
 /// Parses days of the week: `every`, `mon-fri`, `monday, wed`.
 pub fn parse_days(text: &str) -> Result<BTreeSet<Weekday>> {
-    let bad = |word: &str| {
+    let invalid = |word: &str| {
         Error::invalid(
             "days",
             format!(
@@ -89,12 +89,13 @@ pub fn parse_days(text: &str) -> Result<BTreeSet<Weekday>> {
             word => word,
         };
         let (from, to) = word.split_once('-').unwrap_or((word, word));
-        let (from, to) = Weekday::parse(from).zip(Weekday::parse(to)).ok_or_else(|| bad(word))?;
+        let (from, to) =
+            Weekday::parse(from).zip(Weekday::parse(to)).ok_or_else(|| invalid(word))?;
         // `fri-mon` goes over the end of the week.
         let length = (to as usize + 7 - from as usize) % 7;
         days.extend((0..=length).map(|n| Weekday::ALL[(from as usize + n) % 7]));
     }
-    if days.is_empty() { Err(bad(&text)) } else { Ok(days) }
+    if days.is_empty() { Err(invalid(&text)) } else { Ok(days) }
 }
 
 /// Writes each range as one word, whatever its dash and spaces: `3 am – 5 am` becomes `3am-5am`.
@@ -366,7 +367,7 @@ pub struct RecurringWindow {
 impl RecurringWindow {
     /// Parses a window such as `sun 03:00-05:00` or `mon-fri 22-4`.
     pub fn parse(typed: &str, time_zone: &str) -> Result<RecurringWindow> {
-        let bad = || {
+        let invalid = || {
             let sentence = format!(
                 "\"{}\" is not a valid window; examples: sun 03:00-05:00, mon-fri 22-4, 2-3",
                 sanitize(typed)
@@ -385,20 +386,20 @@ impl RecurringWindow {
         let text = text.replace("weekday", "weekdays").replace("workday", "workdays");
         let (on, times) = text.rsplit_once(' ').unwrap_or((EVERY, text.as_str()));
         let on = on.strip_prefix("every ").unwrap_or(on);
-        let (from, to) = times.split_once('-').ok_or_else(bad)?;
+        let (from, to) = times.split_once('-').ok_or_else(invalid)?;
         let to = if matches!(to, "24" | "24:00") { "0" } else { to };
         let (from, to) = TimeOfDay::parse(from)
             .ok()
             .zip(TimeOfDay::parse(to).ok())
             .filter(|(from, to)| from != to)
-            .ok_or_else(bad)?;
+            .ok_or_else(invalid)?;
         refuse_unclear_hours(times).map_err(|e| e.with_field("window"))?;
         let of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
         // `22-4` goes over midnight.
         let minutes = (of_day(to) - of_day(from)).rem_euclid(24 * 60);
         Ok(RecurringWindow {
             begins: Timing::from_times(
-                parse_days(on).map_err(|_| bad())?,
+                parse_days(on).map_err(|_| invalid())?,
                 [from].into(),
                 time_zone,
             )?,

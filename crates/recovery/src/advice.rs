@@ -3,7 +3,7 @@
 use mainstay_drivers::storage::DiscoveredRepository;
 use mainstay_model::{Secret, control_plane_key};
 
-const KIT: &str = "the control-plane kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
+const CONTROL_PLANE_KIT: &str = "the control-plane kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
 
 /// What to do if the key does not open Mainstay's own backups.
 pub fn for_control_plane(key: &Secret) -> String {
@@ -13,7 +13,7 @@ pub fn for_control_plane(key: &Secret) -> String {
             .into();
     }
     format!(
-        "Mainstay's own backups need {KIT}. This is the key of a project: it recovers that project's clusters, one at a time, with \
+        "Mainstay's own backups need {CONTROL_PLANE_KIT}. This is the key of a project: it recovers that project's clusters, one at a time, with \
          --cluster NAME"
     )
 }
@@ -24,11 +24,11 @@ pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of cluste
 
 /// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as
 /// anything in the storage may be forged.
-pub fn warning(found: &[DiscoveredRepository], key: &Secret) -> Option<String> {
+pub fn warning(repositories: &[DiscoveredRepository], key: &Secret) -> Option<String> {
     if control_plane_key::is_key(key) {
         return None;
     }
-    let has_newer = found
+    let has_newer = repositories
         .iter()
         .any(|r| !r.opens && !r.unchecked && control_plane_key::is_repository(&r.cluster));
     let newer = if has_newer {
@@ -38,6 +38,6 @@ pub fn warning(found: &[DiscoveredRepository], key: &Secret) -> Option<String> {
     };
     Some(format!(
         "a project's key opens only backups that an earlier version of Mainstay made of itself, and everybody who has that key could have \
-         forged them. {newer} {KIT}; use that kit if you have it"
+         forged them. {newer} {CONTROL_PLANE_KIT}; use that kit if you have it"
     ))
 }

@@ -22,14 +22,14 @@ pub(crate) async fn download(
     snapshot: &str,
     dir: &Path,
 ) -> Result<()> {
-    remove(dir)?;
+    remove_dir_if_exists(dir)?;
     DirBuilder::new().mode(0o700).create(dir)?;
-    let files = Arc::new(Files { dir: dir.into() });
+    let files = Arc::new(BackupFileSink { dir: dir.into() });
     let storage = storages.open(repository, false).await?;
     storage.get(snapshot, files, &Progress::default()).await.map(drop)
 }
 
-fn remove(staging: &Path) -> Result<()> {
+fn remove_dir_if_exists(staging: &Path) -> Result<()> {
     match std::fs::remove_dir_all(staging) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => {
             Err(Error::from(e).context(staging.display()))
@@ -46,8 +46,9 @@ pub async fn open(dir: &Path) -> Result<Store> {
     Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
 }
 
-/// Takes the files a copy consists of and nothing else, whoever wrote it.
-struct Files {
+/// Accepts only the files that a backup of Mainstay consists of, as anybody may have written the
+/// snapshot.
+struct BackupFileSink {
     dir: PathBuf,
 }
 
@@ -62,7 +63,7 @@ impl FileSink for FileWriter {
     }
 }
 
-fn foreign(entry: &SnapshotEntry) -> io::Error {
+fn unexpected_entry(entry: &SnapshotEntry) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!(
@@ -72,19 +73,19 @@ fn foreign(entry: &SnapshotEntry) -> io::Error {
     )
 }
 
-impl SnapshotSink for Files {
+impl SnapshotSink for BackupFileSink {
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        Err(foreign(entry))
+        Err(unexpected_entry(entry))
     }
     fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
-        Err(foreign(entry))
+        Err(unexpected_entry(entry))
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let known = [INSTALLATION, KEY, DATABASE]
+        let known_name = [INSTALLATION, KEY, DATABASE]
             .into_iter()
             .chain(CA)
             .find(|name| entry.path == Path::new(name));
-        let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
+        let path = self.dir.join(known_name.ok_or_else(|| unexpected_entry(entry))?);
         Ok(Box::new(FileWriter(
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?,
         )))

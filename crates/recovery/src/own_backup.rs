@@ -13,7 +13,7 @@ use std::{cmp::Reverse, path::Path};
 /// A backup of Mainstay itself in one storage.
 #[derive(Clone)]
 pub(crate) struct OwnBackup {
-    /// It has the edition of the backup's repository.
+    /// The storage, with the edition of the backup's repository.
     pub storage: StorageSpec,
     pub project: ProjectId,
     pub repository: ClusterId,
@@ -26,23 +26,23 @@ pub(crate) struct Candidates {
     found: Vec<DiscoveredRepository>,
     pub warnings: Vec<String>,
     /// Whether the user has chosen the backup.
-    is_named: bool,
+    is_chosen_by_user: bool,
     /// The refusal, if histories compete. Storages that are not read yet may still settle that.
     pub question: Option<Error>,
 }
 
 impl Candidates {
-    pub fn rank(survey: &Survey, key: &Secret, named: Option<&str>) -> Result<Candidates> {
+    pub fn rank(survey: &Survey, key: &Secret, requested: Option<&str>) -> Result<Candidates> {
         let mut candidates = Candidates {
             backups: vec![],
             found: vec![],
             warnings: survey.unread.iter().map(|(_, e)| e.message.clone()).collect(),
-            is_named: named.is_some(),
+            is_chosen_by_user: requested.is_some(),
             question: None,
         };
         let mut refusal: Option<Error> = None;
         for (spec, found) in &survey.read {
-            if let Err(e) = candidates.add(spec, found, key, named) {
+            if let Err(e) = candidates.add(spec, found, key, requested) {
                 // A storage that could not be read may have what the other storages lack.
                 refusal = refusal.filter(Error::is_transient).or(Some(e));
             }
@@ -50,8 +50,8 @@ impl Candidates {
         if candidates.backups.is_empty() {
             let why =
                 "the kit names no storage that exists here; use a newer kit, or --kind or --from";
-            let none = Error::conflict(ErrorCode::NoBackups, why);
-            return Err(survey.unread_error().or(refusal).unwrap_or(none));
+            let no_backups = Error::conflict(ErrorCode::NoBackups, why);
+            return Err(survey.unread_error().or(refusal).unwrap_or(no_backups));
         }
         candidates.warnings.extend(advice::warning(&candidates.found, key));
         candidates.keep_live_history();
@@ -61,20 +61,20 @@ impl Candidates {
     fn add(
         &mut self,
         spec: &StorageSpec,
-        found: &[DiscoveredRepository],
+        repositories: &[DiscoveredRepository],
         key: &Secret,
-        named: Option<&str>,
+        requested: Option<&str>,
     ) -> Result<()> {
         let name = &spec.name;
-        self.found.extend_from_slice(found);
-        let unlisted = own_repositories(found).filter(|r| r.unchecked);
+        self.found.extend_from_slice(repositories);
+        let unlisted = own_repositories(repositories).filter(|r| r.unchecked);
         for why in unlisted.filter_map(|r| r.error.as_ref()) {
             self.warnings.push(format!(
                 "storage {name} could not be read, and may have a newer backup of Mainstay itself: {why}"
             ));
         }
-        let (repository, chosen) = choose(found, key, named)?;
-        for edition in own_repositories(found).filter(|r| r.cluster == repository.cluster) {
+        let (repository, chosen) = choose(repositories, key, requested)?;
+        for edition in own_repositories(repositories).filter(|r| r.cluster == repository.cluster) {
             for backup in &edition.backups {
                 let state = if backup.unchecked { "could not be checked" } else { "is damaged" };
                 match &backup.error {
@@ -83,7 +83,7 @@ impl Candidates {
                             "a newer backup of Mainstay itself in storage {name} {state}: {why}"
                         ))
                     }
-                    None if named.is_none() || backup.backup == chosen.backup => {
+                    None if requested.is_none() || backup.backup == chosen.backup => {
                         self.backups.push(OwnBackup {
                             storage: StorageSpec { edition: edition.edition, ..spec.clone() },
                             project: edition.project.clone(),
@@ -98,14 +98,15 @@ impl Candidates {
         Ok(())
     }
 
-    /// A recovery whose Mainstay was never started has nothing that its source lacks.
+    /// Keeps only the backups of the live history, the newest first. A recovery whose Mainstay was
+    /// never started is ignored, as it has nothing that its source lacks.
     fn keep_live_history(&mut self) {
         let is_attempt = |own: &OwnBackup| provenance(&own.backup.facts).is_attempt;
         if !self.backups.iter().all(is_attempt) {
             self.backups.retain(|own| !is_attempt(own));
         }
-        let all: Vec<&DiscoveredBackup> = self.backups.iter().map(|own| &own.backup).collect();
-        let rivals = histories::candidates(&all);
+        let backups: Vec<&DiscoveredBackup> = self.backups.iter().map(|own| &own.backup).collect();
+        let rivals = histories::candidates(&backups);
         self.question =
             (rivals.len() > 1).then(|| histories::ask_to_choose("Mainstay itself", &rivals));
         let live = rivals.first().map(|best| lineage_of(best).clone()).unwrap_or_default();
@@ -119,8 +120,8 @@ impl Candidates {
     pub fn passed_over(&self, used: &DiscoveredBackup) -> Vec<i64> {
         // An older backup may only stand in for a damaged one.
         let chosen = provenance(&self.backups.first().map_or(used, |best| &best.backup).facts);
-        let all = own_backups(&self.found).map(|backup| provenance(&backup.facts));
-        let others = all.filter(|other| {
+        let provenances = own_backups(&self.found).map(|backup| provenance(&backup.facts));
+        let others = provenances.filter(|other| {
             let is_later =
                 other.claim.number > chosen.claim.number && other.lineage != chosen.lineage;
             !other.is_attempt && (is_later || !chosen.lineage.descends_from(&other.lineage))
@@ -128,7 +129,8 @@ impl Candidates {
         others.map(|other| other.claim.number).collect()
     }
 
-    /// A damaged backup is passed over for the next one, but an unchecked backup is not.
+    /// Downloads the best backup into `dir`. A damaged backup is skipped for the next one, but an
+    /// unchecked backup is not.
     pub async fn fetch(
         &mut self,
         storages: &dyn Storages,
@@ -137,7 +139,7 @@ impl Candidates {
     ) -> Result<OwnBackup> {
         let mut failure = Error::not_found("control plane", "any");
         for own in &self.backups {
-            if !self.is_named {
+            if !self.is_chosen_by_user {
                 own.backup.refuse_newer_unchecked(own_backups(&self.found))?;
             }
             let reference = recovery::reference(&own.storage, &own.project, &own.repository, key);
@@ -158,60 +160,63 @@ impl Candidates {
     }
 }
 
-fn own_repositories(found: &[DiscoveredRepository]) -> impl Iterator<Item = &DiscoveredRepository> {
-    found.iter().filter(|r| r.holds == RepositoryContent::ControlPlane)
+fn own_repositories(
+    repositories: &[DiscoveredRepository],
+) -> impl Iterator<Item = &DiscoveredRepository> {
+    repositories.iter().filter(|r| r.holds == RepositoryContent::ControlPlane)
 }
 
-fn own_backups(found: &[DiscoveredRepository]) -> impl Iterator<Item = &DiscoveredBackup> {
-    own_repositories(found).flat_map(|r| &r.backups)
+fn own_backups(repositories: &[DiscoveredRepository]) -> impl Iterator<Item = &DiscoveredBackup> {
+    own_repositories(repositories).flat_map(|r| &r.backups)
 }
 
-/// The newest copy of the one control plane there is; with several in the place one has to be
-/// named.
+/// Chooses the newest intact backup in a storage. If the storage has backups of several
+/// installations, the user must name one.
 fn choose<'a>(
-    found: &'a [DiscoveredRepository],
+    repositories: &'a [DiscoveredRepository],
     key: &Secret,
     backup: Option<&str>,
 ) -> Result<(&'a DiscoveredRepository, &'a DiscoveredBackup)> {
-    let all = own_repositories(found).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
-    let good: Vec<_> = all.filter(|(_, b)| b.error.is_none()).collect();
+    let all = own_repositories(repositories).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
+    let intact: Vec<_> = all.filter(|(_, b)| b.error.is_none()).collect();
     let is_wanted = |b: &DiscoveredBackup| backup.is_none_or(|id| b.backup.as_str() == id);
-    let wanted = good.iter().copied().find(|(_, b)| is_wanted(b));
+    let wanted = intact.iter().copied().find(|(_, b)| is_wanted(b));
     if wanted.is_none() {
-        own_backups(found)
+        own_backups(repositories)
             .filter(|b| is_wanted(b))
             .try_for_each(DiscoveredBackup::refuse_unchecked)?;
-        own_repositories(found).try_for_each(DiscoveredRepository::refuse_unlisted)?;
+        own_repositories(repositories).try_for_each(DiscoveredRepository::refuse_unlisted)?;
     }
-    if let Some(id) = backup.filter(|_| !good.is_empty()) {
+    if let Some(id) = backup.filter(|_| !intact.is_empty()) {
         return wanted.ok_or_else(|| Error::not_found("backup", id));
     }
     let mut newest: Vec<(&DiscoveredRepository, &DiscoveredBackup)> = Vec::new();
-    for one in good {
-        newest.retain(|(r, _)| r.cluster != one.0.cluster);
-        newest.push(one);
+    for pair in intact {
+        newest.retain(|(r, _)| r.cluster != pair.0.cluster);
+        newest.push(pair);
     }
     match newest.as_slice() {
-        [one] => {
-            one.1.refuse_newer_unchecked(own_backups(found))?;
-            check_later_editions(found, one.0).map(|()| *one)
+        [pair] => {
+            pair.1.refuse_newer_unchecked(own_backups(repositories))?;
+            check_later_editions(repositories, pair.0).map(|()| *pair)
         }
         [] => {
-            let also = describe_unopened(found);
+            let unopened = describe_unopened(repositories);
             let mut e = Error::not_found("control plane", "any");
-            e.message =
-                format!("the storage has no backup of Mainstay itself that this key opens{also}");
+            e.message = format!(
+                "the storage has no backup of Mainstay itself that this key opens{unopened}"
+            );
             Err(e.with_hint(advice::for_control_plane(key)))
         }
         several => {
-            let named: Vec<String> = several
+            let descriptions: Vec<String> = several
                 .iter()
                 .map(|(_, b)| format!("{} (of {})", b.backup, b.created_at))
                 .collect();
             let why = format!(
                 "the storage has backups of {} Mainstay installations; choose one with --backup: {}",
-                named.len(),
-                named.join(", ")
+                descriptions.len(),
+                descriptions.join(", ")
             );
             Err(Error::invalid("backup", why).with_code(ErrorCode::Ambiguous))
         }

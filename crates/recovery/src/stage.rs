@@ -1,4 +1,5 @@
-//! Turns the storages of a kit into a database of Mainstay that knows what they hold.
+//! Restores Mainstay's own database into a staging directory, and reconciles it with the contents
+//! of the storages.
 
 use crate::{
     files,
@@ -52,29 +53,30 @@ impl StagedSelfBackup {
         storage_id(&self.backup)
     }
 
-    /// A storage that the user has described has another name than in the database.
+    /// The storage's name in the database. A storage that the user has described on the command
+    /// line has another name there.
     pub async fn storage_name(&self) -> String {
-        let known = async {
+        let stored_row = async {
             store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?)
                 .await
                 .ok()
         };
-        known.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
+        stored_row.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
     }
 
     /// Says which Mainstay a recovery replaces.
     pub fn replaces(&self) -> String {
-        let made = provenance(&self.backup.facts);
-        let which = match made.lineage.live() {
+        let recorded = provenance(&self.backup.facts);
+        let replaced = match recorded.lineage.live() {
             Some(live) => format!(
                 "the Mainstay on machine {}, which goes back to {}",
-                sanitize(&made.claim.machine),
+                sanitize(&recorded.claim.machine),
                 describe(live)
             ),
             None => "the Mainstay that made these backups".into(),
         };
         format!(
-            "this replaces {which}. Its last sign of life is an upload at {}. If it still runs, it \
+            "this replaces {replaced}. Its last sign of life is an upload at {}. If it still runs, it \
              stops its backups and loses its hosts. To only try a recovery, use --all --rehearse",
             self.last_seen
         )
@@ -92,14 +94,14 @@ pub async fn stage(
 ) -> Result<(StagedSelfBackup, ReconcileReport)> {
     let StageRequest { kit, now, .. } = *request;
     let mut survey = Survey::of_kit(storages, kit, now).await;
-    let (candidates, own, opened) = fetch_newest(storages, request, &mut survey).await?;
+    let (candidates, own, database) = fetch_newest(storages, request, &mut survey).await?;
     let made_at = own.backup.created_at;
-    let is_refused_elsewhere = check_key(storages, request, &survey, &own, &opened).await?;
-    own_history::begin_recovery(&opened, &own.backup, &candidates.passed_over(&own.backup), now)
+    let is_refused_elsewhere = check_key(storages, request, &survey, &own, &database).await?;
+    own_history::begin_recovery(&database, &own.backup, &candidates.passed_over(&own.backup), now)
         .await?;
     let mut warnings = candidates.warnings;
     let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere };
-    warnings.extend(control_plane_key::keep_after_recovery(&opened, &used, made_at, now).await?);
+    warnings.extend(control_plane_key::keep_after_recovery(&database, &used, made_at, now).await?);
     if kit.storages.iter().all(|spec| spec.place != own.storage.place) {
         warnings.push(format!(
             "Mainstay's newest backup is in storage {}, which only an older backup has led to; keep \
@@ -110,24 +112,24 @@ pub async fn stage(
     // A single storage is the backup's own, which the user may have described under another name.
     if let Some(kit_made_at) = kit.made_at.filter(|at| *at > made_at && kit.storages.len() > 1) {
         for spec in &kit.storages {
-            prepare::learn_storage(&opened, &own.project, spec, kit_made_at).await?;
+            prepare::learn_storage(&database, &own.project, spec, kit_made_at).await?;
         }
     }
-    warnings.extend(retired_storages(&survey, &own, &opened).await?);
+    warnings.extend(retired_storages(&survey, &own, &database).await?);
     if request.is_rehearsal {
-        prepare::isolate(&opened).await?;
+        prepare::isolate(&database).await?;
     }
-    prepare::note_lost_storages(&opened).await?;
+    prepare::note_lost_storages(&database).await?;
     let origin = Origin {
         storage: storage_id(&own.backup),
         place: &own.storage.place,
         secret: own.storage.secret.as_ref(),
         local: request.local_storage,
     };
-    let report = reconcile::settle(&opened, storages, &origin, recovery::backup, now).await?;
-    let last_seen = coverage::last_upload(&opened).await?.map_or(made_at, |at| at.max(made_at));
+    let report = reconcile::settle(&database, storages, &origin, recovery::backup, now).await?;
+    let last_seen = coverage::last_upload(&database).await?.map_or(made_at, |at| at.max(made_at));
     let OwnBackup { backup, storage, .. } = own;
-    Ok((StagedSelfBackup { store: opened, backup, storage, warnings, last_seen }, report))
+    Ok((StagedSelfBackup { store: database, backup, storage, warnings, last_seen }, report))
 }
 
 /// A kit may be older than a move to another storage. So the storages that a backup knows are
@@ -141,14 +143,14 @@ async fn fetch_newest(
     loop {
         // The backup that the user names may be in a storage that only another one leads to.
         let mut candidates = Candidates::rank(survey, key, request.backup).or_else(|e| {
-            let mut any = Candidates::rank(survey, key, None).map_err(|_| e.clone())?;
-            any.question = Some(e);
-            Ok::<_, Error>(any)
+            let mut fallback = Candidates::rank(survey, key, None).map_err(|_| e.clone())?;
+            fallback.question = Some(e);
+            Ok::<_, Error>(fallback)
         })?;
         let own = candidates.fetch(storages, key, request.dir).await?;
-        let opened = files::open(request.dir).await?;
+        let database = files::open(request.dir).await?;
         let read_before = survey.read.len();
-        for spec in prepare::offsite_specs(&opened, &own.project).await? {
+        for spec in prepare::offsite_specs(&database, &own.project).await? {
             let is_source = Some(&spec.id) == storage_id(&own.backup).as_ref();
             let is_left_out = request.options.without_storages.contains(&spec.name);
             // A user who reads a bucket as it was wants nothing later.
@@ -161,9 +163,9 @@ async fn fetch_newest(
         }
         let is_complete = survey.read.len() == read_before;
         if is_complete && candidates.question.is_none() {
-            return Ok((candidates, own, opened));
+            return Ok((candidates, own, database));
         }
-        opened.close().await;
+        database.close().await;
         if let Some(question) = candidates.question.filter(|_| is_complete) {
             return Err(question);
         }
@@ -177,21 +179,22 @@ async fn check_key(
     request: &StageRequest<'_>,
     survey: &Survey,
     own: &OwnBackup,
-    opened: &Store,
+    database: &Store,
 ) -> Result<bool> {
-    let mut refusing = survey.repositories();
-    refusing
-        .retain(|(_, found)| found.cluster == own.repository && !found.opens && !found.unchecked);
-    let Some(key) = control_plane_key::own_key(opened).await? else {
-        return Ok(!refusing.is_empty());
+    let mut unopened = survey.repositories();
+    unopened.retain(|(_, repository)| {
+        repository.cluster == own.repository && !repository.opens && !repository.unchecked
+    });
+    let Some(key) = control_plane_key::own_key(database).await? else {
+        return Ok(!unopened.is_empty());
     };
     let mut is_key_replaced = false;
-    for (spec, _) in refusing {
+    for (spec, _) in unopened {
         let editions =
             survey::list_editions(storages, spec, &own.repository, &key, request.now).await?;
         let backups = editions.iter().flat_map(|edition| &edition.backups);
-        let of_started = backups.filter(|backup| !provenance(&backup.facts).is_attempt);
-        let newest = of_started.map(|backup| backup.created_at).max();
+        let started_backups = backups.filter(|backup| !provenance(&backup.facts).is_attempt);
+        let newest = started_backups.map(|backup| backup.created_at).max();
         // A storage that was away has missed the change to this key.
         is_key_replaced |= newest.is_none_or(|at| at >= own.backup.created_at);
         if let Some(at) =
@@ -210,8 +213,12 @@ async fn check_key(
 }
 
 /// A sentence for each storage that was read, and that the database no longer has.
-async fn retired_storages(survey: &Survey, own: &OwnBackup, opened: &Store) -> Result<Vec<String>> {
-    let rows = store::storages::all(&mut *opened.read().await?).await?;
+async fn retired_storages(
+    survey: &Survey,
+    own: &OwnBackup,
+    database: &Store,
+) -> Result<Vec<String>> {
+    let rows = store::storages::all(&mut *database.read().await?).await?;
     let is_known = |spec: &StorageSpec| {
         spec.place == own.storage.place || rows.iter().any(|row| row.name.as_str() == spec.name)
     };

@@ -15,7 +15,7 @@ pub struct Kit {
     pub storages: Vec<StorageSpec>,
 }
 
-const NEW_LOGIN: &str = "Repeat this command when the storage works. If its address or login has changed since the kit was made, add \
+const RETRY_HINT: &str = "Repeat this command when the storage works. If its address or login has changed since the kit was made, add \
                          --kind and the options of `mainstay storage add`";
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Survey {
 
     pub fn add(&mut self, spec: StorageSpec, listing: Result<Vec<DiscoveredRepository>>) {
         match listing {
-            Ok(found) => self.read.push((spec, found)),
+            Ok(repositories) => self.read.push((spec, repositories)),
             Err(e) => {
                 let e = e.context(format!("storage {} could not be read", spec.name));
                 self.unread.push((spec, e));
@@ -60,7 +60,7 @@ impl Survey {
     pub fn repositories(&self) -> Vec<(&StorageSpec, &DiscoveredRepository)> {
         self.read
             .iter()
-            .flat_map(|(spec, found)| found.iter().map(move |one| (spec, one)))
+            .flat_map(|(spec, repositories)| repositories.iter().map(move |one| (spec, one)))
             .collect()
     }
 
@@ -68,8 +68,8 @@ impl Survey {
     pub fn unread_error(&self) -> Option<Error> {
         let errors = self.unread.iter().map(|(_, e)| e.clone());
         let e = errors.reduce(|first, next| first.with_hint(next.message))?;
-        let example = self.unread.iter().find_map(|(spec, _)| flags_of(spec)).unwrap_or_default();
-        Some(Error { message: format!("{}. {NEW_LOGIN}{example}", e.message), ..e })
+        let example = self.unread.iter().find_map(|(spec, _)| s3_options(spec)).unwrap_or_default();
+        Some(Error { message: format!("{}. {RETRY_HINT}{example}", e.message), ..e })
     }
 }
 
@@ -82,18 +82,18 @@ pub(crate) async fn list_editions(
     now: Time,
 ) -> Result<Vec<DiscoveredRepository>> {
     refuse_unencrypted(spec)?;
-    let mut found = vec![];
+    let mut repositories = vec![];
     for (project, cluster, edition) in storages.discover(spec).await? {
         if cluster == *repository {
             let spec = StorageSpec { edition, ..spec.clone() };
             let reference = recovery::reference(&spec, &project, &cluster, key);
-            found.push(recovery::list_repository(storages, &reference, false, now).await);
+            repositories.push(recovery::list_repository(storages, &reference, false, now).await);
         }
     }
-    Ok(found)
+    Ok(repositories)
 }
 
-/// Every key opens such a storage, so nothing proves who wrote what is there.
+/// Refuses reflink storages. Every key opens them, so nothing proves who wrote their contents.
 fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
     match spec.place {
         StorageLocation::Reflink { .. } => Err(Error::invalid(
@@ -104,8 +104,8 @@ fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
     }
 }
 
-/// The options for a bucket with another key.
-fn flags_of(spec: &StorageSpec) -> Option<String> {
+/// The command-line options that name this bucket with another access key.
+fn s3_options(spec: &StorageSpec) -> Option<String> {
     let StorageLocation::S3(S3Location { endpoint, bucket, prefix, .. }) = &spec.place else {
         return None;
     };
