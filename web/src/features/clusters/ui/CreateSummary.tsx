@@ -4,7 +4,7 @@ import { count } from '~/shared/lib/bytes';
 import { withActions } from '~/shared/lib/messages';
 import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
-import { dailyText, modeNotes, nodesOf, nodesText, planWords, priceText, type Choice, type Kept } from '../create';
+import { dailyText, nodesOf, nodesText, planWords, priceText, type Choice, type Kept } from '../create';
 import { titlesOf } from '../model';
 import { plansQuery } from '../queries';
 import { useCreatePlan } from './useCreatePlan';
@@ -20,10 +20,8 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
   const price = plan?.price_per_month;
   // The first line is what stands here already; then come the hosts or machines, if any, and the schedule where none was chosen.
   const settings = withActions(data?.summary, data?.summary_messages).slice(rented || choice.severalHosts ? 3 : 2);
-  // These stand beside the mode.
-  const notes = modeNotes(choice.engine, choice.mode);
   // Earlier steps warn beside their own fields, so the server's warnings appear in the last one.
-  const warnings = data && isLast ? withActions(data.warnings, data.warning_messages).filter((w) => !notes.includes(w.text)) : [];
+  const warnings = data && isLast ? withActions(data.warnings, data.warning_messages) : [];
   return (
     <section className={classes.summary} aria-label="Summary">
       <strong>
