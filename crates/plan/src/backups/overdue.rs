@@ -479,7 +479,7 @@ fn unhealthy_storage_condition(storage: &WatchedStorage) -> Option<AlertConditio
 
 /// Merges the two conditions of a storage that fails its check and is missing copies, so that there
 /// is one alert. It keeps the kind that is already open.
-pub fn one_matter_each(
+pub fn merge_storage_conditions(
     active: Vec<AlertCondition>,
     is_open: impl Fn(&AlertCondition) -> bool,
 ) -> Vec<AlertCondition> {

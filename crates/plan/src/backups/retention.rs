@@ -22,7 +22,7 @@ mod rules;
 #[cfg(test)]
 mod table_tests;
 
-pub use copies::{CopyId, CopyKept, CopyPlan, copies};
+pub use copies::{CopyId, CopyKeepReason, CopyPlan, copies};
 pub use groups::{RetentionInput, together};
 pub use reasons::{DeleteReason, KeepReason, Period};
 pub use rules::{Class, CopyItem, RetentionItem, RetentionStatus, Rules};

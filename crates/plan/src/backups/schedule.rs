@@ -157,7 +157,7 @@ pub fn jitter(schedule: &ScheduleId, max_seconds: i64) -> i64 {
 }
 
 /// Resets a schedule that was created, changed or resumed: earlier slots do not count.
-pub fn afresh(schedule: &mut Schedule, now: Time, rules: Rules) -> Result<()> {
+pub fn reset_due_times(schedule: &mut Schedule, now: Time, rules: Rules) -> Result<()> {
     schedule.done_until = now;
     schedule.waiting = None;
     schedule.next_at = if schedule.enabled { next_run_at(schedule, now, rules)? } else { None };
@@ -225,7 +225,7 @@ fn why_missed(schedule: &Schedule, run: Option<Time>, rules: Rules) -> String {
 }
 
 /// The local time in the schedule's time zone, with its offset.
-pub fn on_the_wall(timing: &Timing, at: Time) -> Result<String> {
+pub fn format_local_time(timing: &Timing, at: Time) -> Result<String> {
     let stamp = jiff::Timestamp::from_microsecond(at.micros()).map_err(Error::internal)?;
     Ok(stamp.to_zoned(zone(&timing.time_zone)?).strftime("%a %Y-%m-%d %H:%M %:z").to_string())
 }

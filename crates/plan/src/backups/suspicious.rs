@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-/// The reason, if the backup is suspicious. `previous` comes from [`measure`].
+/// The reason, if the backup is suspicious. `previous` comes from [`baseline`].
 pub fn suspicious(
     data_bytes: u64,
     facts: &BackupMetadata,
@@ -71,7 +71,7 @@ fn unverified(facts: &BackupMetadata) -> String {
 }
 
 /// The backup to compare with: the last good one, unless a restore has replaced the data since.
-pub fn measure(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backup> {
+pub fn baseline(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backup> {
     let replaced = |b: &Backup, r: &Restore| {
         let done = matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone);
         r.target == b.cluster && done && r.finished_at.is_none_or(|t| t >= b.created_at)
@@ -375,13 +375,13 @@ mod tests {
             until: None,
             error_actions: vec![],
         };
-        let by = |restores: &[Restore]| measure(Some(last.clone()), restores).is_some();
+        let by = |restores: &[Restore]| baseline(Some(last.clone()), restores).is_some();
         assert!(by(&[]));
         assert!(by(&[restore(9, RestoreStatus::Completed)]));
         assert!(by(&[restore(11, RestoreStatus::Failed)]));
         assert!(!by(&[restore(11, RestoreStatus::Completed)]));
         assert!(!by(&[restore(11, RestoreStatus::Undone)]));
-        assert_eq!(measure(Some(made(10, backup::BackupKind::PreRestore)), &[]), None);
+        assert_eq!(baseline(Some(made(10, backup::BackupKind::PreRestore)), &[]), None);
 
         let first = restore(11, RestoreStatus::Completed);
         let second = restore(12, RestoreStatus::Completed);

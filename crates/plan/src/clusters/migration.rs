@@ -11,7 +11,10 @@ const TOOLS_CHECK: &str = "tools";
 
 /// Lowers a failed check of the tools to a warning if the user trusts the source, as that check
 /// guards against a malicious source.
-pub fn judged(mut checks: Vec<MigrationCheck>, trusts_source: bool) -> Vec<MigrationCheck> {
+pub fn apply_source_trust(
+    mut checks: Vec<MigrationCheck>,
+    trusts_source: bool,
+) -> Vec<MigrationCheck> {
     for check in checks.iter_mut().filter(|c| {
         trusts_source && c.name == TOOLS_CHECK && c.result == MigrationCheckResult::Stop
     }) {
@@ -69,11 +72,11 @@ mod tests {
     #[test]
     fn trust_replaces_safe_tools_and_nothing_else() {
         let old = MigrationCheck::stop(TOOLS_CHECK, "they are old", "update them");
-        assert!(may_start(&judged(vec![old.clone()], false)).is_err());
-        assert!(may_start(&judged(vec![old.clone()], true)).is_ok());
+        assert!(may_start(&apply_source_trust(vec![old.clone()], false)).is_err());
+        assert!(may_start(&apply_source_trust(vec![old.clone()], true)).is_ok());
         let full = MigrationCheck::stop("disk", "it is full", "free some space");
         assert!(
-            may_start(&judged(vec![old, full], true))
+            may_start(&apply_source_trust(vec![old, full], true))
                 .is_err_and(|e| e.message.contains("it is full") && !e.message.contains("old"))
         );
     }

@@ -12,16 +12,16 @@ const MIN_STORAGE_BYTES: u64 = 1 << 30;
 
 /// The size that a user asks for: either a plan by its name, or amounts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SizeWish {
+pub struct SizeRequest {
     pub plan: Option<String>,
     pub cpus: Option<u64>,
     pub memory_bytes: Option<u64>,
     pub storage_bytes: Option<u64>,
 }
 
-impl SizeWish {
+impl SizeRequest {
     pub fn is_empty(&self) -> bool {
-        *self == SizeWish::default()
+        *self == SizeRequest::default()
     }
 
     /// Resolves the request to a size. The first of the `offered` plans is the whole machine. An
@@ -119,24 +119,30 @@ mod tests {
 
     #[test]
     fn a_size_is_a_plan_or_amounts_that_replace_those_of_now() {
-        let choose = |wish: SizeWish| wish.choose(sizes::defaults(), Some(&sizes::defaults()[1]));
+        let choose =
+            |wish: SizeRequest| wish.choose(sizes::defaults(), Some(&sizes::defaults()[1]));
         assert_eq!(
-            choose(SizeWish { plan: Some("Large".into()), ..SizeWish::default() }).unwrap().cpus,
+            choose(SizeRequest { plan: Some("Large".into()), ..SizeRequest::default() })
+                .unwrap()
+                .cpus,
             4
         );
         let custom =
-            choose(SizeWish { memory_bytes: Some(1 << 30), ..SizeWish::default() }).unwrap();
+            choose(SizeRequest { memory_bytes: Some(1 << 30), ..SizeRequest::default() }).unwrap();
         assert_eq!(
             (custom.name.as_str(), custom.cpus, custom.memory_bytes, custom.storage_bytes),
             ("custom", 2, 1 << 30, 40 << 30)
         );
         let refused = [
-            (SizeWish::default(), "plan"),
-            (SizeWish { plan: Some("small".into()), cpus: Some(1), ..SizeWish::default() }, "plan"),
-            (SizeWish { cpus: Some(0), ..SizeWish::default() }, "cpus"),
-            (SizeWish { memory_bytes: Some(4), ..SizeWish::default() }, "memory_bytes"),
+            (SizeRequest::default(), "plan"),
+            (
+                SizeRequest { plan: Some("small".into()), cpus: Some(1), ..SizeRequest::default() },
+                "plan",
+            ),
+            (SizeRequest { cpus: Some(0), ..SizeRequest::default() }, "cpus"),
+            (SizeRequest { memory_bytes: Some(4), ..SizeRequest::default() }, "memory_bytes"),
         ];
-        let only_disk = SizeWish { storage_bytes: Some(1 << 30), ..SizeWish::default() };
+        let only_disk = SizeRequest { storage_bytes: Some(1 << 30), ..SizeRequest::default() };
         assert_eq!(
             only_disk.choose(sizes::defaults(), None).unwrap_err().field.as_deref(),
             Some("memory_bytes")

@@ -57,7 +57,7 @@ impl Topology {
     /// The nodes that replicate from the primary, or should. A fenced node is not a replica until
     /// it was seeded again.
     pub fn replicas(&self) -> impl Iterator<Item = &Node> {
-        self.beside_primary().filter(|n| !n.is_fenced())
+        self.non_primaries().filter(|n| !n.is_fenced())
     }
 
     /// The primary, if there is one, then its replicas.
@@ -71,7 +71,7 @@ impl Topology {
     }
 
     /// All nodes except the primary.
-    pub fn beside_primary(&self) -> impl Iterator<Item = &Node> {
+    pub fn non_primaries(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| !self.is_primary(n))
     }
 

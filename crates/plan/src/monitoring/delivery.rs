@@ -12,7 +12,7 @@ const MAX_RETRY_SECONDS: f64 = 86_400.0;
 /// How often a notification is sent to a server that refuses it.
 const MAX_TRIES_IF_REFUSED: u32 = 5;
 /// After this many failures in a row, there is an alert.
-pub const TROUBLE: u32 = 3;
+pub const ALERT_AFTER_FAILURES: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryDecision {

@@ -99,7 +99,7 @@ pub fn backup(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
 }
 
 /// Whether the backup of a group's member failed only because of the other members.
-pub fn met_nobody(end: OperationOutcome<'_>) -> bool {
+pub fn failed_because_of_group(end: OperationOutcome<'_>) -> bool {
     match end {
         OperationOutcome::Failed(e) | OperationOutcome::Stuck(e) => {
             matches!(
@@ -411,9 +411,12 @@ mod tests {
     #[test]
     fn a_group_is_told_of_as_a_whole() {
         let e = Error::failed(ErrorCode::GroupIncomplete, "billing did not come");
-        assert!(met_nobody(OperationOutcome::Failed(&e)));
-        assert!(!met_nobody(OperationOutcome::Failed(&Error::failed("x".into(), "y"))));
-        assert!(!met_nobody(OperationOutcome::Succeeded));
+        assert!(failed_because_of_group(OperationOutcome::Failed(&e)));
+        assert!(!failed_because_of_group(OperationOutcome::Failed(&Error::failed(
+            "x".into(),
+            "y"
+        ))));
+        assert!(!failed_because_of_group(OperationOutcome::Succeeded));
         let whole = |status, error: Option<&str>| GroupBackup {
             id: mainstay_model::GroupBackupId::new(),
             project: mainstay_model::ProjectId::new(),

@@ -105,7 +105,7 @@ pub enum FailoverDecision<'a> {
     Wait,
     Promote(&'a Node),
     /// The primary does not come back, and a user has to decide.
-    Tell(String),
+    NeedsUser(String),
 }
 
 pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
@@ -130,7 +130,7 @@ pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
         None if refusals.is_empty() => "no replica is connected to it".into(),
         None => refusals.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    FailoverDecision::Tell(without_failover(facts, &why))
+    FailoverDecision::NeedsUser(without_failover(facts, &why))
 }
 
 /// The error says why the replica cannot take over automatically.
@@ -336,10 +336,10 @@ mod tests {
         assert_eq!(decision(replica("h", 800), true, 0), FailoverDecision::Promote(&nodes[1]));
         assert_eq!(decision(starting(), true, 5), FailoverDecision::Wait);
         assert!(
-            matches!(decision(starting(), true, 11), FailoverDecision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
+            matches!(decision(starting(), true, 11), FailoverDecision::NeedsUser(text) if text.contains("held back") && !text.contains("promote shop"))
         );
         assert!(
-            matches!(decision(replica("h", 800), false, 0), FailoverDecision::Tell(text) if text.contains("turned off"))
+            matches!(decision(replica("h", 800), false, 0), FailoverDecision::NeedsUser(text) if text.contains("turned off"))
         );
     }
 
@@ -425,7 +425,9 @@ mod tests {
             };
             match (decide(&facts), expected) {
                 (FailoverDecision::Promote(node), Ok(name)) => assert_eq!(node.name, name),
-                (FailoverDecision::Tell(said), Err(why)) => assert!(said.contains(why), "{said}"),
+                (FailoverDecision::NeedsUser(said), Err(why)) => {
+                    assert!(said.contains(why), "{said}")
+                }
                 (other, _) => panic!("{other:?} instead of {expected:?}"),
             }
         }
@@ -451,7 +453,7 @@ mod tests {
             max_loss_bytes: MAX,
             now: at(2),
         };
-        let FailoverDecision::Tell(said) = decide(&facts) else { panic!("it was decided") };
+        let FailoverDecision::NeedsUser(said) = decide(&facts) else { panic!("it was decided") };
         assert_eq!(
             said,
             "shop-1, the primary of shop, crashed and does not start again. No automatic failover: the disk of shop-2 is full. \

@@ -105,7 +105,7 @@ pub fn whole_second(until: Time) -> Option<String> {
 }
 
 /// Adds what a new cluster inherits from the cluster that was backed up, if that is known.
-pub fn add_heritage(plan: &mut RestorePlan, origin_name: &str, origin: Option<&Cluster>) {
+pub fn add_inherited_settings(plan: &mut RestorePlan, origin_name: &str, origin: Option<&Cluster>) {
     let Some(origin) = origin else {
         plan.warn(format!(
             "only the data of {origin_name} is available here: the new cluster gets default settings, and \

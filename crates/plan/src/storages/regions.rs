@@ -12,7 +12,7 @@ pub struct StorageRegion<'a> {
 }
 
 /// The first two storages with different region labels. Storages on other hosts come first.
-pub fn two<'a>(storages: &[StorageRegion<'a>]) -> Result<(&'a str, &'a str)> {
+pub fn choose_pair<'a>(storages: &[StorageRegion<'a>]) -> Result<(&'a str, &'a str)> {
     let mut storages = storages.to_vec();
     storages.sort_by_key(|storage| storage.is_here);
     let labelled: Vec<(&'a str, &str)> =
@@ -51,16 +51,16 @@ mod tests {
             ("d", Some("asia")),
         ];
         let all = all.map(|(name, region)| StorageRegion { name, region, is_here: false });
-        assert_eq!(two(&all).unwrap(), ("a", "c"));
+        assert_eq!(choose_pair(&all).unwrap(), ("a", "c"));
         let mostly_here = [0, 1, 2, 3, 4].map(|at| StorageRegion { is_here: at < 3, ..all[at] });
         assert_eq!(
-            two(&mostly_here).unwrap(),
+            choose_pair(&mostly_here).unwrap(),
             ("c", "d"),
             "a disk of this host is no other region where there is one"
         );
-        assert_eq!(two(&mostly_here[..4]).unwrap(), ("c", "a"));
-        let e = two(&all[..3]).unwrap_err();
+        assert_eq!(choose_pair(&mostly_here[..4]).unwrap(), ("c", "a"));
+        let e = choose_pair(&all[..3]).unwrap_err();
         assert!(e.message.contains("storage a is in eu, storage b is in eu"), "{e}");
-        assert!(two(&all[..1]).unwrap_err().message.starts_with("none of the storages"));
+        assert!(choose_pair(&all[..1]).unwrap_err().message.starts_with("none of the storages"));
     }
 }

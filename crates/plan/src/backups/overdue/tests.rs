@@ -387,7 +387,7 @@ fn a_broken_storage_is_one_matter_under_the_kind_it_became_known_by() {
     let both = conditions(&[lacking], &[place(&far), place(&StorageId::new())], now());
     let other = AlertKind::StorageUnwell;
     let told = |open: Option<AlertKind>| {
-        let all = one_matter_each(both.clone(), |c| Some(c.kind) == open);
+        let all = merge_storage_conditions(both.clone(), |c| Some(c.kind) == open);
         assert_eq!(all.len(), 2, "{all:?}");
         let one = all.iter().find(|c| c.object == far.as_str()).unwrap();
         assert!(one.sentence.contains("it is full"), "{}", one.sentence);

@@ -21,7 +21,7 @@ pub type CopyId = (BackupId, StorageId);
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CopyPlan {
     /// Copies that stay although their retention has ended.
-    pub keep: Vec<(CopyId, CopyKept)>,
+    pub keep: Vec<(CopyId, CopyKeepReason)>,
     /// Copies to announce for deletion.
     pub delete: Vec<CopyId>,
     /// Announced copies that can be deleted now.
@@ -33,7 +33,7 @@ pub struct CopyPlan {
 
 /// Why a copy stays although its retention has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CopyKept {
+pub enum CopyKeepReason {
     Pinned,
     InUse,
     /// It is deleted together with its backup.
@@ -53,40 +53,44 @@ pub enum CopyKept {
     Clock(&'static str),
 }
 
-impl fmt::Display for CopyKept {
+impl fmt::Display for CopyKeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plain = match self {
-            CopyKept::Locked(until) => {
+            CopyKeepReason::Locked(until) => {
                 return write!(
                     f,
                     "locked until {until}; its storage does not allow deleting it before then"
                 );
             }
-            CopyKept::NewestThere(1) => "the newest good one in this storage",
-            CopyKept::NewestThere(n) => {
+            CopyKeepReason::NewestThere(1) => "the newest good one in this storage",
+            CopyKeepReason::NewestThere(n) => {
                 return write!(f, "one of the newest {n} good ones in this storage");
             }
-            CopyKept::LastOfIdle(n) => {
+            CopyKeepReason::LastOfIdle(n) => {
                 return write!(
                     f,
                     "one of the last {n} in this storage of a schedule that no longer runs"
                 );
             }
-            CopyKept::Window(from) => {
+            CopyKeepReason::Window(from) => {
                 return write!(f, "needed in this storage for point-in-time recovery since {from}");
             }
-            CopyKept::NeededBy(child) => return write!(f, "needed in this storage by {child}"),
-            CopyKept::Clock(why) => return write!(f, "nothing is deleted now: {why}"),
-            CopyKept::Pinned => "its backup is pinned",
-            CopyKept::InUse => "its backup is in use right now",
-            CopyKept::WithBackup => "deleted together with its backup",
-            CopyKept::Doubtful => "its backup is not considered good, so all copies are kept",
-            CopyKept::Final => "its backup is final",
-            CopyKept::Bin => "its cluster is in the recycle bin",
-            CopyKept::NewestDrilled => "its backup is the newest one that passed a restore test",
-            CopyKept::OnlyOne => "there is no other good copy",
-            CopyKept::Suspended => "the backups in its storages do not match Mainstay's list",
-            CopyKept::Frozen => {
+            CopyKeepReason::NeededBy(child) => {
+                return write!(f, "needed in this storage by {child}");
+            }
+            CopyKeepReason::Clock(why) => return write!(f, "nothing is deleted now: {why}"),
+            CopyKeepReason::Pinned => "its backup is pinned",
+            CopyKeepReason::InUse => "its backup is in use right now",
+            CopyKeepReason::WithBackup => "deleted together with its backup",
+            CopyKeepReason::Doubtful => "its backup is not considered good, so all copies are kept",
+            CopyKeepReason::Final => "its backup is final",
+            CopyKeepReason::Bin => "its cluster is in the recycle bin",
+            CopyKeepReason::NewestDrilled => {
+                "its backup is the newest one that passed a restore test"
+            }
+            CopyKeepReason::OnlyOne => "there is no other good copy",
+            CopyKeepReason::Suspended => "the backups in its storages do not match Mainstay's list",
+            CopyKeepReason::Frozen => {
                 "nothing is deleted until a restore test passes: the last one failed"
             }
         };
@@ -141,35 +145,37 @@ struct KeepRules<'a> {
     policy: &'a Policy,
     pins: &'a Pins,
     clock: Clock,
-    minimums: HashMap<(&'a BackupId, &'a StorageId), CopyKept>,
+    minimums: HashMap<(&'a BackupId, &'a StorageId), CopyKeepReason>,
     /// Backups that are deleted completely.
     going: HashSet<&'a BackupId>,
 }
 
 impl KeepRules<'_> {
-    fn keep_reason(&self, item: &RetentionItem, copy: &CopyItem) -> Option<CopyKept> {
+    fn keep_reason(&self, item: &RetentionItem, copy: &CopyItem) -> Option<CopyKeepReason> {
         let hold = match self.pins.held.get(&item.id) {
-            Some(Hold::Pinned) => Some(CopyKept::Pinned),
-            Some(Hold::InUse) => Some(CopyKept::InUse),
+            Some(Hold::Pinned) => Some(CopyKeepReason::Pinned),
+            Some(Hold::InUse) => Some(CopyKeepReason::InUse),
             // A lock applies to a single copy and is checked there.
             Some(Hold::Locked(_)) | None => None,
         };
         let now = self.clock.now;
         hold.or_else(|| {
             (self.going.contains(&item.id) || item.lane == RetentionStatus::Leaving)
-                .then_some(CopyKept::WithBackup)
+                .then_some(CopyKeepReason::WithBackup)
         })
         .or_else(|| {
-            (item.lane != RetentionStatus::Good || !copy.good).then_some(CopyKept::Doubtful)
+            (item.lane != RetentionStatus::Good || !copy.good).then_some(CopyKeepReason::Doubtful)
         })
-        .or_else(|| item.is_final().then_some(CopyKept::Final))
-        .or_else(|| self.policy.bin.map(|_| CopyKept::Bin))
-        .or_else(|| copy.locked.filter(|t| *t > now).map(CopyKept::Locked))
+        .or_else(|| item.is_final().then_some(CopyKeepReason::Final))
+        .or_else(|| self.policy.bin.map(|_| CopyKeepReason::Bin))
+        .or_else(|| copy.locked.filter(|t| *t > now).map(CopyKeepReason::Locked))
         .or_else(|| self.minimums.get(&(&item.id, &copy.storage)).cloned())
-        .or_else(|| self.clock.doubt().map(CopyKept::Clock))
-        .or_else(|| self.pins.frozen.then_some(CopyKept::Frozen))
-        .or_else(|| self.pins.suspended.contains_key(&copy.storage).then_some(CopyKept::Suspended))
-        .or_else(|| (!self.has_other_reliable_copy(item, copy)).then_some(CopyKept::OnlyOne))
+        .or_else(|| self.clock.doubt().map(CopyKeepReason::Clock))
+        .or_else(|| self.pins.frozen.then_some(CopyKeepReason::Frozen))
+        .or_else(|| {
+            self.pins.suspended.contains_key(&copy.storage).then_some(CopyKeepReason::Suspended)
+        })
+        .or_else(|| (!self.has_other_reliable_copy(item, copy)).then_some(CopyKeepReason::OnlyOne))
     }
 
     /// Whether the backup has another good copy, in a storage that can be relied on.
@@ -190,7 +196,7 @@ impl KeepRules<'_> {
 fn minimums<'a>(
     policy: &Policy,
     items: &[&'a RetentionItem],
-) -> HashMap<(&'a BackupId, &'a StorageId), CopyKept> {
+) -> HashMap<(&'a BackupId, &'a StorageId), CopyKeepReason> {
     let mut minimums = HashMap::new();
     let mut by_storage: BTreeMap<&StorageId, Vec<&RetentionItem>> = BTreeMap::new();
     for item in items.iter().copied().filter(|i| i.is_full()) {
@@ -211,11 +217,13 @@ fn minimums<'a>(
                 *taken <= min_keep
             });
             let why = match () {
-                () if index < min_keep as usize => CopyKept::NewestThere(min_keep),
-                () if drilled == Some(&item.id) => CopyKept::NewestDrilled,
-                () if last_of_idle => CopyKept::LastOfIdle(min_keep),
+                () if index < min_keep as usize => CopyKeepReason::NewestThere(min_keep),
+                () if drilled == Some(&item.id) => CopyKeepReason::NewestDrilled,
+                () if last_of_idle => CopyKeepReason::LastOfIdle(min_keep),
                 () => match window {
-                    Some((from, oldest)) if item.created_at >= oldest => CopyKept::Window(from),
+                    Some((from, oldest)) if item.created_at >= oldest => {
+                        CopyKeepReason::Window(from)
+                    }
                     _ => continue,
                 },
             };
@@ -248,7 +256,7 @@ fn keep_parents(
     items: &[&RetentionItem],
     deleted_backups: &HashSet<&BackupId>,
     to_delete: &mut BTreeSet<CopyId>,
-    keep: &mut Vec<(CopyId, CopyKept)>,
+    keep: &mut Vec<(CopyId, CopyKeepReason)>,
 ) {
     let children: Vec<(&RetentionItem, &BackupId)> =
         items.iter().filter_map(|i| Some((*i, i.parent.as_ref()?))).collect();
@@ -260,7 +268,7 @@ fn keep_parents(
                 if !to_delete.contains(&(child.id.clone(), copy.storage.clone()))
                     && to_delete.remove(&id)
                 {
-                    keep.push((id, CopyKept::NeededBy(child.id.clone())));
+                    keep.push((id, CopyKeepReason::NeededBy(child.id.clone())));
                     changed = true;
                 }
             }
