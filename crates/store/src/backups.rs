@@ -259,9 +259,10 @@ pub async fn with_failed_copy(
     doc::read_all(&sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?)
 }
 
-/// Those that were made with a build, have not failed and are not deleted, newest first.
+/// Returns the backups that were made with a build and have neither failed nor expired, newest
+/// first.
 pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
-    let sql = "SELECT doc FROM backups WHERE status NOT IN ('failed', 'deleted') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
+    let sql = "SELECT doc FROM backups WHERE status NOT IN ('failed', 'expired') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
     let rows = sqlx::query(sql)
         .bind(format!("%+{build}%"))
         .bind(limit)
