@@ -2,10 +2,10 @@
 
 use crate::{doc, error::error};
 use mainstay_model::{
-    BackupId, ClusterId, Result, StorageId,
+    BackupId, ClusterId, Error, Result, StorageId,
     wal::{WalArchiveState, WalPart},
 };
-use sqlx::{AnyConnection, Row};
+use sqlx::{AnyConnection, Row, any::AnyRow};
 
 /// `None` where its log is not kept and nothing has to be ended.
 pub async fn archive_state(
@@ -49,7 +49,7 @@ pub async fn archiving_clusters(conn: &mut AnyConnection) -> Result<Vec<ClusterI
         .fetch_all(conn)
         .await
         .map_err(error)?;
-    Ok(rows.iter().filter_map(|row| ClusterId::parse(row.try_get::<&str, _>(0).ok()?)).collect())
+    rows.iter().map(read_cluster_id).collect()
 }
 
 /// Clusters of whose log something lies in storages.
@@ -58,14 +58,22 @@ pub async fn clusters_with_parts(conn: &mut AnyConnection) -> Result<Vec<Cluster
         .fetch_all(conn)
         .await
         .map_err(error)?;
-    Ok(rows.iter().filter_map(|row| ClusterId::parse(row.try_get::<&str, _>(0).ok()?)).collect())
+    rows.iter().map(read_cluster_id).collect()
 }
 
 /// Clusters of whose log something lies in this storage.
 pub async fn clusters_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM log_parts WHERE storage = $1 ORDER BY cluster";
     let rows = sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?;
-    Ok(rows.iter().filter_map(|row| ClusterId::parse(row.try_get::<&str, _>(0).ok()?)).collect())
+    rows.iter().map(read_cluster_id).collect()
+}
+
+/// An unreadable ID is an error: if it were skipped, a storage that holds WAL could seem empty.
+fn read_cluster_id(row: &AnyRow) -> Result<ClusterId> {
+    let text: &str = row.try_get(0).map_err(error)?;
+    ClusterId::parse(text).ok_or_else(|| {
+        Error::integrity("the cluster ID of a WAL archive in Mainstay's database is not readable")
+    })
 }
 
 /// Oldest first, storage by storage.
@@ -107,4 +115,33 @@ pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) ->
         sqlx::query(sql).bind(cluster.as_str()).execute(&mut *conn).await.map_err(error)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Sealer, Store, sqlite_url};
+    use mainstay_model::ErrorKind;
+
+    #[tokio::test]
+    async fn an_unreadable_cluster_id_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let url = sqlite_url(&dir.path().join("store.db")).unwrap();
+        let store = Store::open(&url, Sealer::from_key([1; 32])).await.unwrap();
+        let storage = StorageId::new();
+        let mut tx = store.begin_write().await.unwrap();
+        let archive = "INSERT INTO log_archives (cluster, doc) VALUES ('damaged', '{}')";
+        sqlx::query(archive).execute(&mut *tx).await.unwrap();
+        let part = "INSERT INTO log_parts (id, cluster, storage, until, doc) \
+            VALUES ('part', 'damaged', $1, 0, '{}')";
+        sqlx::query(part).bind(storage.as_str()).execute(&mut *tx).await.unwrap();
+
+        for result in [
+            archiving_clusters(&mut tx).await,
+            clusters_with_parts(&mut tx).await,
+            clusters_in(&mut tx, &storage).await,
+        ] {
+            assert_eq!(result.unwrap_err().kind, ErrorKind::Integrity);
+        }
+    }
 }
