@@ -26,8 +26,10 @@ use crate::plan::{
     monitoring::{certificate, public_certificate::PublicCertificate},
 };
 use dry_run_guard::DryRunGuard;
+use futures::future::BoxFuture;
 use mainstay_drivers::{
     notifier::NotifierFactory,
+    progress::ProgressSample,
     provider::{FirewallRule, ProviderFactory},
     ssh::SshClient,
 };
@@ -43,7 +45,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, OperationRunner, RunnerOptions, StepContext};
 use mainstay_rpc::{
-    AgentClient, Verb,
+    AgentClient, ErasedVerb, PendingReply, Verb,
     verbs::{AgentDescription, Polled, RouteState},
 };
 use mainstay_store::Store;
@@ -489,32 +491,40 @@ impl App {
 
 /// Sends an RPC request to the responsible agent with the step's operation ID and generation, and
 /// reports its progress.
-pub(crate) async fn call_agent<V: Verb>(cx: &StepContext<App>, verb: V) -> Result<V::Reply> {
-    cx.app
-        .agent
-        .perform(cx.operation.as_str(), cx.generation, &verb, |p| report_progress(cx, &p))
-        .await
+pub(crate) fn call_agent<V: Verb>(cx: &StepContext<App>, verb: V) -> PendingReply<'_, V::Reply> {
+    PendingReply::new(perform_in_step(cx, None, Box::new(verb)))
 }
 
 /// Like `call_agent`, but on the given host. `None` is the first host.
-pub(crate) async fn call_agent_on<V: Verb>(
-    cx: &StepContext<App>,
-    host: Option<&HostId>,
+pub(crate) fn call_agent_on<'a, V: Verb>(
+    cx: &'a StepContext<App>,
+    host: Option<&'a HostId>,
     verb: V,
-) -> Result<V::Reply> {
-    cx.app
-        .agent
-        .on(host)
-        .perform(cx.operation.as_str(), cx.generation, &verb, |p| report_progress(cx, &p))
-        .await
+) -> PendingReply<'a, V::Reply> {
+    PendingReply::new(perform_in_step(cx, Some(cx.app.agent.on(host)), Box::new(verb)))
+}
+
+/// Sends the request to `chosen_agent`, or else to the agent that is responsible for the verb.
+fn perform_in_step<'a>(
+    cx: &'a StepContext<App>,
+    chosen_agent: Option<agents::HostAgent<'a>>,
+    verb: Box<dyn ErasedVerb>,
+) -> BoxFuture<'a, Result<String>> {
+    Box::pin(async move {
+        let operation = cx.operation.as_str();
+        let progress = Box::new(move |sample: ProgressSample| report_progress(cx, &sample));
+        let reply = match chosen_agent {
+            Some(agent) => agent.perform_erased(operation, cx.generation, &*verb, progress),
+            None => cx.app.agent.perform_erased(operation, cx.generation, &*verb, progress),
+        };
+        reply.await
+    })
 }
 
 /// Reports an agent's progress as that of the running step.
-pub(crate) fn report_progress(
-    cx: &StepContext<App>,
-    p: &mainstay_drivers::progress::ProgressSample,
-) {
-    cx.progress((p.total > 0).then(|| (p.done as f64 / p.total as f64).min(1.0)), &p.sentence);
+pub(crate) fn report_progress(cx: &StepContext<App>, sample: &ProgressSample) {
+    let fraction = (sample.total > 0).then(|| (sample.done as f64 / sample.total as f64).min(1.0));
+    cx.progress(fraction, &sample.sentence);
 }
 
 /// Generates a random password of 28 characters that are easy to tell apart.

@@ -2,6 +2,7 @@
 
 use crate::{
     CONNECTION_WINDOW, MAX_MESSAGE_BYTES, PING_INTERVAL, PING_TIMEOUT, PeerStream, Verb,
+    erased::{ErasedVerb, PendingReply, ProgressCallback, ignore_progress, parse_reply},
     message::{CallEvent, CallEventKind, CallRequest, PERFORM_PATH},
 };
 use bytes::Bytes;
@@ -98,24 +99,26 @@ impl AgentClient {
     /// Sends an RPC request as part of `operation`, with the fencing token `generation`, and
     /// reports its progress to `progress`. Dropping the future does not stop the agent: the request
     /// runs to its end, and a repeated call waits for it or finds it done.
-    pub async fn perform<V: Verb>(
-        &self,
-        operation: &str,
+    pub fn perform<'a, V: Verb>(
+        &'a self,
+        operation: &'a str,
         generation: i64,
-        verb: &V,
-        mut progress: impl FnMut(ProgressSample) + Send,
-    ) -> Result<V::Reply> {
-        parse_reply(&self.reply(request(operation, generation, verb)?, &mut progress).await?)
+        verb: &'a V,
+        progress: impl FnMut(ProgressSample) + Send + 'a,
+    ) -> PendingReply<'a, V::Reply> {
+        PendingReply::new(self.perform_erased(operation, generation, verb, Box::new(progress)))
     }
 
-    /// Boxed and not generic over verbs, so that the gRPC code is not compiled again for each
-    /// caller.
-    fn reply<'a>(
+    /// Like `perform`, for a verb of any type. Returns the reply as JSON.
+    pub fn perform_erased<'a>(
         &'a self,
-        request: CallRequest,
-        progress: &'a mut (dyn FnMut(ProgressSample) + Send),
+        operation: &'a str,
+        generation: i64,
+        verb: &'a dyn ErasedVerb,
+        mut progress: ProgressCallback<'a>,
     ) -> BoxFuture<'a, Result<String>> {
         Box::pin(async move {
+            let request = encode_request(operation, generation, verb)?;
             let mut events = self.events(request, None).await?;
             while let Some(event) = events
                 .message()
@@ -142,32 +145,36 @@ impl AgentClient {
 
     /// Sends an RPC request outside any operation: with fencing token 0 and without progress. The
     /// request may change or delete data.
-    pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
-        self.perform("", 0, verb, |_| {}).await
+    pub fn call<'a, V: Verb>(&'a self, verb: &'a V) -> PendingReply<'a, V::Reply> {
+        PendingReply::new(self.perform_erased("", 0, verb, ignore_progress()))
     }
 
     /// Calls a verb that streams bytes. The stream ends with an error if the verb fails.
-    pub async fn call_streaming<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
-        self.stream(request("", 0, verb)?, None, Progress::default()).await
+    pub fn call_streaming<'a, V: Verb>(
+        &'a self,
+        verb: &'a V,
+    ) -> BoxFuture<'a, Result<ChunkStream>> {
+        self.stream_erased(verb, None, Progress::default())
     }
 
     /// Like `call_streaming`, and also streams `input` to the verb. `progress` is updated while the
     /// returned stream is read.
-    pub async fn call_with_input<V: Verb>(
-        &self,
-        verb: &V,
+    pub fn call_with_input<'a, V: Verb>(
+        &'a self,
+        verb: &'a V,
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: &Progress,
-    ) -> Result<ChunkStream> {
-        self.stream(request("", 0, verb)?, input, progress.clone()).await
+    ) -> BoxFuture<'a, Result<ChunkStream>> {
+        self.stream_erased(verb, input, progress.clone())
     }
 
-    fn stream(
-        &self,
-        request: CallRequest,
+    /// Like `call_with_input`, for a verb of any type.
+    pub fn stream_erased<'a>(
+        &'a self,
+        verb: &'a dyn ErasedVerb,
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: Progress,
-    ) -> BoxFuture<'_, Result<ChunkStream>> {
+    ) -> BoxFuture<'a, Result<ChunkStream>> {
         let next = |(mut events, progress, silent): (
             tonic::Streaming<CallEvent>,
             Progress,
@@ -200,6 +207,7 @@ impl AgentClient {
             }
         };
         Box::pin(async move {
+            let request = encode_request("", 0, verb)?;
             let events = self.events(request, input).await?;
             Ok(Box::pin(stream::try_unfold(
                 (events, progress, self.unreachable_message.clone()),
@@ -247,20 +255,14 @@ fn with_input(input: Vec<u8>) -> CallRequest {
     CallRequest { input, ..CallRequest::default() }
 }
 
-fn request<V: Verb>(operation: &str, generation: i64, verb: &V) -> Result<CallRequest> {
-    let arguments = serde_json::to_string(verb).map_err(Error::internal)?;
+fn encode_request(operation: &str, generation: i64, verb: &dyn ErasedVerb) -> Result<CallRequest> {
     Ok(CallRequest {
-        verb: V::NAME.into(),
-        arguments,
+        verb: verb.wire_name().into(),
+        arguments: verb.encode_arguments().map_err(Error::internal)?,
         operation: operation.into(),
         generation,
         ..CallRequest::default()
     })
-}
-
-fn parse_reply<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
-    serde_json::from_str(json)
-        .map_err(|e| Error::internal(format!("the agent's reply is not readable: {e}")))
 }
 
 /// The error for a transport failure, after which it is unknown whether the verb ran.

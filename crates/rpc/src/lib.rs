@@ -6,6 +6,7 @@
 //! so that there is only one code path to test.
 
 mod client;
+mod erased;
 mod message;
 mod server;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod tests;
 pub mod verbs;
 
 pub use client::{AgentClient, ChunkStream, Dialer, SharedClaim, channel};
+pub use erased::{ErasedVerb, PendingReply, ProgressCallback, ignore_progress};
 pub use server::{
     CallStreams, IncomingCall, OutputReceiver, VerbHandler, serve, serve_connections,
 };

@@ -53,10 +53,13 @@ pub struct IncomingCall {
 impl IncomingCall {
     /// Parses the arguments as the verb `V`.
     pub fn parse<V: Verb>(&self) -> Result<V> {
-        serde_json::from_str(&self.arguments).map_err(|e| {
-            Error::malformed(format!("the arguments of {} are not readable: {e}", V::NAME))
-        })
+        serde_json::from_str(&self.arguments).map_err(|e| unreadable_arguments(V::NAME, &e))
     }
+}
+
+/// Not generic, so that the message is compiled once and not for each verb.
+fn unreadable_arguments(verb: &str, error: &serde_json::Error) -> Error {
+    Error::malformed(format!("the arguments of {verb} are not readable: {error}"))
 }
 
 /// The byte streams of one call: its output, and the caller's input. A slow reader applies

@@ -5,7 +5,7 @@
 use super::leadership::Leadership;
 use futures::future::BoxFuture;
 use mainstay_drivers::{
-    progress::ProgressSample,
+    progress::{Progress, ProgressSample},
     runtime::HostResources,
     storage::{RepositoryKeys, RepositoryRef},
 };
@@ -15,7 +15,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Clock;
 use mainstay_rpc::{
-    AgentClient, ChunkStream, Verb,
+    AgentClient, ChunkStream, ErasedVerb, PendingReply, ProgressCallback, Verb, ignore_progress,
     verbs::{
         AgentDescription, FirstHostWatch, HostedNode,
         peers::{RepositoryRights, RepositoryTicket},
@@ -281,26 +281,51 @@ impl AgentRouter {
 
     /// Sends an operation's RPC request to the host of the node that it names, or else to the first
     /// host, and waits for the reply. `generation` is the fencing token.
-    pub async fn perform<V: Verb>(
-        &self,
-        operation: &str,
+    pub fn perform<'a, V: Verb>(
+        &'a self,
+        operation: &'a str,
         generation: i64,
-        verb: &V,
-        progress: impl FnMut(ProgressSample) + Send,
-    ) -> Result<V::Reply> {
-        let host = self.host_of(verb.node().filter(|_| !self.is_single_host())).await?;
-        self.on(host.as_ref()).perform(operation, generation, verb, progress).await
+        verb: &'a V,
+        progress: impl FnMut(ProgressSample) + Send + 'a,
+    ) -> PendingReply<'a, V::Reply> {
+        PendingReply::new(self.perform_erased(operation, generation, verb, Box::new(progress)))
+    }
+
+    /// Like `perform`, for a verb of any type. Returns the reply as JSON.
+    pub(super) fn perform_erased<'a>(
+        &'a self,
+        operation: &'a str,
+        generation: i64,
+        verb: &'a dyn ErasedVerb,
+        progress: ProgressCallback<'a>,
+    ) -> BoxFuture<'a, Result<String>> {
+        Box::pin(async move {
+            let node = if self.is_single_host() { None } else { verb.target_node() };
+            let host = self.host_of(node).await?;
+            self.on(host.as_ref()).perform_erased(operation, generation, verb, progress).await
+        })
     }
 
     /// Sends an RPC request that belongs to no operation to its node's host, or else to the first
     /// host. Not read-only: the request may change or delete data.
-    pub async fn call<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
-        self.perform("", 0, verb, |_| {}).await
+    pub fn call<'a, V: Verb>(&'a self, verb: &'a V) -> PendingReply<'a, V::Reply> {
+        PendingReply::new(self.perform_erased("", 0, verb, ignore_progress()))
     }
 
     /// Sends an RPC request whose reply is a stream of chunks.
-    pub async fn call_streaming<V: Verb>(&self, verb: &V) -> Result<ChunkStream> {
-        self.client(self.host_of(verb.node()).await?.as_ref())?.call_streaming(verb).await
+    pub fn call_streaming<'a, V: Verb>(
+        &'a self,
+        verb: &'a V,
+    ) -> BoxFuture<'a, Result<ChunkStream>> {
+        self.stream_erased(verb)
+    }
+
+    fn stream_erased<'a>(&'a self, verb: &'a dyn ErasedVerb) -> BoxFuture<'a, Result<ChunkStream>> {
+        Box::pin(async move {
+            let host = self.host_of(verb.target_node()).await?;
+            let client = self.client(host.as_ref())?;
+            client.stream_erased(verb, None, Progress::default()).await
+        })
     }
 
     /// Replaces the credentials and keys of each repository by an encrypted ticket for this host,
@@ -328,34 +353,48 @@ impl AgentRouter {
     }
 }
 
-impl HostAgent<'_> {
+impl<'a> HostAgent<'a> {
     /// Sends an operation's RPC request to this host, and waits for the reply. During a dry run, a
     /// request that is not read-only is not sent, and ends the dry run.
-    pub async fn perform<V: Verb>(
+    pub fn perform<V: Verb>(
         self,
-        operation: &str,
+        operation: &'a str,
         generation: i64,
-        verb: &V,
-        progress: impl FnMut(ProgressSample) + Send,
-    ) -> Result<V::Reply> {
-        if !mainstay_rpc::verbs::READ_ONLY.contains(&V::NAME) {
-            mainstay_store::dry_run::before_effect().await;
-        }
-        self.agents.require_protocol(self.host, mainstay_rpc::verbs::min_protocol(V::NAME))?;
-        let mut lent = None;
-        if let Some(host) = self.host {
-            self.agents.issue_tickets(host, lent.insert(verb.clone()).repositories())?;
-        }
-        self.agents
-            .client(self.host)?
-            .perform(operation, generation, lent.as_ref().unwrap_or(verb), progress)
-            .await
+        verb: &'a V,
+        progress: impl FnMut(ProgressSample) + Send + 'a,
+    ) -> PendingReply<'a, V::Reply> {
+        PendingReply::new(self.perform_erased(operation, generation, verb, Box::new(progress)))
+    }
+
+    /// Like `perform`, for a verb of any type. Returns the reply as JSON.
+    pub(super) fn perform_erased(
+        self,
+        operation: &'a str,
+        generation: i64,
+        verb: &'a dyn ErasedVerb,
+        progress: ProgressCallback<'a>,
+    ) -> BoxFuture<'a, Result<String>> {
+        let HostAgent { agents, host } = self;
+        Box::pin(async move {
+            let name = verb.wire_name();
+            if !mainstay_rpc::verbs::READ_ONLY.contains(&name) {
+                mainstay_store::dry_run::before_effect().await;
+            }
+            agents.require_protocol(host, mainstay_rpc::verbs::min_protocol(name))?;
+            let Some(other_host) = host else {
+                return agents.first.perform_erased(operation, generation, verb, progress).await;
+            };
+            let mut with_tickets = verb.clone_boxed();
+            agents.issue_tickets(other_host, with_tickets.repositories_mut())?;
+            let client = agents.client(host)?;
+            client.perform_erased(operation, generation, &*with_tickets, progress).await
+        })
     }
 
     /// Sends an RPC request that belongs to no operation to this host. Not read-only: the request
     /// may change or delete data.
-    pub async fn call<V: Verb>(self, verb: &V) -> Result<V::Reply> {
-        self.perform("", 0, verb, |_| {}).await
+    pub fn call<V: Verb>(self, verb: &'a V) -> PendingReply<'a, V::Reply> {
+        PendingReply::new(self.perform_erased("", 0, verb, ignore_progress()))
     }
 }
 
