@@ -1,6 +1,6 @@
 //! The accounts on a cluster's nodes, sealed as one secret of the cluster.
 
-use crate::{Sealer, doc, error::error, secrets};
+use crate::{Sealer, doc, query::Query, secrets};
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts};
 use sqlx::AnyConnection;
 
@@ -14,12 +14,10 @@ pub async fn put(
 ) -> Result<()> {
     secrets::put(conn, sealer, cluster.as_str(), KIND, &Secret::new(doc::write(accounts)?)).await?;
     // So that it is among the changes of the cluster.
-    sqlx::query("UPDATE clusters SET doc = doc WHERE id = $1")
+    Query::new("UPDATE clusters SET doc = doc WHERE id = $1")
         .bind(cluster.as_str())
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 pub async fn get(

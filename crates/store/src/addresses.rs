@@ -1,6 +1,6 @@
 //! Allocates the host numbers of the installation's loopback blocks, and records their owners.
 
-use crate::error::error;
+use crate::{error::error, query::Query};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{AnyConnection, Row};
 
@@ -12,25 +12,21 @@ pub const LAST: i64 = 256 * 254;
 pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64) -> Result<i64> {
     const FREE: &str = "SELECT min(n) FROM (SELECT CAST($1 AS BIGINT) AS n UNION ALL SELECT host_number + 1 FROM addresses WHERE host_number \
                         >= $1) AS next WHERE NOT EXISTS (SELECT 1 FROM addresses WHERE host_number = n)";
-    let has = sqlx::query_scalar("SELECT host_number FROM addresses WHERE owner = $1").bind(owner);
-    if let Some(number) = has.fetch_optional(&mut *conn).await.map_err(error)? {
+    let has = Query::new("SELECT host_number FROM addresses WHERE owner = $1").bind(owner);
+    if let Some(number) = has.fetch_optional_number(conn).await? {
         return Ok(number);
     }
-    let free: i64 = sqlx::query_scalar(FREE)
-        .bind(first_host_number.max(1))
-        .fetch_one(&mut *conn)
-        .await
-        .map_err(error)?;
+    let free: i64 = Query::new(FREE).bind(first_host_number.max(1)).fetch_number(conn).await?;
     if free > LAST {
         let message = format!(
             "all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need"
         );
         return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoAddress, message));
     }
-    let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
+    let insert = Query::new("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
         .bind(owner)
         .bind(free);
-    insert.execute(conn).await.map_err(error)?;
+    insert.execute(conn).await?;
     Ok(free)
 }
 
@@ -43,28 +39,22 @@ pub async fn take_this(conn: &mut AnyConnection, owner: &str, host_number: i64) 
     if !(1..=LAST).contains(&host_number) || all.iter().any(|(_, n)| *n == host_number) {
         return Ok(false);
     }
-    let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
+    let insert = Query::new("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
         .bind(owner)
         .bind(host_number);
-    insert.execute(conn).await.map_err(error)?;
+    insert.execute(conn).await?;
     Ok(true)
 }
 
 /// Done as well when the owner has none.
 pub async fn release(conn: &mut AnyConnection, owner: &str) -> Result<()> {
-    sqlx::query("DELETE FROM addresses WHERE owner = $1")
-        .bind(owner)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM addresses WHERE owner = $1").bind(owner).execute(conn).await
 }
 
 /// Every owner with its host number, by number.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<(String, i64)>> {
-    let rows = sqlx::query("SELECT owner, host_number FROM addresses ORDER BY host_number")
+    let rows = Query::new("SELECT owner, host_number FROM addresses ORDER BY host_number")
         .fetch_all(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     rows.iter().map(|r| Ok((r.try_get(0).map_err(error)?, r.try_get(1).map_err(error)?))).collect()
 }

@@ -1,11 +1,7 @@
 //! Alerts. A condition is open at most once: a unique index on its kind and object ensures that,
 //! even if it is reported twice at the same time.
 
-use crate::{
-    Page, Paging, doc,
-    error::{error, taken},
-    select::Select,
-};
+use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
 use mainstay_model::{
     AlertId, ClusterId, Error, ErrorCode, ProjectId, Result, Time,
     alert::{Alert, AlertKind},
@@ -28,7 +24,7 @@ pub struct AlertFilter {
 pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
     let c = &alert.condition;
     let sql = "INSERT INTO alerts (id, project, cluster, kind, object, raised_at, cleared_at, doc) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(alert.id.as_str())
         .bind(c.project.as_str())
         .bind(c.cluster.as_ref().map(ClusterId::as_str))
@@ -37,7 +33,7 @@ pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
         .bind(alert.raised_at.micros())
         .bind(alert.cleared_at.map(Time::micros))
         .bind(doc::write(alert)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| {
@@ -48,11 +44,10 @@ pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &AlertId) -> Result<Alert> {
-    let row = sqlx::query("SELECT doc FROM alerts WHERE id = $1")
+    let row = Query::new("SELECT doc FROM alerts WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("alert", id.as_str()))?)
 }
 
@@ -63,38 +58,27 @@ pub async fn open(
     object: &str,
 ) -> Result<Option<Alert>> {
     let sql = "SELECT doc FROM alerts WHERE kind = $1 AND object = $2 AND cleared_at IS NULL";
-    let row = sqlx::query(sql)
-        .bind(kind.as_str())
-        .bind(object)
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+    let row = Query::new(sql).bind(kind.as_str()).bind(object).fetch_optional(conn).await?;
     row.as_ref().map(doc::read).transpose()
 }
 
 /// Every condition that holds, of every project, oldest first.
 pub async fn all_open(conn: &mut AnyConnection) -> Result<Vec<Alert>> {
-    let mut open: Vec<Alert> =
-        doc::read_all(&sqlx::query(OPEN).fetch_all(conn).await.map_err(error)?)?;
+    let mut open: Vec<Alert> = doc::read_all(&Query::new(OPEN).fetch_all(conn).await?)?;
     open.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(open)
 }
 
 /// Writes what may change: what it is about stays.
 pub async fn update(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
-    let update = sqlx::query("UPDATE alerts SET cleared_at = $2, doc = $3 WHERE id = $1")
+    let update = Query::new("UPDATE alerts SET cleared_at = $2, doc = $3 WHERE id = $1")
         .bind(alert.id.as_str());
-    let done = update
+    let affected_rows = update
         .bind(alert.cleared_at.map(Time::micros))
         .bind(doc::write(alert)?)
-        .execute(conn)
-        .await
-        .map_err(error)?;
-    if done.rows_affected() == 0 {
-        Err(Error::not_found("alert", alert.id.as_str()))
-    } else {
-        Ok(())
-    }
+        .execute_counted(conn)
+        .await?;
+    if affected_rows == 0 { Err(Error::not_found("alert", alert.id.as_str())) } else { Ok(()) }
 }
 
 /// Newest first.
@@ -122,7 +106,13 @@ pub async fn list(
 
 /// Forgets what was cleared before an instant.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<u64> {
-    let delete = sqlx::query("DELETE FROM alerts WHERE cleared_at IS NOT NULL AND cleared_at < $1")
+    let delete = Query::new("DELETE FROM alerts WHERE cleared_at IS NOT NULL AND cleared_at < $1")
         .bind(before.micros());
-    Ok(delete.execute(conn).await.map_err(error)?.rows_affected())
+    delete.execute_counted(conn).await
+}
+
+impl doc::Document for Alert {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -1,17 +1,17 @@
 //! The assertions that restore tests check on a cluster's data, with one row for each cluster's
 //! whole list.
 
-use crate::{doc, error::error};
+use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, assertion::Assertion};
 use sqlx::AnyConnection;
 
 /// In the order they were set; empty where nothing was said.
 pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<Assertion>> {
-    let row = sqlx::query("SELECT doc FROM assertions WHERE cluster = $1")
+    let row = Query::new("SELECT doc FROM assertions WHERE cluster = $1")
         .bind(cluster.as_str())
         .fetch_optional(conn)
-        .await;
-    Ok(row.map_err(error)?.as_ref().map(doc::read).transpose()?.unwrap_or_default())
+        .await?;
+    Ok(row.as_ref().map(doc::read).transpose()?.unwrap_or_default())
 }
 
 pub async fn put(
@@ -20,21 +20,19 @@ pub async fn put(
     assertions: &[Assertion],
 ) -> Result<()> {
     let sql = "INSERT INTO assertions (cluster, doc) VALUES ($1, $2) ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
-    sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(doc::write(&assertions)?)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(cluster.as_str()).bind(doc::write(&assertions)?).execute(conn).await
 }
 
 /// With the cluster they belong to. Done as well when there is nothing.
 pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
-    sqlx::query("DELETE FROM assertions WHERE cluster = $1")
+    Query::new("DELETE FROM assertions WHERE cluster = $1")
         .bind(cluster.as_str())
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
+}
+
+impl doc::Document for Vec<Assertion> {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -5,7 +5,7 @@
 //! truncated log. The chain has no key: anyone who can write the whole database can recompute it.
 //! The only protection against that is a hash stored elsewhere, which [`head`] provides.
 
-use crate::{Page, Paging, doc, error::error, select::Select};
+use crate::{Page, Paging, doc, error::error, query::Query, select::Select};
 use aws_lc_rs::digest::{Context, SHA256};
 use mainstay_model::{
     AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time,
@@ -58,11 +58,11 @@ pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> 
     let hash = chain(&previous, seq, &text);
     insert(conn, seq, &entry, &text, &hash).await?;
     // Compare and set: should two ever append at once, the second must not fork the chain.
-    let set = sqlx::query("UPDATE audit_head SET seq = $1, hash = $2 WHERE one = 1 AND seq = $3")
+    let set = Query::new("UPDATE audit_head SET seq = $1, hash = $2 WHERE one = 1 AND seq = $3")
         .bind(seq)
         .bind(hash)
         .bind(last);
-    match set.execute(conn).await.map_err(error)?.rows_affected() {
+    match set.execute_counted(conn).await? {
         1 => Ok(()),
         _ => Err(Error::internal("two audit entries were appended at once")),
     }
@@ -77,7 +77,7 @@ async fn insert(
 ) -> Result<()> {
     let sql = "INSERT INTO audit (seq, id, at, actor, action, project, object_kind, object_id, result, doc, hash) \
                VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(seq)
         .bind(entry.id.as_str())
         .bind(entry.at.micros())
@@ -91,8 +91,6 @@ async fn insert(
         .bind(hash)
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 /// A caller's text as a column holds it. PostgreSQL keeps no NUL, and an act must not go
@@ -110,10 +108,8 @@ fn chain(previous: &str, seq: i64, text: &str) -> String {
 }
 
 async fn read_head(conn: &mut AnyConnection) -> Result<(i64, String)> {
-    let row = sqlx::query("SELECT seq, hash FROM audit_head WHERE one = 1")
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+    let row =
+        Query::new("SELECT seq, hash FROM audit_head WHERE one = 1").fetch_optional(conn).await?;
     let row =
         row.ok_or_else(|| Error::integrity("the end of the audit log's hash chain is missing"))?;
     Ok((row.try_get(0).map_err(error)?, row.try_get(1).map_err(error)?))
@@ -170,13 +166,7 @@ pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
         // Only up to the end read above: rows appended meanwhile are the next call's.
         let sql = "SELECT doc, seq, hash, id, at, actor, action, project, object_kind, object_id, result \
                    FROM audit WHERE seq > $1 AND seq <= $2 ORDER BY seq LIMIT $3";
-        let rows = sqlx::query(sql)
-            .bind(seq)
-            .bind(end)
-            .bind(BATCH)
-            .fetch_all(&mut *conn)
-            .await
-            .map_err(error)?;
+        let rows = Query::new(sql).bind(seq).bind(end).bind(BATCH).fetch_all(conn).await?;
         for row in &rows {
             hash = check(row, seq + 1, &hash)?;
             seq += 1;
@@ -185,10 +175,7 @@ pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
             break;
         }
     }
-    let beyond = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM audit WHERE seq < 1")
-        .fetch_one(&mut *conn)
-        .await
-        .map_err(error)?;
+    let beyond = Query::new("SELECT count(*) FROM audit WHERE seq < 1").fetch_number(conn).await?;
     if seq != end || hash != end_hash || beyond != 0 {
         return Err(broken(seq + 1, "is missing, or the end of the hash chain was changed"));
     }
@@ -245,4 +232,10 @@ fn columns_of(entry: &AuditEntry) -> Columns {
 fn broken(seq: i64, how: &str) -> Error {
     Error::integrity(format!("entry {seq} of the audit log {how}"))
         .with_code(ErrorCode::AuditBroken)
+}
+
+impl doc::Document for AuditEntry {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

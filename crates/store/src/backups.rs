@@ -4,6 +4,7 @@
 use crate::{
     Page, Paging, doc,
     error::{error, taken},
+    query::Query,
     select::Select,
 };
 use mainstay_model::{
@@ -37,7 +38,7 @@ pub struct BackupFilter {
 pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
     let sql = "INSERT INTO backups (id, project, cluster, kind, status, good, created_at, lapses_at, doc, schedule) \
         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(backup.id.as_str())
         .bind(backup.project.as_str())
         .bind(backup.cluster.as_str())
@@ -48,7 +49,7 @@ pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
         .bind(lapses(backup))
         .bind(doc::write(backup)?)
         .bind(schedule(backup))
-        .execute(&mut *conn)
+        .execute_raw(conn)
         .await
         .map_err(|e| {
             taken(e, ErrorCode::AlreadyExists, || format!("a backup {} already exists", backup.id))
@@ -66,11 +67,11 @@ fn schedule(backup: &Backup) -> &str {
 
 async fn insert_copies(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
     for copy in &backup.copies {
-        sqlx::query("INSERT INTO backup_copies (backup, storage, status) VALUES ($1, $2, $3)")
+        Query::new("INSERT INTO backup_copies (backup, storage, status) VALUES ($1, $2, $3)")
             .bind(backup.id.as_str())
             .bind(copy.storage.as_str())
             .bind(doc::word(&copy.status)?)
-            .execute(&mut *conn)
+            .execute_raw(conn)
             .await
             .map_err(|e| {
                 taken(e, ErrorCode::CopyExists, || {
@@ -82,11 +83,10 @@ async fn insert_copies(conn: &mut AnyConnection, backup: &Backup) -> Result<()> 
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &BackupId) -> Result<Backup> {
-    let row = sqlx::query("SELECT doc FROM backups WHERE id = $1")
+    let row = Query::new("SELECT doc FROM backups WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("backup", id.as_str()))?)
 }
 
@@ -94,7 +94,7 @@ pub async fn get(conn: &mut AnyConnection, id: &BackupId) -> Result<Backup> {
 pub async fn update(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
     let sql = "UPDATE backups SET project = $2, cluster = $3, kind = $4, status = $5, good = $6, created_at = $7, \
         lapses_at = $8, doc = $9, schedule = $10 WHERE id = $1";
-    let done = sqlx::query(sql)
+    let affected_rows = Query::new(sql)
         .bind(backup.id.as_str())
         .bind(backup.project.as_str())
         .bind(backup.cluster.as_str())
@@ -105,26 +105,19 @@ pub async fn update(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
         .bind(lapses(backup))
         .bind(doc::write(backup)?)
         .bind(schedule(backup))
-        .execute(&mut *conn)
-        .await
-        .map_err(error)?;
-    if done.rows_affected() == 0 {
+        .execute_counted(conn)
+        .await?;
+    if affected_rows == 0 {
         return Err(Error::not_found("backup", backup.id.as_str()));
     }
-    let delete =
-        sqlx::query("DELETE FROM backup_copies WHERE backup = $1").bind(backup.id.as_str());
-    delete.execute(&mut *conn).await.map_err(error)?;
+    let delete = Query::new("DELETE FROM backup_copies WHERE backup = $1").bind(backup.id.as_str());
+    delete.execute(conn).await?;
     insert_copies(conn, backup).await
 }
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &BackupId) -> Result<()> {
-    sqlx::query("DELETE FROM backups WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM backups WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 /// Newest first.
@@ -163,11 +156,7 @@ pub async fn last_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<
     let others = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 AND kind <> 'pre_restore' ORDER BY created_at DESC, id DESC LIMIT 1";
     let any = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 ORDER BY created_at DESC, id DESC LIMIT 1";
     for sql in [others, any] {
-        let row = sqlx::query(sql)
-            .bind(cluster.as_str())
-            .fetch_optional(&mut *conn)
-            .await
-            .map_err(error)?;
+        let row = Query::new(sql).bind(cluster.as_str()).fetch_optional(conn).await?;
         if let Some(row) = row {
             return doc::read(&row).map(Some);
         }
@@ -178,7 +167,7 @@ pub async fn last_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<
 /// All of one cluster, newest first.
 pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<Backup>> {
     let sql = "SELECT doc FROM backups WHERE cluster = $1 ORDER BY created_at DESC, id DESC";
-    doc::read_all(&sqlx::query(sql).bind(cluster.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
 }
 
 /// So many of one cluster, newest first.
@@ -189,14 +178,7 @@ pub async fn newest(
 ) -> Result<Vec<Backup>> {
     let sql =
         "SELECT doc FROM backups WHERE cluster = $1 ORDER BY created_at DESC, id DESC LIMIT $2";
-    doc::read_all(
-        &sqlx::query(sql)
-            .bind(cluster.as_str())
-            .bind(limit)
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(cluster.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
 /// So many of its good ones ([`Backup::is_good`]), newest first.
@@ -206,14 +188,7 @@ pub async fn newest_good(
     limit: i64,
 ) -> Result<Vec<Backup>> {
     let sql = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 ORDER BY created_at DESC, id DESC LIMIT $2";
-    doc::read_all(
-        &sqlx::query(sql)
-            .bind(cluster.as_str())
-            .bind(limit)
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(cluster.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
 /// Storages with a good copy of a good backup of the cluster.
@@ -223,8 +198,7 @@ pub async fn storages_with_good(
 ) -> Result<Vec<StorageId>> {
     let sql = "SELECT DISTINCT c.storage FROM backups b JOIN backup_copies c ON c.backup = b.id \
         WHERE b.cluster = $1 AND b.good = 1 AND c.status = 'completed' ORDER BY c.storage";
-    let rows: Vec<String> =
-        sqlx::query_scalar(sql).bind(cluster.as_str()).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> = Query::new(sql).bind(cluster.as_str()).fetch_texts(conn).await?;
     rows.into_iter().map(StorageId::try_from).collect()
 }
 
@@ -233,20 +207,13 @@ pub async fn storages_with_good(
 pub async fn lie_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<bool> {
     let good =
         "SELECT backup FROM backup_copies WHERE storage = $1 AND status = 'completed' LIMIT 1";
-    if sqlx::query(good)
-        .bind(storage.as_str())
-        .fetch_optional(&mut *conn)
-        .await
-        .map_err(error)?
-        .is_some()
-    {
+    if Query::new(good).bind(storage.as_str()).fetch_optional(conn).await?.is_some() {
         return Ok(true);
     }
     let missed = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed' \
         ORDER BY b.created_at DESC LIMIT 20";
-    let missed: Vec<Backup> = doc::read_all(
-        &sqlx::query(missed).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?,
-    )?;
+    let missed: Vec<Backup> =
+        doc::read_all(&Query::new(missed).bind(storage.as_str()).fetch_all(conn).await?)?;
     Ok(missed.iter().flat_map(|b| &b.copies).any(|c| &c.storage == storage && c.snapshot.is_some()))
 }
 
@@ -256,19 +223,14 @@ pub async fn with_failed_copy(
     storage: &StorageId,
 ) -> Result<Vec<Backup>> {
     let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed'";
-    doc::read_all(&sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(storage.as_str()).fetch_all(conn).await?)
 }
 
 /// Returns the backups that were made with a build and have neither failed nor expired, newest
 /// first.
 pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
     let sql = "SELECT doc FROM backups WHERE status NOT IN ('failed', 'expired') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
-    let rows = sqlx::query(sql)
-        .bind(format!("%+{build}%"))
-        .bind(limit)
-        .fetch_all(conn)
-        .await
-        .map_err(error)?;
+    let rows = Query::new(sql).bind(format!("%+{build}%")).bind(limit).fetch_all(conn).await?;
     let mut backups: Vec<Backup> = doc::read_all(&rows)?;
     backups
         .retain(|backup| mainstay_model::build::build_ids(&backup.engine_version).contains(&build));
@@ -283,12 +245,8 @@ pub async fn last_good_in(
 ) -> Result<Option<Backup>> {
     let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $2 AND c.status = 'completed' \
         WHERE b.cluster = $1 AND b.good = 1 ORDER BY b.created_at DESC, b.id DESC LIMIT 1";
-    let row = sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(storage.as_str())
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+    let row =
+        Query::new(sql).bind(cluster.as_str()).bind(storage.as_str()).fetch_optional(conn).await?;
     row.as_ref().map(doc::read).transpose()
 }
 
@@ -296,14 +254,13 @@ pub async fn last_good_in(
 /// yet.
 pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM backups WHERE good = 0 AND status IN ('completed', 'partial') ORDER BY cluster";
-    let rows: Vec<String> = sqlx::query_scalar(sql).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
 /// Clusters with a backup that time alone may let go by now ([`Backup::next_expiry`]).
 pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<BTreeSet<ClusterId>> {
-    let rows: Vec<String> =
-        sqlx::query_scalar(LAPSED).bind(now.micros()).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> = Query::new(LAPSED).bind(now.micros()).fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
@@ -314,14 +271,14 @@ pub async fn last_good_of_all(
 ) -> Result<Vec<(ClusterId, Result<Backup>)>> {
     let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.good = 1 ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
-    of_clusters(sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    of_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
 /// The same without reading the backups.
 pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, BackupId)>> {
     let sql = "SELECT b.cluster, b.id FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.good = 1 ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
-    let rows = sqlx::query(sql).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).fetch_all(conn).await?;
     let read = |row: &AnyRow| {
         let cluster = ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
         let backup = BackupId::try_from(row.try_get::<String, _>(1).map_err(error)?)?;
@@ -335,7 +292,7 @@ pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, B
 pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(ScheduleId, Time)>> {
     let sql = "SELECT s.id, (SELECT MAX(b.created_at) FROM backups b WHERE b.schedule = s.id AND b.good = 1 AND b.status = 'completed') \
         FROM schedules s";
-    let rows = sqlx::query(sql).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).fetch_all(conn).await?;
     let read = |row: &AnyRow| {
         let at: Option<i64> = row.try_get(1).map_err(error)?;
         let id = ScheduleId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
@@ -352,7 +309,7 @@ pub async fn newest_bad_of_all(
     let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.status IN ('completed', 'partial', 'failed') ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
         WHERE c.deleted_at IS NULL AND b.status <> 'completed'";
-    of_clusters(sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    of_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
 /// Of each cluster that is not deleted its newest one that can be restored, where that one does not
@@ -363,7 +320,7 @@ pub async fn newest_doubtful_of_all(
     let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.status IN ('completed', 'partial') ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
         WHERE c.deleted_at IS NULL AND b.good = 0";
-    of_clusters(sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    of_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
 fn of_clusters(rows: Vec<AnyRow>) -> Result<Vec<(ClusterId, Result<Backup>)>> {
@@ -381,11 +338,13 @@ pub async fn manual_since(
 ) -> Result<Option<Backup>> {
     let sql = "SELECT doc FROM backups WHERE cluster = $1 AND created_at > $2 AND kind = 'manual' \
         AND status NOT IN ('failed', 'deleting', 'expired') ORDER BY created_at DESC, id DESC LIMIT 1";
-    let row = sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(since.micros())
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+    let row =
+        Query::new(sql).bind(cluster.as_str()).bind(since.micros()).fetch_optional(conn).await?;
     row.as_ref().map(doc::read).transpose()
+}
+
+impl doc::Document for Backup {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

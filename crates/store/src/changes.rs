@@ -8,7 +8,7 @@
 //! SQLite and PostgreSQL have different trigger syntax, so the triggers are not in a migration.
 //! Whenever a store is opened, those that differ from [`WATCHED`] are recreated.
 
-use crate::{StoreKind, error::error};
+use crate::{StoreKind, error::error, query::Query};
 use mainstay_model::Result;
 use sqlx::{AnyConnection, AssertSqlSafe, Row};
 
@@ -68,10 +68,9 @@ pub(crate) async fn watch(conn: &mut AnyConnection, kind: StoreKind) -> Result<(
     let statements = match kind {
         StoreKind::Sqlite => {
             let there: Vec<String> =
-                sqlx::query_scalar("SELECT sql FROM sqlite_master WHERE type = 'trigger'")
-                    .fetch_all(&mut *conn)
-                    .await
-                    .map_err(error)?;
+                Query::new("SELECT sql FROM sqlite_master WHERE type = 'trigger'")
+                    .fetch_texts(conn)
+                    .await?;
             let missing =
                 WATCHED.iter().flat_map(sqlite).filter(|(_, trigger)| !there.contains(trigger));
             missing
@@ -153,16 +152,13 @@ fn postgres(w: &WatchedTable) -> Vec<String> {
 
 /// The number of the last change.
 pub async fn head(conn: &mut AnyConnection) -> Result<i64> {
-    sqlx::query_scalar("SELECT seq FROM change_head WHERE one = 1")
-        .fetch_one(conn)
-        .await
-        .map_err(error)
+    Query::new("SELECT seq FROM change_head WHERE one = 1").fetch_number(conn).await
 }
 
 /// What changed after `seq`, the oldest change first. Each object once.
 pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec<ChangeNote>> {
     let sql = "SELECT seq, noun, id, project FROM changes WHERE seq > $1 ORDER BY seq LIMIT $2";
-    let rows = sqlx::query(sql).bind(seq).bind(limit).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).bind(seq).bind(limit).fetch_all(conn).await?;
     let text = |row: &sqlx::any::AnyRow, i: usize| row.try_get::<String, _>(i).map_err(error);
     rows.iter()
         .map(|row| {
@@ -178,10 +174,5 @@ pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec
 
 /// Deletes old entries, which include those of deleted objects.
 pub async fn forget(conn: &mut AnyConnection, before: i64) -> Result<()> {
-    sqlx::query("DELETE FROM changes WHERE seq < $1")
-        .bind(before)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM changes WHERE seq < $1").bind(before).execute(conn).await
 }

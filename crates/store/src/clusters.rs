@@ -1,11 +1,7 @@
 //! Clusters. Deleted ones stay as rows, for their backups and the recycle bin; their names are
 //! free again.
 
-use crate::{
-    Page, Paging, doc,
-    error::{error, taken},
-    select::Select,
-};
+use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, cluster::Cluster,
     cluster_copy::VerificationState,
@@ -21,14 +17,14 @@ fn name_taken(e: sqlx::Error, cluster: &Cluster) -> Error {
 }
 
 pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
-    sqlx::query("INSERT INTO clusters (id, project, name, created_at, deleted_at, doc) VALUES ($1, $2, $3, $4, $5, $6)")
+    Query::new("INSERT INTO clusters (id, project, name, created_at, deleted_at, doc) VALUES ($1, $2, $3, $4, $5, $6)")
         .bind(cluster.id.as_str())
         .bind(cluster.project.as_str())
         .bind(cluster.name.as_str())
         .bind(cluster.created_at.micros())
         .bind(cluster.deleted_at.map(|t| t.micros()))
         .bind(doc::write(cluster)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| name_taken(e, cluster))
@@ -36,44 +32,38 @@ pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
 
 /// Deleted or not.
 pub async fn get(conn: &mut AnyConnection, id: &ClusterId) -> Result<Cluster> {
-    let row = sqlx::query("SELECT doc FROM clusters WHERE id = $1")
+    let row = Query::new("SELECT doc FROM clusters WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("cluster", id.as_str()))?)
 }
 
 /// Among those not deleted.
 pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<Cluster> {
-    let row = sqlx::query(
+    let row = Query::new(
         "SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NULL",
     )
     .bind(project.as_str())
     .bind(name)
     .fetch_optional(conn)
-    .await
-    .map_err(error)?;
+    .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("cluster", name))?)
 }
 
 /// Writes the whole row. A deleted cluster that is brought back may find its name taken.
 pub async fn update(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
-    let done = sqlx::query("UPDATE clusters SET project = $2, name = $3, created_at = $4, deleted_at = $5, doc = $6 WHERE id = $1")
+    let affected_rows = Query::new("UPDATE clusters SET project = $2, name = $3, created_at = $4, deleted_at = $5, doc = $6 WHERE id = $1")
         .bind(cluster.id.as_str())
         .bind(cluster.project.as_str())
         .bind(cluster.name.as_str())
         .bind(cluster.created_at.micros())
         .bind(cluster.deleted_at.map(|t| t.micros()))
         .bind(doc::write(cluster)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map_err(|e| name_taken(e, cluster))?;
-    if done.rows_affected() == 0 {
-        Err(Error::not_found("cluster", cluster.id.as_str()))
-    } else {
-        Ok(())
-    }
+    if affected_rows == 0 { Err(Error::not_found("cluster", cluster.id.as_str())) } else { Ok(()) }
 }
 
 /// Oldest first.
@@ -96,7 +86,7 @@ pub async fn list(
 /// Of all projects, those not deleted, oldest first.
 pub async fn all_alive(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at IS NULL ORDER BY created_at, id";
-    doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
 /// The backups with which the data of copies has yet to be compared.
@@ -104,8 +94,7 @@ pub async fn backups_for_verification(conn: &mut AnyConnection) -> Result<Vec<Ba
     // Retention asks for each cluster, so the pattern leaves out the rows that cannot match.
     let sql =
         r#"SELECT doc FROM clusters WHERE deleted_at IS NULL AND doc LIKE '%"verification"%'"#;
-    let copies: Vec<Cluster> =
-        doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)?;
+    let copies: Vec<Cluster> = doc::read_all(&Query::new(sql).fetch_all(conn).await?)?;
     Ok(copies
         .iter()
         .filter_map(Cluster::pending_verification)
@@ -116,18 +105,15 @@ pub async fn backups_for_verification(conn: &mut AnyConnection) -> Result<Vec<Ba
 
 /// All there are rows of, deleted ones too.
 pub async fn ids(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
-    let rows: Vec<String> = sqlx::query_scalar("SELECT id FROM clusters ORDER BY id")
-        .fetch_all(conn)
-        .await
-        .map_err(error)?;
+    let rows: Vec<String> =
+        Query::new("SELECT id FROM clusters ORDER BY id").fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
 /// Those deleted whose backups were kept, of all projects.
 pub async fn in_bin(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at IS NOT NULL ORDER BY deleted_at, id";
-    let deleted: Vec<Cluster> =
-        doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)?;
+    let deleted: Vec<Cluster> = doc::read_all(&Query::new(sql).fetch_all(conn).await?)?;
     Ok(deleted.into_iter().filter(|c| c.bin.is_some()).collect())
 }
 
@@ -138,15 +124,13 @@ pub async fn deleted_by_name(
     name: &str,
 ) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NOT NULL ORDER BY deleted_at DESC, id DESC";
-    doc::read_all(
-        &sqlx::query(sql).bind(project.as_str()).bind(name).fetch_all(conn).await.map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(project.as_str()).bind(name).fetch_all(conn).await?)
 }
 
 /// Removes a cluster that never came to be, with its nodes. Done as well when there is none.
 pub async fn remove_unborn(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
     for sql in ["DELETE FROM nodes WHERE cluster = $1", "DELETE FROM clusters WHERE id = $1"] {
-        sqlx::query(sql).bind(id.as_str()).execute(&mut *conn).await.map_err(error)?;
+        Query::new(sql).bind(id.as_str()).execute(conn).await?;
     }
     Ok(())
 }
@@ -158,7 +142,7 @@ pub async fn deleted_without_data(conn: &mut AnyConnection, before: Time) -> Res
         AND NOT EXISTS (SELECT 1 FROM backups b WHERE b.cluster = clusters.id)
         AND NOT EXISTS (SELECT 1 FROM log_parts p WHERE p.cluster = clusters.id)
         AND NOT EXISTS (SELECT 1 FROM left_behind l WHERE l.cluster = clusters.id)";
-    doc::read_all(&sqlx::query(sql).bind(before.micros()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(before.micros()).fetch_all(conn).await?)
 }
 
 /// Removes the row of a deleted cluster, and the notes that are stored under its ID.
@@ -167,7 +151,13 @@ pub async fn remove_deleted(conn: &mut AnyConnection, id: &ClusterId) -> Result<
         "DELETE FROM readings WHERE cluster = $1",
         "DELETE FROM kv WHERE name LIKE '%' || $1 || '%'",
     ] {
-        sqlx::query(sql).bind(id.as_str()).execute(&mut *conn).await.map_err(error)?;
+        Query::new(sql).bind(id.as_str()).execute(conn).await?;
     }
     remove_unborn(conn, id).await
+}
+
+impl doc::Document for Cluster {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -2,8 +2,15 @@
 
 use crate::error::error;
 use mainstay_model::{Error, Result};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 use sqlx::{Row, any::AnyRow};
+
+/// A type that is stored as a JSON document. Each type implements the method itself, so that its
+/// parser is compiled once in this crate. A generic parser would be compiled in every crate that
+/// awaits a query.
+pub(crate) trait Document: Sized {
+    fn from_json(json: &str) -> serde_json::Result<Self>;
+}
 
 pub(crate) fn write<T: Serialize>(noun: &T) -> Result<String> {
     serde_json::to_string(noun)
@@ -12,9 +19,9 @@ pub(crate) fn write<T: Serialize>(noun: &T) -> Result<String> {
 
 /// Reads the first column of `row`. A document that does not read is damage, or was written by a
 /// newer Mainstay: it is never skipped, for a list that leaves out what it cannot read lies.
-pub(crate) fn read<T: DeserializeOwned>(row: &AnyRow) -> Result<T> {
+pub(crate) fn read<T: Document>(row: &AnyRow) -> Result<T> {
     let text: &str = row.try_get(0).map_err(error)?;
-    serde_json::from_str(text).map_err(|e| {
+    T::from_json(text).map_err(|e| {
         let noun = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default();
         Error::integrity(format!(
             "a record of the type {noun} in Mainstay's database is not readable: {e}"
@@ -22,7 +29,7 @@ pub(crate) fn read<T: DeserializeOwned>(row: &AnyRow) -> Result<T> {
     })
 }
 
-pub(crate) fn read_all<T: DeserializeOwned>(rows: &[AnyRow]) -> Result<Vec<T>> {
+pub(crate) fn read_all<T: Document>(rows: &[AnyRow]) -> Result<Vec<T>> {
     rows.iter().map(read).collect()
 }
 

@@ -4,6 +4,7 @@
 //! full disk, a busy or unreachable store, and an I/O error. The last has the code `store_failed`:
 //! after a failed fsync the state on disk is unknown, so the process must stop rather than retry.
 
+use futures::future::BoxFuture;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{Any, Transaction, error::DatabaseError};
 
@@ -25,9 +26,11 @@ pub fn error(e: sqlx::Error) -> Error {
 
 /// Commits, with the error mapped. Where it fails because the connection broke, whether it was
 /// committed is not known: [`ErrorKind::Unavailable`].
-pub async fn commit(tx: Transaction<'static, Any>) -> Result<()> {
-    crate::dry_run::before_effect().await;
-    tx.commit().await.map_err(error)
+pub fn commit(tx: Transaction<'static, Any>) -> BoxFuture<'static, Result<()>> {
+    Box::pin(async move {
+        crate::dry_run::before_effect().await;
+        tx.commit().await.map_err(error)
+    })
 }
 
 /// As [`error`], but a value that is taken already becomes a conflict with `code` and `message`.

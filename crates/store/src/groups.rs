@@ -1,10 +1,6 @@
 //! Groups and their backups. A group's backup outlives the group: its parts do too.
 
-use crate::{
-    Page, Paging, doc,
-    error::{error, taken},
-    select::Select,
-};
+use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
 use mainstay_model::{
     Error, ErrorCode, GroupBackupId, GroupId, ProjectId, Result, Time,
     group::{Group, GroupBackup},
@@ -14,12 +10,12 @@ use sqlx::AnyConnection;
 const BACKUPS: &str = "group_backups";
 
 pub async fn insert(conn: &mut AnyConnection, group: &Group) -> Result<()> {
-    sqlx::query("INSERT INTO backup_groups (id, project, name, doc) VALUES ($1, $2, $3, $4)")
+    Query::new("INSERT INTO backup_groups (id, project, name, doc) VALUES ($1, $2, $3, $4)")
         .bind(group.id.as_str())
         .bind(group.project.as_str())
         .bind(group.name.as_str())
         .bind(doc::write(group)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| {
@@ -30,79 +26,68 @@ pub async fn insert(conn: &mut AnyConnection, group: &Group) -> Result<()> {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &GroupId) -> Result<Group> {
-    let row = sqlx::query("SELECT doc FROM backup_groups WHERE id = $1")
+    let row = Query::new("SELECT doc FROM backup_groups WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("group", id.as_str()))?)
 }
 
 pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<Group> {
-    let select = sqlx::query("SELECT doc FROM backup_groups WHERE project = $1 AND name = $2")
+    let select = Query::new("SELECT doc FROM backup_groups WHERE project = $1 AND name = $2")
         .bind(project.as_str())
         .bind(name);
-    let row = select.fetch_optional(conn).await.map_err(error)?;
+    let row = select.fetch_optional(conn).await?;
     doc::read(&row.ok_or_else(|| Error::not_found("group", name))?)
 }
 
 /// Writes what may change: the name stays.
 pub async fn update(conn: &mut AnyConnection, group: &Group) -> Result<()> {
-    let update = sqlx::query("UPDATE backup_groups SET doc = $2 WHERE id = $1")
+    let update = Query::new("UPDATE backup_groups SET doc = $2 WHERE id = $1")
         .bind(group.id.as_str())
         .bind(doc::write(group)?);
-    let done = update.execute(conn).await.map_err(error)?;
-    if done.rows_affected() == 0 {
-        Err(Error::not_found("group", group.id.as_str()))
-    } else {
-        Ok(())
-    }
+    let affected_rows = update.execute_counted(conn).await?;
+    if affected_rows == 0 { Err(Error::not_found("group", group.id.as_str())) } else { Ok(()) }
 }
 
 /// Of one project, by name.
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<Group>> {
     let sql = "SELECT doc FROM backup_groups WHERE project = $1 ORDER BY name";
-    doc::read_all(&sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)
 }
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &GroupId) -> Result<()> {
-    sqlx::query("DELETE FROM backup_groups WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM backup_groups WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 pub async fn insert_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Result<()> {
-    sqlx::query("INSERT INTO group_backups (id, project, group_id, created_at, doc) VALUES ($1, $2, $3, $4, $5)")
+    Query::new("INSERT INTO group_backups (id, project, group_id, created_at, doc) VALUES ($1, $2, $3, $4, $5)")
         .bind(backup.id.as_str())
         .bind(backup.project.as_str())
         .bind(backup.group.as_str())
         .bind(backup.created_at.micros())
         .bind(doc::write(backup)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a group backup {} already exists", backup.id)))
 }
 
 pub async fn backup(conn: &mut AnyConnection, id: &GroupBackupId) -> Result<GroupBackup> {
-    let row = sqlx::query("SELECT doc FROM group_backups WHERE id = $1")
+    let row = Query::new("SELECT doc FROM group_backups WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("group backup", id.as_str()))?)
 }
 
 pub async fn update_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Result<()> {
-    let update = sqlx::query("UPDATE group_backups SET doc = $2 WHERE id = $1")
+    let update = Query::new("UPDATE group_backups SET doc = $2 WHERE id = $1")
         .bind(backup.id.as_str())
         .bind(doc::write(backup)?);
-    let done = update.execute(conn).await.map_err(error)?;
-    if done.rows_affected() == 0 {
+    let affected_rows = update.execute_counted(conn).await?;
+    if affected_rows == 0 {
         Err(Error::not_found("group backup", backup.id.as_str()))
     } else {
         Ok(())
@@ -112,22 +97,19 @@ pub async fn update_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Re
 /// Deletes the group backups from before `before` whose parts were all deleted.
 pub async fn prune_backups(conn: &mut AnyConnection, before: Time) -> Result<()> {
     let select =
-        sqlx::query("SELECT doc FROM group_backups WHERE created_at < $1").bind(before.micros());
-    for whole in doc::read_all::<GroupBackup>(&select.fetch_all(&mut *conn).await.map_err(error)?)?
-    {
+        Query::new("SELECT doc FROM group_backups WHERE created_at < $1").bind(before.micros());
+    for whole in doc::read_all::<GroupBackup>(&select.fetch_all(conn).await?)? {
         let mut has_part = false;
         for part in &whole.parts {
             let select =
-                sqlx::query("SELECT id FROM backups WHERE id = $1").bind(part.backup.as_str());
-            has_part =
-                has_part || select.fetch_optional(&mut *conn).await.map_err(error)?.is_some();
+                Query::new("SELECT id FROM backups WHERE id = $1").bind(part.backup.as_str());
+            has_part = has_part || select.fetch_optional(conn).await?.is_some();
         }
         if !has_part {
-            sqlx::query("DELETE FROM group_backups WHERE id = $1")
+            Query::new("DELETE FROM group_backups WHERE id = $1")
                 .bind(whole.id.as_str())
-                .execute(&mut *conn)
-                .await
-                .map_err(error)?;
+                .execute(conn)
+                .await?;
         }
     }
     Ok(())
@@ -148,4 +130,16 @@ pub async fn backups(
     Ok(Page::of(items, paging, BACKUPS, |b: &GroupBackup| {
         (b.created_at.micros(), b.id.to_string())
     }))
+}
+
+impl doc::Document for Group {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
+}
+
+impl doc::Document for GroupBackup {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

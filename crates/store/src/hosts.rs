@@ -1,52 +1,41 @@
 //! Hosts.
 
-use crate::{doc, error::error};
+use crate::{doc, query::Query};
 use mainstay_model::{Error, HostId, Result, fleet::Host};
 use sqlx::AnyConnection;
 
 /// In place of the one with that ID.
 pub async fn put(conn: &mut AnyConnection, host: &Host) -> Result<()> {
     let sql = "INSERT INTO hosts (id, doc) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
-    sqlx::query(sql)
-        .bind(host.id.as_str())
-        .bind(doc::write(host)?)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(host.id.as_str()).bind(doc::write(host)?).execute(conn).await
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &HostId) -> Result<Host> {
-    let row = sqlx::query("SELECT doc FROM hosts WHERE id = $1")
+    let row = Query::new("SELECT doc FROM hosts WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("host", id.as_str()))?)
 }
 
 /// Oldest first.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<Host>> {
-    doc::read_all(
-        &sqlx::query("SELECT doc FROM hosts ORDER BY id").fetch_all(conn).await.map_err(error)?,
-    )
+    doc::read_all(&Query::new("SELECT doc FROM hosts ORDER BY id").fetch_all(conn).await?)
 }
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &HostId) -> Result<()> {
-    sqlx::query("DELETE FROM hosts WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM hosts WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 /// Whether there are other hosts, or clusters, deleted ones too.
 pub async fn is_installation_used(conn: &mut AnyConnection) -> Result<bool> {
-    let clusters: i64 = sqlx::query_scalar("SELECT count(*) FROM clusters")
-        .fetch_one(&mut *conn)
-        .await
-        .map_err(error)?;
+    let clusters: i64 = Query::new("SELECT count(*) FROM clusters").fetch_number(conn).await?;
     Ok(clusters > 0 || all(conn).await?.len() > 1)
+}
+
+impl doc::Document for Host {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -1,6 +1,6 @@
 //! Requests that carry a key are done once: the same request again gets the same answer.
 
-use crate::error::error;
+use crate::{error::error, query::Query};
 use mainstay_model::{Error, Result, Time};
 use sqlx::{AnyConnection, Row};
 
@@ -29,14 +29,13 @@ pub async fn begin(
     now: Time,
 ) -> Result<IdempotencyStatus> {
     forget(conn, key, actor, now).await?;
-    let row = sqlx::query(
+    let row = Query::new(
         "SELECT request_hash, status, body FROM idempotency WHERE actor = $1 AND name = $2",
     )
     .bind(actor)
     .bind(key)
-    .fetch_optional(&mut *conn)
-    .await
-    .map_err(error)?;
+    .fetch_optional(conn)
+    .await?;
     let Some(row) = row else {
         insert(conn, key, actor, request_hash, now).await?;
         return Ok(IdempotencyStatus::New);
@@ -55,8 +54,8 @@ pub async fn begin(
 /// Drops this key if it is too old to count; the others are [`forget_old`]'s.
 async fn forget(conn: &mut AnyConnection, key: &str, actor: &str, now: Time) -> Result<()> {
     let sql = "DELETE FROM idempotency WHERE actor = $1 AND name = $2 AND created_at < $3";
-    let delete = sqlx::query(sql).bind(actor).bind(key).bind(now.plus_days(-KEPT_DAYS).micros());
-    delete.execute(conn).await.map(drop).map_err(error)
+    let delete = Query::new(sql).bind(actor).bind(key).bind(now.plus_days(-KEPT_DAYS).micros());
+    delete.execute(conn).await
 }
 
 async fn insert(
@@ -66,7 +65,7 @@ async fn insert(
     request_hash: &str,
     now: Time,
 ) -> Result<()> {
-    sqlx::query(
+    Query::new(
         "INSERT INTO idempotency (actor, name, request_hash, created_at) VALUES ($1, $2, $3, $4)",
     )
     .bind(actor)
@@ -75,8 +74,6 @@ async fn insert(
     .bind(now.micros())
     .execute(conn)
     .await
-    .map(drop)
-    .map_err(error)
 }
 
 /// Saves the response for a repeated request.
@@ -87,16 +84,15 @@ pub async fn finish(
     status: i64,
     body: &str,
 ) -> Result<()> {
-    let done =
-        sqlx::query("UPDATE idempotency SET status = $3, body = $4 WHERE actor = $1 AND name = $2")
+    let affected_rows =
+        Query::new("UPDATE idempotency SET status = $3, body = $4 WHERE actor = $1 AND name = $2")
             .bind(actor)
             .bind(key)
             .bind(status)
             .bind(body)
-            .execute(conn)
-            .await
-            .map_err(error)?;
-    if done.rows_affected() == 0 {
+            .execute_counted(conn)
+            .await?;
+    if affected_rows == 0 {
         Err(Error::internal("an idempotency key was finished that was not begun"))
     } else {
         Ok(())
@@ -106,19 +102,19 @@ pub async fn finish(
 /// Gives the key free again: nothing was done, so the request may be sent once more.
 pub async fn abandon(conn: &mut AnyConnection, key: &str, actor: &str) -> Result<()> {
     let sql = "DELETE FROM idempotency WHERE actor = $1 AND name = $2 AND status IS NULL";
-    sqlx::query(sql).bind(actor).bind(key).execute(conn).await.map(drop).map_err(error)
+    Query::new(sql).bind(actor).bind(key).execute(conn).await
 }
 
 /// Drops answers older than a day. How many.
 pub async fn forget_old(conn: &mut AnyConnection, now: Time) -> Result<u64> {
-    let delete = sqlx::query("DELETE FROM idempotency WHERE created_at < $1")
+    let delete = Query::new("DELETE FROM idempotency WHERE created_at < $1")
         .bind(now.plus_days(-KEPT_DAYS).micros());
-    delete.execute(conn).await.map(|d| d.rows_affected()).map_err(error)
+    delete.execute_counted(conn).await
 }
 
 /// At start: what a process that is gone had in progress will never be answered, and would be
 /// "in progress" to all who ask until it is a day old.
 pub async fn abandon_all(conn: &mut AnyConnection) -> Result<u64> {
-    let delete = sqlx::query("DELETE FROM idempotency WHERE status IS NULL");
-    delete.execute(conn).await.map(|d| d.rows_affected()).map_err(error)
+    let delete = Query::new("DELETE FROM idempotency WHERE status IS NULL");
+    delete.execute_counted(conn).await
 }

@@ -1,38 +1,29 @@
 //! Single facts about the installation: its id, its address block.
 
-use crate::error::error;
+use crate::query::Query;
 use mainstay_model::{Error, Result};
 use serde::{Serialize, de::DeserializeOwned};
 use sqlx::AnyConnection;
 
 pub async fn get(conn: &mut AnyConnection, key: &str) -> Result<Option<String>> {
-    sqlx::query_scalar("SELECT value FROM kv WHERE name = $1")
-        .bind(key)
-        .fetch_optional(conn)
-        .await
-        .map_err(error)
+    Query::new("SELECT value FROM kv WHERE name = $1").bind(key).fetch_optional_text(conn).await
 }
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, key: &str) -> Result<()> {
-    sqlx::query("DELETE FROM kv WHERE name = $1")
-        .bind(key)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM kv WHERE name = $1").bind(key).execute(conn).await
 }
 
 /// In place of the value there.
 pub async fn put(conn: &mut AnyConnection, key: &str, value: &str) -> Result<()> {
     let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-    sqlx::query(sql).bind(key).bind(value).execute(conn).await.map(drop).map_err(error)
+    Query::new(sql).bind(key).bind(value).execute(conn).await
 }
 
 /// The keys that start with `prefix`.
 pub async fn keys(conn: &mut AnyConnection, prefix: &str) -> Result<Vec<String>> {
     let sql = "SELECT name FROM kv WHERE substr(name, 1, length($1)) = $1 ORDER BY name";
-    sqlx::query_scalar(sql).bind(prefix).fetch_all(conn).await.map_err(error)
+    Query::new(sql).bind(prefix).fetch_texts(conn).await
 }
 
 pub async fn get_json<T: DeserializeOwned>(

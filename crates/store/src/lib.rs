@@ -38,6 +38,7 @@ pub mod overviews;
 mod page;
 pub mod projects;
 pub mod providers;
+mod query;
 #[cfg(test)]
 mod query_plans;
 pub mod restore_test_results;

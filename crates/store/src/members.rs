@@ -1,6 +1,6 @@
 //! Who has which role in which project.
 
-use crate::{doc, error::error};
+use crate::{doc, error::error, query::Query};
 use mainstay_model::{Error, ProjectId, Result, Role, Time, UserId, user::User};
 use sqlx::{AnyConnection, Row};
 
@@ -21,23 +21,17 @@ pub async fn put(
 ) -> Result<()> {
     let sql = "INSERT INTO members (project, user_id, role, added_at) VALUES ($1, $2, $3, $4) \
                ON CONFLICT (project, user_id) DO UPDATE SET role = excluded.role";
-    let put = sqlx::query(sql)
+    let put = Query::new(sql)
         .bind(project.as_str())
         .bind(user.as_str())
         .bind(role.as_str())
         .bind(now.micros());
-    put.execute(conn).await.map(drop).map_err(error)
+    put.execute(conn).await
 }
 
 pub async fn remove(conn: &mut AnyConnection, project: &ProjectId, user: &UserId) -> Result<()> {
     let sql = "DELETE FROM members WHERE project = $1 AND user_id = $2";
-    sqlx::query(sql)
-        .bind(project.as_str())
-        .bind(user.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(project.as_str()).bind(user.as_str()).execute(conn).await
 }
 
 fn role(text: &str) -> Result<Role> {
@@ -50,7 +44,7 @@ fn role(text: &str) -> Result<Role> {
 pub async fn of_project(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<Member>> {
     let sql = "SELECT u.doc, m.role, m.added_at FROM members m JOIN users u ON u.id = m.user_id \
                WHERE m.project = $1 ORDER BY m.added_at, u.id";
-    let rows = sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).bind(project.as_str()).fetch_all(conn).await?;
     let read = |row: &sqlx::any::AnyRow| {
         Ok(Member {
             user: doc::read(row)?,
@@ -64,7 +58,7 @@ pub async fn of_project(conn: &mut AnyConnection, project: &ProjectId) -> Result
 /// A user's roles by project.
 pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<(ProjectId, Role)>> {
     let sql = "SELECT project, role FROM members WHERE user_id = $1 ORDER BY project";
-    let rows = sqlx::query(sql).bind(user.as_str()).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).bind(user.as_str()).fetch_all(conn).await?;
     let read = |row: &sqlx::any::AnyRow| {
         let project = ProjectId::parse(row.try_get(0).map_err(error)?);
         let project = project.ok_or_else(|| {

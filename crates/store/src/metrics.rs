@@ -1,6 +1,6 @@
 //! The resource usage of nodes: one row for each time interval, covering all nodes.
 
-use crate::{doc, error::error};
+use crate::{doc, query::Query};
 use mainstay_model::{Result, metrics::MetricsBucket};
 use sqlx::AnyConnection;
 
@@ -8,14 +8,14 @@ use sqlx::AnyConnection;
 pub async fn put(conn: &mut AnyConnection, bucket: &MetricsBucket) -> Result<()> {
     let sql = "INSERT INTO metrics (seconds, started_at, doc) VALUES ($1, $2, $3) \
         ON CONFLICT (seconds, started_at) DO UPDATE SET doc = excluded.doc";
-    let query = sqlx::query(sql).bind(bucket.seconds).bind(bucket.at);
-    query.bind(doc::write(bucket)?).execute(conn).await.map(drop).map_err(error)
+    let query = Query::new(sql).bind(bucket.seconds).bind(bucket.at);
+    query.bind(doc::write(bucket)?).execute(conn).await
 }
 
 /// All that begin then or later, oldest first.
 pub async fn since(conn: &mut AnyConnection, then: i64) -> Result<Vec<MetricsBucket>> {
     let sql = "SELECT doc FROM metrics WHERE started_at >= $1 ORDER BY started_at, seconds";
-    doc::read_all(&sqlx::query(sql).bind(then).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(then).fetch_all(conn).await?)
 }
 
 /// Takes away those of this length that begin before then, and returns them, oldest first.
@@ -25,12 +25,16 @@ pub async fn take_before(
     then: i64,
 ) -> Result<Vec<MetricsBucket>> {
     let sql = "SELECT doc FROM metrics WHERE seconds = $1 AND started_at < $2 ORDER BY started_at";
-    let taken = doc::read_all(
-        &sqlx::query(sql).bind(seconds).bind(then).fetch_all(&mut *conn).await.map_err(error)?,
-    )?;
+    let taken = doc::read_all(&Query::new(sql).bind(seconds).bind(then).fetch_all(conn).await?)?;
     if !taken.is_empty() {
         let sql = "DELETE FROM metrics WHERE seconds = $1 AND started_at < $2";
-        sqlx::query(sql).bind(seconds).bind(then).execute(conn).await.map_err(error)?;
+        Query::new(sql).bind(seconds).bind(then).execute(conn).await?;
     }
     Ok(taken)
+}
+
+impl doc::Document for MetricsBucket {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -1,11 +1,7 @@
 //! Notification channels. A channel's address and credentials are stored encrypted with the
 //! secrets, under its id: the URL of a webhook alone is often enough to post to it.
 
-use crate::{
-    Sealer, doc,
-    error::{error, taken},
-    secrets,
-};
+use crate::{Sealer, doc, error::taken, query::Query, secrets};
 use mainstay_model::{
     Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notification::EventFilter,
 };
@@ -58,12 +54,12 @@ pub async fn insert(
     row: &NotifierRow,
     spec: &Secret,
 ) -> Result<()> {
-    sqlx::query("INSERT INTO notifiers (id, project, name, doc) VALUES ($1, $2, $3, $4)")
+    Query::new("INSERT INTO notifiers (id, project, name, doc) VALUES ($1, $2, $3, $4)")
         .bind(row.id.as_str())
         .bind(row.project.as_str())
         .bind(row.name.as_str())
         .bind(doc::write(row)?)
-        .execute(&mut *conn)
+        .execute_raw(conn)
         .await
         .map_err(|e| name_taken(e, row))?;
     set_spec(conn, sealer, &row.id, spec).await
@@ -86,11 +82,10 @@ pub async fn spec(conn: &mut AnyConnection, sealer: &Sealer, id: &NotifierId) ->
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &NotifierId) -> Result<NotifierRow> {
-    let row = sqlx::query("SELECT doc FROM notifiers WHERE id = $1")
+    let row = Query::new("SELECT doc FROM notifiers WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("notification channel", id.as_str()))?)
 }
 
@@ -99,36 +94,36 @@ pub async fn by_name(
     project: &ProjectId,
     name: &str,
 ) -> Result<NotifierRow> {
-    let select = sqlx::query("SELECT doc FROM notifiers WHERE project = $1 AND name = $2")
+    let select = Query::new("SELECT doc FROM notifiers WHERE project = $1 AND name = $2")
         .bind(project.as_str())
         .bind(name);
-    let row = select.fetch_optional(conn).await.map_err(error)?;
+    let row = select.fetch_optional(conn).await?;
     doc::read(&row.ok_or_else(|| Error::not_found("notification channel", name))?)
 }
 
 /// Of one project, oldest first.
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<NotifierRow>> {
     let sql = "SELECT doc FROM notifiers WHERE project = $1 ORDER BY id";
-    doc::read_all(&sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)
 }
 
 /// Those with something to deliver.
 pub async fn waiting(conn: &mut AnyConnection) -> Result<Vec<NotifierRow>> {
     let sql = "SELECT doc FROM notifiers WHERE id IN (SELECT notifier FROM outbox WHERE status = 'pending') ORDER BY id";
-    doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
 /// Writes what may change: the project stays.
 pub async fn update(conn: &mut AnyConnection, row: &NotifierRow) -> Result<()> {
     let update =
-        sqlx::query("UPDATE notifiers SET name = $2, doc = $3 WHERE id = $1").bind(row.id.as_str());
-    let done = update
+        Query::new("UPDATE notifiers SET name = $2, doc = $3 WHERE id = $1").bind(row.id.as_str());
+    let affected_rows = update
         .bind(row.name.as_str())
         .bind(doc::write(row)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map_err(|e| name_taken(e, row))?;
-    if done.rows_affected() == 0 {
+    if affected_rows == 0 {
         Err(Error::not_found("notification channel", row.id.as_str()))
     } else {
         Ok(())
@@ -138,10 +133,11 @@ pub async fn update(conn: &mut AnyConnection, row: &NotifierRow) -> Result<()> {
 /// With what waits for it. Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &NotifierId) -> Result<()> {
     secrets::delete_owner(conn, id.as_str()).await?;
-    sqlx::query("DELETE FROM notifiers WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM notifiers WHERE id = $1").bind(id.as_str()).execute(conn).await
+}
+
+impl doc::Document for NotifierRow {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

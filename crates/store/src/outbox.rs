@@ -4,7 +4,7 @@
 //! So no notification is lost, and none exists for a change that was rolled back. Each channel has
 //! its own row for each notification, and delivers its rows in order.
 
-use crate::{doc, error::error};
+use crate::{doc, error::error, query::Query};
 use mainstay_model::{Error, NotificationId, NotifierId, Result, Time, notification::Notification};
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Row};
@@ -51,7 +51,7 @@ pub async fn add(
     };
     let sql = "INSERT INTO outbox (notifier, notice, status, created_at, ended_at, doc) VALUES ($1, $2, $3, $4, NULL, $5) \
                ON CONFLICT (notifier, notice) DO NOTHING";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(notifier.as_str())
         .bind(notice.id.as_str())
         .bind(doc::word(&delivery.status)?)
@@ -59,8 +59,6 @@ pub async fn add(
         .bind(doc::write(&delivery)?)
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 /// What is to be delivered next.
@@ -75,12 +73,11 @@ pub async fn head_except(
     delivered: &[NotificationId],
 ) -> Result<Option<Delivery>> {
     let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' ORDER BY notice LIMIT $2";
-    let rows = sqlx::query(sql)
+    let rows = Query::new(sql)
         .bind(notifier.as_str())
         .bind(delivered.len() as i64 + 1)
         .fetch_all(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     let pending: Vec<Delivery> = doc::read_all(&rows)?;
     Ok(pending.into_iter().find(|delivery| !delivered.contains(&delivery.notice.id)))
 }
@@ -90,25 +87,24 @@ pub async fn get(
     notifier: &NotifierId,
     notice: &NotificationId,
 ) -> Result<Delivery> {
-    let select = sqlx::query("SELECT doc FROM outbox WHERE notifier = $1 AND notice = $2")
+    let select = Query::new("SELECT doc FROM outbox WHERE notifier = $1 AND notice = $2")
         .bind(notifier.as_str())
         .bind(notice.as_str());
-    let row = select.fetch_optional(conn).await.map_err(error)?;
+    let row = select.fetch_optional(conn).await?;
     doc::read(&row.ok_or_else(|| Error::not_found("delivery", notice.as_str()))?)
 }
 
 pub async fn update(conn: &mut AnyConnection, delivery: &Delivery) -> Result<()> {
     let sql = "UPDATE outbox SET status = $3, ended_at = $4, doc = $5 WHERE notifier = $1 AND notice = $2";
-    let done = sqlx::query(sql)
+    let affected_rows = Query::new(sql)
         .bind(delivery.notifier.as_str())
         .bind(delivery.notice.id.as_str())
         .bind(doc::word(&delivery.status)?)
         .bind(delivery.ended_at.map(Time::micros))
         .bind(doc::write(delivery)?)
-        .execute(conn)
-        .await
-        .map_err(error)?;
-    if done.rows_affected() == 0 {
+        .execute_counted(conn)
+        .await?;
+    if affected_rows == 0 {
         Err(Error::not_found("delivery", delivery.notice.id.as_str()))
     } else {
         Ok(())
@@ -122,20 +118,13 @@ pub async fn undelivered(
     limit: i64,
 ) -> Result<Vec<Delivery>> {
     let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status IN ('pending', 'dead') ORDER BY notice DESC LIMIT $2";
-    doc::read_all(
-        &sqlx::query(sql)
-            .bind(notifier.as_str())
-            .bind(limit)
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(notifier.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
 pub async fn counts(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Counts> {
     let sql = "SELECT status, count(*) FROM outbox WHERE notifier = $1 AND status IN ('pending', 'dead') GROUP BY status";
     let mut counts = Counts::default();
-    for row in sqlx::query(sql).bind(notifier.as_str()).fetch_all(conn).await.map_err(error)? {
+    for row in Query::new(sql).bind(notifier.as_str()).fetch_all(conn).await? {
         let count: i64 = row.try_get(1).map_err(error)?;
         match row.try_get::<&str, _>(0).map_err(error)? {
             "pending" => counts.pending = count,
@@ -147,7 +136,13 @@ pub async fn counts(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<C
 
 /// Forgets what was delivered, or given up, before an instant.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<u64> {
-    let delete = sqlx::query("DELETE FROM outbox WHERE ended_at IS NOT NULL AND ended_at < $1")
+    let delete = Query::new("DELETE FROM outbox WHERE ended_at IS NOT NULL AND ended_at < $1")
         .bind(before.micros());
-    Ok(delete.execute(conn).await.map_err(error)?.rows_affected())
+    delete.execute_counted(conn).await
+}
+
+impl doc::Document for Delivery {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

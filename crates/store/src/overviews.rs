@@ -1,7 +1,7 @@
 //! The details shown with clusters, read with one query for a whole page of clusters: a round trip
 //! costs more than an index lookup.
 
-use crate::{doc, error::error, retention::Notes};
+use crate::{doc, error::error, query::Query, retention::Notes};
 use mainstay_model::{
     ClusterId, Error, Result, StorageId, alert::Alert, backup::Backup, node::Node,
     restore_test::RestoreTestRecord, schedule::Schedule,
@@ -70,11 +70,11 @@ pub async fn read(
         return Ok(all);
     }
     let mut query =
-        sqlx::query(AssertSqlSafe(sql(2..clusters.len() + 2))).bind(recent_days * DAY_MICROS);
+        Query::new(AssertSqlSafe(sql(2..clusters.len() + 2))).bind(recent_days * DAY_MICROS);
     for cluster in clusters {
         query = query.bind(cluster.as_str());
     }
-    let rows = query.fetch_all(conn).await.map_err(error)?;
+    let rows = query.fetch_all(conn).await?;
     let places: HashMap<&str, usize> =
         clusters.iter().map(|cluster| cluster.as_str()).zip(0..).collect();
     for row in &rows {

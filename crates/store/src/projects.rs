@@ -1,20 +1,17 @@
 //! Projects.
 
-use crate::{
-    doc,
-    error::{error, taken},
-};
+use crate::{doc, error::taken, query::Query};
 use mainstay_model::{
     Error, ErrorCode, Name, Project, ProjectId, Result, Time, project::DEFAULT_NAME,
 };
 use sqlx::AnyConnection;
 
 pub async fn insert(conn: &mut AnyConnection, project: &Project) -> Result<()> {
-    sqlx::query("INSERT INTO projects (id, name, doc) VALUES ($1, $2, $3)")
+    Query::new("INSERT INTO projects (id, name, doc) VALUES ($1, $2, $3)")
         .bind(project.id.as_str())
         .bind(project.name.as_str())
         .bind(doc::write(project)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| {
@@ -25,31 +22,24 @@ pub async fn insert(conn: &mut AnyConnection, project: &Project) -> Result<()> {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ProjectId) -> Result<Project> {
-    let row = sqlx::query("SELECT doc FROM projects WHERE id = $1")
+    let row = Query::new("SELECT doc FROM projects WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("project", id.as_str()))?)
 }
 
 pub async fn by_name(conn: &mut AnyConnection, name: &str) -> Result<Project> {
-    let row = sqlx::query("SELECT doc FROM projects WHERE name = $1")
+    let row = Query::new("SELECT doc FROM projects WHERE name = $1")
         .bind(name)
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("project", name))?)
 }
 
 /// All, oldest first.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<Project>> {
-    doc::read_all(
-        &sqlx::query("SELECT doc FROM projects ORDER BY id")
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new("SELECT doc FROM projects ORDER BY id").fetch_all(conn).await?)
 }
 
 /// The project that is meant where none is named; created if it is missing.
@@ -62,5 +52,11 @@ pub async fn ensure_default(conn: &mut AnyConnection, now: Time) -> Result<Proje
             Ok(project)
         }
         found => found,
+    }
+}
+
+impl doc::Document for Project {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
     }
 }

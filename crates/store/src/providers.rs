@@ -1,10 +1,6 @@
 //! Accounts at providers.
 
-use crate::{
-    Sealer, doc,
-    error::{error, taken},
-    secrets,
-};
+use crate::{Sealer, doc, error::taken, query::Query, secrets};
 use mainstay_model::{Error, ErrorCode, ProviderId, Result, Secret, provider::ProviderAccount};
 use sqlx::AnyConnection;
 
@@ -19,22 +15,21 @@ pub async fn put(
 ) -> Result<()> {
     let sql = "INSERT INTO providers (id, name, doc) VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
     let insert =
-        sqlx::query(sql).bind(account.id.as_str()).bind(&account.name).bind(doc::write(account)?);
+        Query::new(sql).bind(account.id.as_str()).bind(&account.name).bind(doc::write(account)?);
     let name_taken = |e| {
         taken(e, ErrorCode::NameTaken, || {
             format!("a provider named {} already exists", account.name)
         })
     };
-    insert.execute(&mut *conn).await.map_err(name_taken)?;
+    insert.execute_raw(conn).await.map_err(name_taken)?;
     secrets::put(conn, sealer, account.id.as_str(), SECRET, secret).await
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ProviderId) -> Result<ProviderAccount> {
-    let row = sqlx::query("SELECT doc FROM providers WHERE id = $1")
+    let row = Query::new("SELECT doc FROM providers WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("provider", id.as_str()))?)
 }
 
@@ -46,21 +41,17 @@ pub async fn secret(conn: &mut AnyConnection, sealer: &Sealer, id: &ProviderId) 
 
 /// Oldest first.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<ProviderAccount>> {
-    doc::read_all(
-        &sqlx::query("SELECT doc FROM providers ORDER BY id")
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new("SELECT doc FROM providers ORDER BY id").fetch_all(conn).await?)
 }
 
 /// It must have no machines.
 pub async fn delete(conn: &mut AnyConnection, id: &ProviderId) -> Result<()> {
     secrets::delete_owner(conn, id.as_str()).await?;
-    sqlx::query("DELETE FROM providers WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM providers WHERE id = $1").bind(id.as_str()).execute(conn).await
+}
+
+impl doc::Document for ProviderAccount {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -1,6 +1,6 @@
 //! The results of restore tests, which are also a history of how long restores take.
 
-use crate::{Page, Paging, doc, error::error, select::Select};
+use crate::{Page, Paging, doc, error::error, query::Query, select::Select};
 use mainstay_model::{
     ClusterId, Result, Time,
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
@@ -13,23 +13,16 @@ const REMEMBERED: i64 = 200;
 
 /// Forgets the oldest beyond those that are remembered.
 pub async fn insert(conn: &mut AnyConnection, drill: &RestoreTestRecord) -> Result<()> {
-    sqlx::query("INSERT INTO drills (id, cluster, at, result, doc) VALUES ($1, $2, $3, $4, $5)")
+    Query::new("INSERT INTO drills (id, cluster, at, result, doc) VALUES ($1, $2, $3, $4, $5)")
         .bind(drill.id.as_str())
         .bind(drill.cluster.as_str())
         .bind(drill.at.micros())
         .bind(doc::word(&drill.result)?)
         .bind(doc::write(drill)?)
-        .execute(&mut *conn)
-        .await
-        .map_err(error)?;
-    let old = "DELETE FROM drills WHERE cluster = $1 AND at < (SELECT at FROM drills WHERE cluster = $1 ORDER BY at DESC LIMIT 1 OFFSET $2)";
-    sqlx::query(old)
-        .bind(drill.cluster.as_str())
-        .bind(REMEMBERED - 1)
         .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+        .await?;
+    let old = "DELETE FROM drills WHERE cluster = $1 AND at < (SELECT at FROM drills WHERE cluster = $1 ORDER BY at DESC LIMIT 1 OFFSET $2)";
+    Query::new(old).bind(drill.cluster.as_str()).bind(REMEMBERED - 1).execute(conn).await
 }
 
 /// Deletes those from before `before` of deleted clusters without backups.
@@ -37,7 +30,7 @@ pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
     let sql = "DELETE FROM drills WHERE at < $1
         AND NOT EXISTS (SELECT 1 FROM clusters c WHERE c.id = drills.cluster AND c.deleted_at IS NULL)
         AND NOT EXISTS (SELECT 1 FROM backups b WHERE b.cluster = drills.cluster)";
-    sqlx::query(sql).bind(before.micros()).execute(conn).await.map(drop).map_err(error)
+    Query::new(sql).bind(before.micros()).execute(conn).await
 }
 
 /// Newest first.
@@ -67,12 +60,11 @@ async fn newest(
     result: RestoreTestOutcome,
 ) -> Result<Option<RestoreTestRecord>> {
     let sql = "SELECT doc FROM drills WHERE result = $1 AND cluster = $2 ORDER BY at DESC, id DESC LIMIT 1";
-    let row = sqlx::query(sql)
+    let row = Query::new(sql)
         .bind(doc::word(&result)?)
         .bind(cluster.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     row.as_ref().map(doc::read).transpose()
 }
 
@@ -91,11 +83,8 @@ pub async fn failed_since(
 /// Clusters that ever had a failed one.
 pub async fn with_failures(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM drills WHERE result = $1 ORDER BY cluster";
-    let rows = sqlx::query(sql)
-        .bind(doc::word(&RestoreTestOutcome::Failed)?)
-        .fetch_all(conn)
-        .await
-        .map_err(error)?;
+    let rows =
+        Query::new(sql).bind(doc::word(&RestoreTestOutcome::Failed)?).fetch_all(conn).await?;
     rows.iter()
         .map(|row| ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?))
         .collect()
@@ -103,10 +92,8 @@ pub async fn with_failures(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
 
 /// When each cluster was last drilled or should have been, whatever came of it.
 pub async fn last_tries(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Time)>> {
-    let rows = sqlx::query("SELECT cluster, MAX(at) FROM drills GROUP BY cluster")
-        .fetch_all(conn)
-        .await
-        .map_err(error)?;
+    let rows =
+        Query::new("SELECT cluster, MAX(at) FROM drills GROUP BY cluster").fetch_all(conn).await?;
     let read = |row: &sqlx::any::AnyRow| {
         let cluster = ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
         Ok((cluster, Time::from_micros(row.try_get(1).map_err(error)?)))
@@ -121,11 +108,17 @@ pub async fn newest_of_all(
 ) -> Result<Vec<(ClusterId, Time)>> {
     let sql = "SELECT c.id, (SELECT MAX(d.at) FROM drills d WHERE d.result = $1 AND d.cluster = c.id) \
         FROM clusters c WHERE c.deleted_at IS NULL";
-    let rows = sqlx::query(sql).bind(doc::word(&result)?).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).bind(doc::word(&result)?).fetch_all(conn).await?;
     let read = |row: &sqlx::any::AnyRow| {
         let at: Option<i64> = row.try_get(1).map_err(error)?;
         let cluster = ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
         Ok(at.map(|at| (cluster, Time::from_micros(at))))
     };
     rows.iter().filter_map(|row| read(row).transpose()).collect()
+}
+
+impl doc::Document for RestoreTestRecord {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

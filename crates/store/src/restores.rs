@@ -1,10 +1,6 @@
 //! Restores. They outlive the backup they came from and the cluster they went to.
 
-use crate::{
-    Page, Paging, doc,
-    error::{error, taken},
-    select::Select,
-};
+use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, ProjectId, RestoreId, Result, Time,
     restore::{Restore, RestoreStatus},
@@ -29,7 +25,7 @@ fn previous_until(restore: &Restore) -> Option<i64> {
 }
 
 pub async fn insert(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
-    sqlx::query("INSERT INTO restores (id, project, backup, target, status, started_at, previous_until, doc) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)")
+    Query::new("INSERT INTO restores (id, project, backup, target, status, started_at, previous_until, doc) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)")
         .bind(restore.id.as_str())
         .bind(restore.project.as_str())
         .bind(restore.backup.as_str())
@@ -38,24 +34,23 @@ pub async fn insert(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
         .bind(restore.started_at.micros())
         .bind(previous_until(restore))
         .bind(doc::write(restore)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a restore {} already exists", restore.id)))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &RestoreId) -> Result<Restore> {
-    let row = sqlx::query("SELECT doc FROM restores WHERE id = $1")
+    let row = Query::new("SELECT doc FROM restores WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("restore", id.as_str()))?)
 }
 
 pub async fn update(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
     let sql = "UPDATE restores SET project = $2, backup = $3, target = $4, status = $5, started_at = $6, previous_until = $7, doc = $8 WHERE id = $1";
-    let done = sqlx::query(sql)
+    let affected_rows = Query::new(sql)
         .bind(restore.id.as_str())
         .bind(restore.project.as_str())
         .bind(restore.backup.as_str())
@@ -64,20 +59,15 @@ pub async fn update(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
         .bind(restore.started_at.micros())
         .bind(previous_until(restore))
         .bind(doc::write(restore)?)
-        .execute(conn)
-        .await
-        .map_err(error)?;
-    if done.rows_affected() == 0 {
-        Err(Error::not_found("restore", restore.id.as_str()))
-    } else {
-        Ok(())
-    }
+        .execute_counted(conn)
+        .await?;
+    if affected_rows == 0 { Err(Error::not_found("restore", restore.id.as_str())) } else { Ok(()) }
 }
 
 /// Those whose data put aside has stood its time, the longest overdue first.
 pub async fn previous_due(conn: &mut AnyConnection, now: Time) -> Result<Vec<Restore>> {
     let sql = "SELECT doc FROM restores WHERE previous_until <= $1 ORDER BY previous_until, id";
-    doc::read_all(&sqlx::query(sql).bind(now.micros()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(now.micros()).fetch_all(conn).await?)
 }
 
 /// Data that stood aside on a node goes with it.
@@ -96,7 +86,7 @@ pub async fn forget_aside(conn: &mut AnyConnection, node: &NodeId) -> Result<()>
 /// Backups that are being restored from.
 pub async fn in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
     let sql = "SELECT DISTINCT backup FROM restores WHERE status = 'running'";
-    let rows: Vec<String> = sqlx::query_scalar(sql).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;
     rows.into_iter().map(BackupId::try_from).collect()
 }
 
@@ -108,7 +98,7 @@ pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
         OR NOT EXISTS (SELECT 1 FROM clusters c WHERE c.id = restores.target AND c.deleted_at IS NULL)
         OR EXISTS (SELECT 1 FROM restores later WHERE later.target = restores.target AND later.started_at > restores.started_at
             AND later.status IN ('completed', 'undone')))";
-    sqlx::query(sql).bind(before.micros()).execute(conn).await.map(drop).map_err(error)
+    Query::new(sql).bind(before.micros()).execute(conn).await
 }
 
 /// Newest first.
@@ -125,4 +115,10 @@ pub async fn list(
         .after("(started_at, id) < (?, ?)", paging.after(LIST)?)?;
     let items = select.docs(conn, " ORDER BY started_at DESC, id DESC", paging.rows()?).await?;
     Ok(Page::of(items, paging, LIST, |r: &Restore| (r.started_at.micros(), r.id.to_string())))
+}
+
+impl doc::Document for Restore {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

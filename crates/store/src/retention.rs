@@ -1,17 +1,17 @@
 //! Each cluster's backup policy, and the warnings of its last retention run.
 
-use crate::{doc, error::error};
+use crate::{doc, error::error, query::Query};
 use mainstay_model::{ClusterId, Result, Time, retention::BackupPolicy};
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Row};
 
 /// The default where nothing was said.
 pub async fn policy(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<BackupPolicy> {
-    let row = sqlx::query("SELECT doc FROM backup_policies WHERE cluster = $1")
+    let row = Query::new("SELECT doc FROM backup_policies WHERE cluster = $1")
         .bind(cluster.as_str())
         .fetch_optional(conn)
-        .await;
-    Ok(row.map_err(error)?.as_ref().map(doc::read).transpose()?.unwrap_or_default())
+        .await?;
+    Ok(row.as_ref().map(doc::read).transpose()?.unwrap_or_default())
 }
 
 pub async fn put_policy(
@@ -20,13 +20,7 @@ pub async fn put_policy(
     policy: &BackupPolicy,
 ) -> Result<()> {
     let sql = "INSERT INTO backup_policies (cluster, doc) VALUES ($1, $2) ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
-    sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(doc::write(policy)?)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(cluster.as_str()).bind(doc::write(policy)?).execute(conn).await
 }
 
 /// Why something that should be deleted is not, for people to read.
@@ -37,19 +31,16 @@ pub struct Notes {
 }
 
 pub async fn notes(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Notes> {
-    let row = sqlx::query("SELECT doc FROM retention_notes WHERE cluster = $1")
+    let row = Query::new("SELECT doc FROM retention_notes WHERE cluster = $1")
         .bind(cluster.as_str())
         .fetch_optional(conn)
-        .await;
-    Ok(row.map_err(error)?.as_ref().map(doc::read).transpose()?.unwrap_or_default())
+        .await?;
+    Ok(row.as_ref().map(doc::read).transpose()?.unwrap_or_default())
 }
 
 /// Of every cluster that was ever looked at.
 pub async fn all_notes(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Notes)>> {
-    let rows = sqlx::query("SELECT doc, cluster FROM retention_notes")
-        .fetch_all(conn)
-        .await
-        .map_err(error)?;
+    let rows = Query::new("SELECT doc, cluster FROM retention_notes").fetch_all(conn).await?;
     let read = |row: &sqlx::any::AnyRow| {
         Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)?))
     };
@@ -58,19 +49,13 @@ pub async fn all_notes(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Notes
 
 pub async fn put_notes(conn: &mut AnyConnection, cluster: &ClusterId, notes: &Notes) -> Result<()> {
     let sql = "INSERT INTO retention_notes (cluster, doc) VALUES ($1, $2) ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
-    sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(doc::write(notes)?)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(cluster.as_str()).bind(doc::write(notes)?).execute(conn).await
 }
 
 /// The clusters that retention looks at: all but deleted ones without backups.
 pub async fn clusters(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT id FROM clusters c WHERE deleted_at IS NULL OR EXISTS (SELECT 1 FROM backups b WHERE b.cluster = c.id) ORDER BY id";
-    let rows: Vec<String> = sqlx::query_scalar(sql).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
@@ -80,7 +65,19 @@ pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) ->
         "DELETE FROM backup_policies WHERE cluster = $1",
         "DELETE FROM retention_notes WHERE cluster = $1",
     ] {
-        sqlx::query(sql).bind(cluster.as_str()).execute(&mut *conn).await.map_err(error)?;
+        Query::new(sql).bind(cluster.as_str()).execute(conn).await?;
     }
     Ok(())
+}
+
+impl doc::Document for BackupPolicy {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
+}
+
+impl doc::Document for Notes {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -10,6 +10,7 @@
 use crate::{
     Page, Paging, doc,
     error::{error, taken},
+    query::Query,
     select::Select,
 };
 use mainstay_model::{
@@ -24,7 +25,7 @@ const RUNS: i64 = 500;
 
 pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()> {
     let sql = "INSERT INTO schedules (id, project, cluster, name, done_until, next_at, doc) VALUES ($1, $2, $3, $4, $5, $6, $7)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(schedule.id.as_str())
         .bind(schedule.project.as_str())
         .bind(schedule.owner.id())
@@ -32,7 +33,7 @@ pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
         .bind(schedule.done_until.micros())
         .bind(schedule.next_at.map(Time::micros))
         .bind(doc::write(schedule)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| {
@@ -43,40 +44,34 @@ pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ScheduleId) -> Result<Schedule> {
-    let row = sqlx::query("SELECT doc FROM schedules WHERE id = $1")
+    let row = Query::new("SELECT doc FROM schedules WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("schedule", id.as_str()))?)
 }
 
 /// `owner` is the id of a cluster or of a group.
 pub async fn by_name(conn: &mut AnyConnection, owner: &str, name: &str) -> Result<Schedule> {
-    let select = sqlx::query("SELECT doc FROM schedules WHERE cluster = $1 AND name = $2")
+    let select = Query::new("SELECT doc FROM schedules WHERE cluster = $1 AND name = $2")
         .bind(owner)
         .bind(name);
     doc::read(
-        &select
-            .fetch_optional(conn)
-            .await
-            .map_err(error)?
-            .ok_or_else(|| Error::not_found("schedule", name))?,
+        &select.fetch_optional(conn).await?.ok_or_else(|| Error::not_found("schedule", name))?,
     )
 }
 
 /// Writes what may change: owner and name stay.
 pub async fn update(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()> {
-    let done =
-        sqlx::query("UPDATE schedules SET done_until = $2, next_at = $3, doc = $4 WHERE id = $1")
+    let affected_rows =
+        Query::new("UPDATE schedules SET done_until = $2, next_at = $3, doc = $4 WHERE id = $1")
             .bind(schedule.id.as_str())
             .bind(schedule.done_until.micros())
             .bind(schedule.next_at.map(Time::micros))
             .bind(doc::write(schedule)?)
-            .execute(conn)
-            .await
-            .map_err(error)?;
-    if done.rows_affected() == 0 {
+            .execute_counted(conn)
+            .await?;
+    if affected_rows == 0 {
         Err(Error::not_found("schedule", schedule.id.as_str()))
     } else {
         Ok(())
@@ -85,12 +80,7 @@ pub async fn update(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
 
 /// With its runs. Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &ScheduleId) -> Result<()> {
-    sqlx::query("DELETE FROM schedules WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM schedules WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 /// With the cluster they belong to.
@@ -104,12 +94,7 @@ pub async fn delete_of_group(conn: &mut AnyConnection, group: &GroupId) -> Resul
 }
 
 async fn delete_of(conn: &mut AnyConnection, owner: &str) -> Result<()> {
-    sqlx::query("DELETE FROM schedules WHERE cluster = $1")
-        .bind(owner)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM schedules WHERE cluster = $1").bind(owner).execute(conn).await
 }
 
 /// Of one cluster, oldest first; those of its groups are theirs.
@@ -120,33 +105,27 @@ pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result
 /// Of the cluster or the group with that id, oldest first.
 pub async fn of(conn: &mut AnyConnection, owner: &str) -> Result<Vec<Schedule>> {
     let sql = "SELECT doc FROM schedules WHERE cluster = $1 ORDER BY id";
-    doc::read_all(&sqlx::query(sql).bind(owner).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(owner).fetch_all(conn).await?)
 }
 
 /// Of all groups, oldest first.
 pub async fn of_groups(conn: &mut AnyConnection) -> Result<Vec<Schedule>> {
     let sql =
         "SELECT s.doc FROM backup_groups g JOIN schedules s ON s.cluster = g.id ORDER BY s.id";
-    doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
 /// Of all clusters that are not deleted, oldest first.
 pub async fn of_all(conn: &mut AnyConnection) -> Result<Vec<Schedule>> {
     let sql = "SELECT s.doc FROM clusters c JOIN schedules s ON s.cluster = c.id WHERE c.deleted_at IS NULL ORDER BY s.id";
-    doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
 /// Of schedules whose newest time was missed, that time.
 pub async fn newest_missed(conn: &mut AnyConnection) -> Result<Vec<ScheduleRun>> {
     let sql = "SELECT r.doc FROM schedules s JOIN schedule_runs r ON r.schedule = s.id \
         AND r.nominal = (SELECT MAX(n.nominal) FROM schedule_runs n WHERE n.schedule = s.id) WHERE r.status = $1";
-    doc::read_all(
-        &sqlx::query(sql)
-            .bind(doc::word(&RunStatus::Missed)?)
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(doc::word(&RunStatus::Missed)?).fetch_all(conn).await?)
 }
 
 /// Of groups, and of clusters that are there, those that go to a storage.
@@ -157,9 +136,8 @@ pub async fn of_storage(
 ) -> Result<Vec<Schedule>> {
     let sql = "SELECT s.doc FROM schedules s WHERE s.project = $1 AND (s.cluster IN (SELECT id FROM backup_groups) \
         OR s.cluster IN (SELECT id FROM clusters WHERE deleted_at IS NULL))";
-    let mut all: Vec<Schedule> = doc::read_all(
-        &sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?,
-    )?;
+    let mut all: Vec<Schedule> =
+        doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)?;
     all.retain(|s| s.storages.contains(storage));
     Ok(all)
 }
@@ -186,12 +164,7 @@ pub async fn due(conn: &mut AnyConnection, now: Time, limit: i64) -> Result<Vec<
     let ahead = "SELECT id FROM schedules WHERE next_at IS NOT NULL AND done_until > $1 ORDER BY done_until, id LIMIT $2";
     let mut ids = Vec::new();
     for sql in [come, ahead] {
-        let rows = sqlx::query(sql)
-            .bind(now.micros())
-            .bind(limit)
-            .fetch_all(&mut *conn)
-            .await
-            .map_err(error)?;
+        let rows = Query::new(sql).bind(now.micros()).bind(limit).fetch_all(conn).await?;
         for row in rows {
             let id = ScheduleId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
             if !ids.contains(&id) {
@@ -206,7 +179,7 @@ pub async fn due(conn: &mut AnyConnection, now: Time, limit: i64) -> Result<Vec<
 pub async fn next_at(conn: &mut AnyConnection) -> Result<Option<Time>> {
     let sql =
         "SELECT next_at FROM schedules WHERE next_at IS NOT NULL ORDER BY next_at, id LIMIT 1";
-    let first: Option<i64> = sqlx::query_scalar(sql).fetch_optional(conn).await.map_err(error)?;
+    let first: Option<i64> = Query::new(sql).fetch_optional_number(conn).await?;
     Ok(first.map(Time::from_micros))
 }
 
@@ -219,12 +192,7 @@ pub async fn claim(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<bool> 
     let done = write(sql, conn, run).await?;
     let old = "DELETE FROM schedule_runs WHERE schedule = $1 AND nominal <
         (SELECT nominal FROM schedule_runs WHERE schedule = $1 ORDER BY nominal DESC LIMIT 1 OFFSET $2)";
-    sqlx::query(old)
-        .bind(run.schedule.as_str())
-        .bind(RUNS - 1)
-        .execute(conn)
-        .await
-        .map_err(error)?;
+    Query::new(old).bind(run.schedule.as_str()).bind(RUNS - 1).execute(conn).await?;
     Ok(done > 0)
 }
 
@@ -235,11 +203,11 @@ pub async fn set_run(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<()> 
 }
 
 async fn write(sql: &'static str, conn: &mut AnyConnection, run: &ScheduleRun) -> Result<u64> {
-    let query = sqlx::query(sql)
+    let query = Query::new(sql)
         .bind(run.schedule.as_str())
         .bind(run.scheduled_at.micros())
         .bind(doc::word(&run.status)?);
-    Ok(query.bind(doc::write(run)?).execute(conn).await.map_err(error)?.rows_affected())
+    query.bind(doc::write(run)?).execute_counted(conn).await
 }
 
 /// Newest first.
@@ -249,14 +217,7 @@ pub async fn runs(
     limit: i64,
 ) -> Result<Vec<ScheduleRun>> {
     let sql = "SELECT doc FROM schedule_runs WHERE schedule = $1 ORDER BY nominal DESC LIMIT $2";
-    doc::read_all(
-        &sqlx::query(sql)
-            .bind(schedule.as_str())
-            .bind(limit)
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(schedule.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
 /// The latest run that began a backup.
@@ -265,11 +226,22 @@ pub async fn last_started(
     schedule: &ScheduleId,
 ) -> Result<Option<ScheduleRun>> {
     let sql = "SELECT doc FROM schedule_runs WHERE schedule = $1 AND status = $2 ORDER BY nominal DESC LIMIT 1";
-    let row = sqlx::query(sql)
+    let row = Query::new(sql)
         .bind(schedule.as_str())
         .bind(doc::word(&RunStatus::Started)?)
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     row.as_ref().map(doc::read).transpose()
+}
+
+impl doc::Document for Schedule {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
+}
+
+impl doc::Document for ScheduleRun {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

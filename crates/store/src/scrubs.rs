@@ -1,7 +1,7 @@
 //! When stored backup data was last read and verified, such as by a scrub: one row per cluster and
 //! storage.
 
-use crate::{doc, error::error};
+use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, StorageId, scrub::ScrubRecord};
 use sqlx::AnyConnection;
 
@@ -9,8 +9,8 @@ use sqlx::AnyConnection;
 pub async fn put(conn: &mut AnyConnection, reading: &ScrubRecord) -> Result<()> {
     let sql = "INSERT INTO readings (cluster, storage, doc) VALUES ($1, $2, $3) \
         ON CONFLICT (cluster, storage) DO UPDATE SET doc = excluded.doc";
-    let query = sqlx::query(sql).bind(reading.cluster.as_str()).bind(reading.storage.as_str());
-    query.bind(doc::write(reading)?).execute(conn).await.map(drop).map_err(error)
+    let query = Query::new(sql).bind(reading.cluster.as_str()).bind(reading.storage.as_str());
+    query.bind(doc::write(reading)?).execute(conn).await
 }
 
 pub async fn get(
@@ -19,28 +19,27 @@ pub async fn get(
     storage: &StorageId,
 ) -> Result<Option<ScrubRecord>> {
     let sql = "SELECT doc FROM readings WHERE cluster = $1 AND storage = $2";
-    let row = sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(storage.as_str())
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+    let row =
+        Query::new(sql).bind(cluster.as_str()).bind(storage.as_str()).fetch_optional(conn).await?;
     row.as_ref().map(doc::read).transpose()
 }
 
 /// Cluster by cluster.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<ScrubRecord>> {
     doc::read_all(
-        &sqlx::query("SELECT doc FROM readings ORDER BY cluster, storage")
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
+        &Query::new("SELECT doc FROM readings ORDER BY cluster, storage").fetch_all(conn).await?,
     )
 }
 
 /// Done as well when there is none.
 pub async fn remove(conn: &mut AnyConnection, reading: &ScrubRecord) -> Result<()> {
-    let query = sqlx::query("DELETE FROM readings WHERE cluster = $1 AND storage = $2")
+    let query = Query::new("DELETE FROM readings WHERE cluster = $1 AND storage = $2")
         .bind(reading.cluster.as_str());
-    query.bind(reading.storage.as_str()).execute(conn).await.map(drop).map_err(error)
+    query.bind(reading.storage.as_str()).execute(conn).await
+}
+
+impl doc::Document for ScrubRecord {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

@@ -2,9 +2,9 @@
 //! `x = $1 OR $1 IS NULL` would keep both databases from using an index. The text is assembled from
 //! constants, and callers' values are always bound as parameters.
 
-use crate::{doc, error::error};
+use crate::{doc, query::Query};
 use mainstay_model::{Error, Result};
-use serde::de::DeserializeOwned;
+
 use sqlx::{
     Any, AnyConnection, Arguments, AssertSqlSafe, Encode, Type,
     any::{AnyArguments, AnyRow},
@@ -102,11 +102,11 @@ impl Select {
         self.text(order);
         self.text(" LIMIT ?");
         self.bind(limit)?;
-        sqlx::query_with(AssertSqlSafe(self.sql), self.args).fetch_all(conn).await.map_err(error)
+        Query::with_arguments(AssertSqlSafe(self.sql), self.args).fetch_all(conn).await
     }
 
     /// Documents, where `doc` is the first column.
-    pub(crate) async fn docs<T: DeserializeOwned>(
+    pub(crate) async fn docs<T: doc::Document>(
         self,
         conn: &mut AnyConnection,
         order: &'static str,

@@ -1,6 +1,6 @@
 //! Sign-in sessions, looked up by the hash of the browser's token.
 
-use crate::error::error;
+use crate::{error::error, query::Query};
 use mainstay_model::{Error, Result, SessionId, Time, UserId, user::UserSession};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
@@ -22,7 +22,7 @@ fn read(row: &AnyRow) -> Result<UserSession> {
 pub async fn insert(conn: &mut AnyConnection, session: &UserSession, hash: &str) -> Result<()> {
     let sql = "INSERT INTO sessions (id, hash, user_id, created_at, last_seen_at, expires_at, from_address, agent) \
                VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(session.id.as_str())
         .bind(hash)
         .bind(session.user.as_str())
@@ -33,67 +33,33 @@ pub async fn insert(conn: &mut AnyConnection, session: &UserSession, hash: &str)
         .bind(session.user_agent.as_str())
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 /// Whether it is still good is for the caller to say.
 pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<UserSession>> {
     let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions WHERE hash = $1";
-    sqlx::query(sql)
-        .bind(hash)
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?
-        .as_ref()
-        .map(read)
-        .transpose()
+    Query::new(sql).bind(hash).fetch_optional(conn).await?.as_ref().map(read).transpose()
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &SessionId) -> Result<Option<UserSession>> {
     let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions WHERE id = $1";
-    sqlx::query(sql)
-        .bind(id.as_str())
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?
-        .as_ref()
-        .map(read)
-        .transpose()
+    Query::new(sql).bind(id.as_str()).fetch_optional(conn).await?.as_ref().map(read).transpose()
 }
 
 /// A user's, the newest first.
 pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<UserSession>> {
     let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions \
                WHERE user_id = $1 ORDER BY created_at DESC, id DESC";
-    sqlx::query(sql)
-        .bind(user.as_str())
-        .fetch_all(conn)
-        .await
-        .map_err(error)?
-        .iter()
-        .map(read)
-        .collect()
+    Query::new(sql).bind(user.as_str()).fetch_all(conn).await?.iter().map(read).collect()
 }
 
 pub async fn touch(conn: &mut AnyConnection, id: &SessionId, now: Time) -> Result<()> {
     let sql = "UPDATE sessions SET last_seen_at = $2 WHERE id = $1";
-    sqlx::query(sql)
-        .bind(id.as_str())
-        .bind(now.micros())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(id.as_str()).bind(now.micros()).execute(conn).await
 }
 
 pub async fn end(conn: &mut AnyConnection, id: &SessionId) -> Result<()> {
-    sqlx::query("DELETE FROM sessions WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM sessions WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 /// All of a user but `kept`. How many there were.
@@ -103,14 +69,14 @@ pub async fn end_of_user(
     kept: Option<&SessionId>,
 ) -> Result<u64> {
     let sql = "DELETE FROM sessions WHERE user_id = $1 AND id <> $2";
-    let end = sqlx::query(sql).bind(user.as_str()).bind(kept.map_or("", SessionId::as_str));
-    end.execute(conn).await.map(|done| done.rows_affected()).map_err(error)
+    let end = Query::new(sql).bind(user.as_str()).bind(kept.map_or("", SessionId::as_str));
+    end.execute_counted(conn).await
 }
 
 /// Those that ended by themselves: begun too long ago, or last seen before `idle_since`.
 pub async fn forget_ended(conn: &mut AnyConnection, now: Time, idle_since: Time) -> Result<u64> {
-    let end = sqlx::query("DELETE FROM sessions WHERE expires_at <= $1 OR last_seen_at <= $2")
+    let end = Query::new("DELETE FROM sessions WHERE expires_at <= $1 OR last_seen_at <= $2")
         .bind(now.micros())
         .bind(idle_since.micros());
-    end.execute(conn).await.map(|done| done.rows_affected()).map_err(error)
+    end.execute_counted(conn).await
 }

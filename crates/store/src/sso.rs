@@ -1,6 +1,6 @@
 //! The settings of single sign-on, and the accounts that are linked to the identity provider.
 
-use crate::{Sealer, doc, error::error, kv, secrets};
+use crate::{Sealer, doc, kv, query::Query, secrets};
 use mainstay_model::{
     Error, Result, Secret, UserId,
     sso::{LinkedAccount, SsoSettings},
@@ -65,16 +65,16 @@ pub async fn put_test(conn: &mut AnyConnection, sealer: &Sealer, test: &Secret) 
 pub async fn put_account(conn: &mut AnyConnection, account: &LinkedAccount) -> Result<()> {
     let sql = "INSERT INTO sso_accounts (user_id, issuer, subject, doc) VALUES ($1, $2, $3, $4) \
                ON CONFLICT (user_id) DO UPDATE SET subject = excluded.subject, doc = excluded.doc";
-    let put = sqlx::query(sql)
+    let put = Query::new(sql)
         .bind(account.user.as_str())
         .bind(account.issuer.as_str())
         .bind(account.subject.as_str());
-    put.bind(doc::write(account)?).execute(conn).await.map(drop).map_err(error)
+    put.bind(doc::write(account)?).execute(conn).await
 }
 
 pub async fn account(conn: &mut AnyConnection, user: &UserId) -> Result<Option<LinkedAccount>> {
-    let select = sqlx::query("SELECT doc FROM sso_accounts WHERE user_id = $1").bind(user.as_str());
-    select.fetch_optional(conn).await.map_err(error)?.as_ref().map(doc::read).transpose()
+    let select = Query::new("SELECT doc FROM sso_accounts WHERE user_id = $1").bind(user.as_str());
+    select.fetch_optional(conn).await?.as_ref().map(doc::read).transpose()
 }
 
 pub async fn account_of_subject(
@@ -82,26 +82,23 @@ pub async fn account_of_subject(
     issuer: &str,
     subject: &str,
 ) -> Result<Option<LinkedAccount>> {
-    let select = sqlx::query("SELECT doc FROM sso_accounts WHERE issuer = $1 AND subject = $2")
+    let select = Query::new("SELECT doc FROM sso_accounts WHERE issuer = $1 AND subject = $2")
         .bind(issuer)
         .bind(subject);
-    select.fetch_optional(conn).await.map_err(error)?.as_ref().map(doc::read).transpose()
+    select.fetch_optional(conn).await?.as_ref().map(doc::read).transpose()
 }
 
 /// Oldest user first.
 pub async fn accounts(conn: &mut AnyConnection) -> Result<Vec<LinkedAccount>> {
     doc::read_all(
-        &sqlx::query("SELECT doc FROM sso_accounts ORDER BY user_id")
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
+        &Query::new("SELECT doc FROM sso_accounts ORDER BY user_id").fetch_all(conn).await?,
     )
 }
 
 /// Whether there was one.
 pub async fn delete_account(conn: &mut AnyConnection, user: &UserId) -> Result<bool> {
-    let delete = sqlx::query("DELETE FROM sso_accounts WHERE user_id = $1").bind(user.as_str());
-    delete.execute(conn).await.map(|done| done.rows_affected() > 0).map_err(error)
+    let delete = Query::new("DELETE FROM sso_accounts WHERE user_id = $1").bind(user.as_str());
+    delete.execute_counted(conn).await.map(|deleted_rows| deleted_rows > 0)
 }
 
 pub async fn refresh_token(
@@ -112,7 +109,7 @@ pub async fn refresh_token(
     let sql =
         "SELECT refresh_token FROM sso_accounts WHERE user_id = $1 AND refresh_token IS NOT NULL";
     let sealed: Option<String> =
-        sqlx::query_scalar(sql).bind(user.as_str()).fetch_optional(conn).await.map_err(error)?;
+        Query::new(sql).bind(user.as_str()).fetch_optional_text(conn).await?;
     let Some(sealed) = sealed else { return Ok(None) };
     let plain = sealer.open(user.as_str(), REFRESH_TOKEN, &sealed)?;
     Ok(Some(Secret::new(String::from_utf8_lossy(&plain))))
@@ -125,14 +122,20 @@ pub async fn put_refresh_token(
     token: &Secret,
 ) -> Result<()> {
     let sealed = sealer.seal(user.as_str(), REFRESH_TOKEN, token.reveal().as_bytes())?;
-    let update = sqlx::query("UPDATE sso_accounts SET refresh_token = $2 WHERE user_id = $1")
+    let update = Query::new("UPDATE sso_accounts SET refresh_token = $2 WHERE user_id = $1")
         .bind(user.as_str())
         .bind(sealed);
-    update.execute(conn).await.map(drop).map_err(error)
+    update.execute(conn).await
 }
 
 pub async fn delete_refresh_token(conn: &mut AnyConnection, user: &UserId) -> Result<()> {
-    let update = sqlx::query("UPDATE sso_accounts SET refresh_token = NULL WHERE user_id = $1")
+    let update = Query::new("UPDATE sso_accounts SET refresh_token = NULL WHERE user_id = $1")
         .bind(user.as_str());
-    update.execute(conn).await.map(drop).map_err(error)
+    update.execute(conn).await
+}
+
+impl doc::Document for LinkedAccount {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

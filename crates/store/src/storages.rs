@@ -4,6 +4,7 @@
 use crate::{
     doc,
     error::{error, taken},
+    query::Query,
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastHealthCheck,
@@ -50,23 +51,22 @@ fn name_taken(e: sqlx::Error, storage: &StorageRow) -> Error {
 }
 
 pub async fn insert(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()> {
-    sqlx::query("INSERT INTO storages (id, project, name, doc) VALUES ($1, $2, $3, $4)")
+    Query::new("INSERT INTO storages (id, project, name, doc) VALUES ($1, $2, $3, $4)")
         .bind(storage.id.as_str())
         .bind(storage.project.as_str())
         .bind(storage.name.as_str())
         .bind(doc::write(storage)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| name_taken(e, storage))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &StorageId) -> Result<StorageRow> {
-    let row = sqlx::query("SELECT doc FROM storages WHERE id = $1")
+    let row = Query::new("SELECT doc FROM storages WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| Error::not_found("storage", id.as_str()))?)
 }
 
@@ -75,35 +75,29 @@ pub async fn by_name(
     project: &ProjectId,
     name: &str,
 ) -> Result<StorageRow> {
-    let select = sqlx::query("SELECT doc FROM storages WHERE project = $1 AND name = $2")
+    let select = Query::new("SELECT doc FROM storages WHERE project = $1 AND name = $2")
         .bind(project.as_str())
         .bind(name);
-    let row = select.fetch_optional(conn).await.map_err(error)?;
+    let row = select.fetch_optional(conn).await?;
     doc::read(&row.ok_or_else(|| Error::not_found("storage", name))?)
 }
 
 /// Of all projects.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<StorageRow>> {
-    doc::read_all(
-        &sqlx::query("SELECT doc FROM storages ORDER BY id")
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
-    )
+    doc::read_all(&Query::new("SELECT doc FROM storages ORDER BY id").fetch_all(conn).await?)
 }
 
 /// Of one project, oldest first.
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<StorageRow>> {
     let sql = "SELECT doc FROM storages WHERE project = $1 ORDER BY id";
-    doc::read_all(&sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)
 }
 
 /// The state of each cluster's WAL archive, which has the failed uploads to each storage.
 pub async fn wal_archives(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, WalArchiveState)>> {
-    let rows = sqlx::query("SELECT doc, cluster FROM log_archives ORDER BY cluster")
+    let rows = Query::new("SELECT doc, cluster FROM log_archives ORDER BY cluster")
         .fetch_all(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     rows.iter()
         .map(|row| {
             Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)?))
@@ -112,28 +106,26 @@ pub async fn wal_archives(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Wa
 }
 
 pub async fn update(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()> {
-    let done = sqlx::query("UPDATE storages SET project = $2, name = $3, doc = $4 WHERE id = $1")
-        .bind(storage.id.as_str())
-        .bind(storage.project.as_str())
-        .bind(storage.name.as_str())
-        .bind(doc::write(storage)?)
-        .execute(conn)
-        .await
-        .map_err(|e| name_taken(e, storage))?;
-    if done.rows_affected() == 0 {
-        Err(Error::not_found("storage", storage.id.as_str()))
-    } else {
-        Ok(())
-    }
+    let affected_rows =
+        Query::new("UPDATE storages SET project = $2, name = $3, doc = $4 WHERE id = $1")
+            .bind(storage.id.as_str())
+            .bind(storage.project.as_str())
+            .bind(storage.name.as_str())
+            .bind(doc::write(storage)?)
+            .execute_raw(conn)
+            .await
+            .map_err(|e| name_taken(e, storage))?;
+    if affected_rows == 0 { Err(Error::not_found("storage", storage.id.as_str())) } else { Ok(()) }
 }
 
 /// Done as well when there is none. Whether copies still lie in it is for the caller to ask
 /// ([`crate::backups::BackupFilter::storage`]).
 pub async fn delete(conn: &mut AnyConnection, id: &StorageId) -> Result<()> {
-    sqlx::query("DELETE FROM storages WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM storages WHERE id = $1").bind(id.as_str()).execute(conn).await
+}
+
+impl doc::Document for StorageRow {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

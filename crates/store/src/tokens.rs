@@ -3,6 +3,7 @@
 use crate::{
     doc,
     error::{error, taken},
+    query::Query,
 };
 use mainstay_model::{
     Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, cluster_copy::CopyScope, role::Role,
@@ -67,7 +68,7 @@ fn read(row: &AnyRow) -> Result<TokenRow> {
 pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
     let sql = "INSERT INTO tokens (id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, \
                made_by, copies) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(token.id.as_str())
         .bind(token.name.as_str())
         .bind(token.project.as_ref().map(ProjectId::as_str))
@@ -80,7 +81,7 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
         .bind(token.revoked_at.map(Time::micros))
         .bind(token.made_by.as_ref().map(UserId::as_str))
         .bind(token.copies.as_ref().map(doc::write).transpose()?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| {
@@ -92,7 +93,7 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
 pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<TokenRow>> {
     let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by, copies \
                FROM tokens WHERE hash = $1";
-    let row = sqlx::query(sql).bind(hash).fetch_optional(conn).await.map_err(error)?;
+    let row = Query::new(sql).bind(hash).fetch_optional(conn).await?;
     row.as_ref().map(read).transpose()
 }
 
@@ -100,17 +101,17 @@ pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<Toke
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<TokenRow>> {
     let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by, copies \
                FROM tokens ORDER BY created_at, id";
-    sqlx::query(sql).fetch_all(conn).await.map_err(error)?.iter().map(read).collect()
+    Query::new(sql).fetch_all(conn).await?.iter().map(read).collect()
 }
 
 /// A second call keeps the time of the first.
 pub async fn revoke(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result<()> {
     let update =
-        sqlx::query("UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE id = $1")
+        Query::new("UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE id = $1")
             .bind(id.as_str())
             .bind(now.micros());
-    let done = update.execute(conn).await.map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("token", id.as_str())) } else { Ok(()) }
+    let affected_rows = update.execute_counted(conn).await?;
+    if affected_rows == 0 { Err(Error::not_found("token", id.as_str())) } else { Ok(()) }
 }
 
 /// Those a person made in a project that may more than `role`; all of them where there is none.
@@ -135,13 +136,7 @@ pub async fn revoke_above(
 
 pub async fn revoke_made_by(conn: &mut AnyConnection, made_by: &UserId, now: Time) -> Result<()> {
     let sql = "UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE made_by = $1";
-    sqlx::query(sql)
-        .bind(made_by.as_str())
-        .bind(now.micros())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(made_by.as_str()).bind(now.micros()).execute(conn).await
 }
 
 /// Whether [`touch`] would write anything: ask before a write is begun for it.
@@ -151,12 +146,9 @@ pub fn needs_touch(token: &TokenRow, now: Time) -> bool {
 
 /// Notes that the token was used.
 pub async fn touch(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result<()> {
-    sqlx::query("UPDATE tokens SET last_used_at = $2 WHERE id = $1 AND (last_used_at IS NULL OR last_used_at <= $3)")
+    Query::new("UPDATE tokens SET last_used_at = $2 WHERE id = $1 AND (last_used_at IS NULL OR last_used_at <= $3)")
         .bind(id.as_str())
         .bind(now.micros())
         .bind(now.plus_seconds(-TOUCH_SECONDS).micros())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+        .execute(conn).await
 }

@@ -1,6 +1,6 @@
 //! Undeletable objects: backup data that is no longer wanted, but is still in a storage.
 
-use crate::{doc, error::error};
+use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, StorageId, Time, undeletable::UndeletableObject};
 use sqlx::AnyConnection;
 
@@ -11,7 +11,7 @@ const SOME: i64 = 1000;
 pub async fn put(conn: &mut AnyConnection, left: &UndeletableObject) -> Result<()> {
     let sql = "INSERT INTO left_behind (storage, cluster, snapshot, tried_at, doc) VALUES ($1, $2, $3, $4, $5) \
         ON CONFLICT (storage, cluster, snapshot) DO UPDATE SET tried_at = excluded.tried_at, doc = excluded.doc";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(left.storage.as_str())
         .bind(left.cluster.as_str())
         .bind(left.snapshot.as_deref().unwrap_or_default())
@@ -19,30 +19,21 @@ pub async fn put(conn: &mut AnyConnection, left: &UndeletableObject) -> Result<(
         .bind(doc::write(left)?)
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 /// Done as well when it is not there.
 pub async fn remove(conn: &mut AnyConnection, left: &UndeletableObject) -> Result<()> {
     let sql = "DELETE FROM left_behind WHERE storage = $1 AND cluster = $2 AND snapshot = $3";
-    let query = sqlx::query(sql).bind(left.storage.as_str()).bind(left.cluster.as_str());
-    query
-        .bind(left.snapshot.as_deref().unwrap_or_default())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    let query = Query::new(sql).bind(left.storage.as_str()).bind(left.cluster.as_str());
+    query.bind(left.snapshot.as_deref().unwrap_or_default()).execute(conn).await
 }
 
 /// Removes all entries of a storage that is being removed.
 pub async fn remove_of_storage(conn: &mut AnyConnection, storage: &StorageId) -> Result<()> {
-    sqlx::query("DELETE FROM left_behind WHERE storage = $1")
+    Query::new("DELETE FROM left_behind WHERE storage = $1")
         .bind(storage.as_str())
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 /// Cluster by cluster, what was tried the longest ago first.
@@ -51,7 +42,7 @@ pub async fn of_storage(
     storage: &StorageId,
 ) -> Result<Vec<UndeletableObject>> {
     let sql = "SELECT doc FROM left_behind WHERE storage = $1 ORDER BY cluster, tried_at, snapshot";
-    doc::read_all(&sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(storage.as_str()).fetch_all(conn).await?)
 }
 
 pub async fn of_cluster(
@@ -59,13 +50,17 @@ pub async fn of_cluster(
     cluster: &ClusterId,
 ) -> Result<Vec<UndeletableObject>> {
     let sql = "SELECT doc FROM left_behind WHERE cluster = $1 ORDER BY storage, tried_at, snapshot";
-    doc::read_all(&sqlx::query(sql).bind(cluster.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
 }
 
 /// Some of what was last tried by then, that which waits the longest first.
 pub async fn tried_before(conn: &mut AnyConnection, then: Time) -> Result<Vec<UndeletableObject>> {
     let sql = "SELECT doc FROM left_behind WHERE tried_at <= $1 ORDER BY tried_at, storage, cluster, snapshot LIMIT $2";
-    doc::read_all(
-        &sqlx::query(sql).bind(then.micros()).bind(SOME).fetch_all(conn).await.map_err(error)?,
-    )
+    doc::read_all(&Query::new(sql).bind(then.micros()).bind(SOME).fetch_all(conn).await?)
+}
+
+impl doc::Document for UndeletableObject {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

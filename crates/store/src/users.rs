@@ -3,6 +3,7 @@
 use crate::{
     doc,
     error::{error, taken},
+    query::Query,
 };
 use mainstay_model::{
     Error, ErrorCode, Result, UserId,
@@ -12,14 +13,14 @@ use sqlx::{AnyConnection, Row};
 
 pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Result<()> {
     let sql = "INSERT INTO users (id, name_key, email_key, created_at, password, doc) VALUES ($1, $2, $3, $4, $5, $6)";
-    sqlx::query(sql)
+    Query::new(sql)
         .bind(user.id.as_str())
         .bind(lookup_key(&user.name))
         .bind(lookup_key(&user.email))
         .bind(user.created_at.micros())
         .bind(password)
         .bind(doc::write(user)?)
-        .execute(conn)
+        .execute_raw(conn)
         .await
         .map(drop)
         .map_err(|e| {
@@ -32,35 +33,32 @@ pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Re
 /// All but the password.
 pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
     let sql = "UPDATE users SET name_key = $2, email_key = $3, doc = $4 WHERE id = $1";
-    let update = sqlx::query(sql)
+    let update = Query::new(sql)
         .bind(user.id.as_str())
         .bind(lookup_key(&user.name))
         .bind(lookup_key(&user.email))
         .bind(doc::write(user)?);
-    let done = update.execute(conn).await;
-    let done = done.map_err(|e| {
+    let affected_rows = update.execute_raw(conn).await.map_err(|e| {
         taken(e, ErrorCode::UserTaken, || {
             "this user name or e-mail address is already in use".into()
         })
     })?;
-    one(done.rows_affected(), &user.id)
+    one(affected_rows, &user.id)
 }
 
 pub async fn set_password(conn: &mut AnyConnection, id: &UserId, password: &str) -> Result<()> {
-    let update = sqlx::query("UPDATE users SET password = $2 WHERE id = $1")
-        .bind(id.as_str())
-        .bind(password);
-    one(update.execute(conn).await.map_err(error)?.rows_affected(), id)
+    let update =
+        Query::new("UPDATE users SET password = $2 WHERE id = $1").bind(id.as_str()).bind(password);
+    one(update.execute_counted(conn).await?, id)
 }
 
 /// With it go memberships, sessions and links.
 pub async fn delete(conn: &mut AnyConnection, id: &UserId) -> Result<()> {
-    let gone = sqlx::query("DELETE FROM users WHERE id = $1")
+    let affected_rows = Query::new("DELETE FROM users WHERE id = $1")
         .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map_err(error)?;
-    one(gone.rows_affected(), id)
+        .execute_counted(conn)
+        .await?;
+    one(affected_rows, id)
 }
 
 fn one(rows: u64, id: &UserId) -> Result<()> {
@@ -72,39 +70,41 @@ fn missing(what: &str) -> Error {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &UserId) -> Result<User> {
-    let row = sqlx::query("SELECT doc FROM users WHERE id = $1")
+    let row = Query::new("SELECT doc FROM users WHERE id = $1")
         .bind(id.as_str())
         .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     doc::read(&row.ok_or_else(|| missing(id.as_str()))?)
 }
 
 /// By name or e-mail address, with the password's hash.
 pub async fn named(conn: &mut AnyConnection, name: &str) -> Result<Option<(User, String)>> {
     let sql = "SELECT doc, password FROM users WHERE name_key = $1 OR email_key = $1";
-    let row = sqlx::query(sql).bind(lookup_key(name)).fetch_optional(conn).await.map_err(error)?;
+    let row = Query::new(sql).bind(lookup_key(name)).fetch_optional(conn).await?;
     row.map(|row| Ok((doc::read(&row)?, row.try_get(1).map_err(error)?))).transpose()
 }
 
 pub async fn password(conn: &mut AnyConnection, id: &UserId) -> Result<String> {
-    let found = sqlx::query_scalar("SELECT password FROM users WHERE id = $1")
+    let hash = Query::new("SELECT password FROM users WHERE id = $1")
         .bind(id.as_str())
-        .fetch_optional(conn)
-        .await;
-    found.map_err(error)?.ok_or_else(|| missing(id.as_str()))
+        .fetch_optional_text(conn)
+        .await?;
+    hash.ok_or_else(|| missing(id.as_str()))
 }
 
 /// All, oldest first.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<User>> {
     doc::read_all(
-        &sqlx::query("SELECT doc FROM users ORDER BY created_at, id")
-            .fetch_all(conn)
-            .await
-            .map_err(error)?,
+        &Query::new("SELECT doc FROM users ORDER BY created_at, id").fetch_all(conn).await?,
     )
 }
 
 pub async fn count(conn: &mut AnyConnection) -> Result<i64> {
-    sqlx::query_scalar("SELECT count(*) FROM users").fetch_one(conn).await.map_err(error)
+    Query::new("SELECT count(*) FROM users").fetch_number(conn).await
+}
+
+impl doc::Document for User {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }

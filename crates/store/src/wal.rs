@@ -1,6 +1,6 @@
 //! The state of each cluster's WAL archiving, and the parts of its WAL archive in the storages.
 
-use crate::{doc, error::error};
+use crate::{doc, error::error, query::Query};
 use mainstay_model::{
     BackupId, ClusterId, Error, Result, StorageId,
     wal::{WalArchiveState, WalPart},
@@ -12,11 +12,11 @@ pub async fn archive_state(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
 ) -> Result<Option<WalArchiveState>> {
-    let row = sqlx::query("SELECT doc FROM log_archives WHERE cluster = $1")
+    let row = Query::new("SELECT doc FROM log_archives WHERE cluster = $1")
         .bind(cluster.as_str())
         .fetch_optional(conn)
-        .await;
-    row.map_err(error)?.as_ref().map(doc::read).transpose()
+        .await?;
+    row.as_ref().map(doc::read).transpose()
 }
 
 pub async fn put_archive_state(
@@ -25,46 +25,35 @@ pub async fn put_archive_state(
     archive: &WalArchiveState,
 ) -> Result<()> {
     let sql = "INSERT INTO log_archives (cluster, doc) VALUES ($1, $2) ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
-    sqlx::query(sql)
-        .bind(cluster.as_str())
-        .bind(doc::write(archive)?)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new(sql).bind(cluster.as_str()).bind(doc::write(archive)?).execute(conn).await
 }
 
 pub async fn remove_archive_state(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
-    sqlx::query("DELETE FROM log_archives WHERE cluster = $1")
+    Query::new("DELETE FROM log_archives WHERE cluster = $1")
         .bind(cluster.as_str())
         .execute(conn)
         .await
-        .map(drop)
-        .map_err(error)
 }
 
 /// Clusters whose log is kept, or was until now.
 pub async fn archiving_clusters(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
-    let rows = sqlx::query("SELECT cluster FROM log_archives ORDER BY cluster")
-        .fetch_all(conn)
-        .await
-        .map_err(error)?;
+    let rows =
+        Query::new("SELECT cluster FROM log_archives ORDER BY cluster").fetch_all(conn).await?;
     rows.iter().map(read_cluster_id).collect()
 }
 
 /// Clusters of whose log something lies in storages.
 pub async fn clusters_with_parts(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
-    let rows = sqlx::query("SELECT DISTINCT cluster FROM log_parts ORDER BY cluster")
+    let rows = Query::new("SELECT DISTINCT cluster FROM log_parts ORDER BY cluster")
         .fetch_all(conn)
-        .await
-        .map_err(error)?;
+        .await?;
     rows.iter().map(read_cluster_id).collect()
 }
 
 /// Clusters of whose log something lies in this storage.
 pub async fn clusters_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM log_parts WHERE storage = $1 ORDER BY cluster";
-    let rows = sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?;
+    let rows = Query::new(sql).bind(storage.as_str()).fetch_all(conn).await?;
     rows.iter().map(read_cluster_id).collect()
 }
 
@@ -79,32 +68,21 @@ fn read_cluster_id(row: &AnyRow) -> Result<ClusterId> {
 /// Oldest first, storage by storage.
 pub async fn parts(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<WalPart>> {
     let sql = "SELECT doc FROM log_parts WHERE cluster = $1 ORDER BY storage, until, id";
-    doc::read_all(&sqlx::query(sql).bind(cluster.as_str()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
 }
 
 pub async fn put_part(conn: &mut AnyConnection, part: &WalPart) -> Result<()> {
     let sql = "INSERT INTO log_parts (id, cluster, storage, until, doc) VALUES ($1, $2, $3, $4, $5)
                ON CONFLICT (id) DO UPDATE SET until = excluded.until, doc = excluded.doc";
-    let query = sqlx::query(sql)
+    let query = Query::new(sql)
         .bind(part.id.as_str())
         .bind(part.cluster.as_str())
         .bind(part.storage.as_str());
-    query
-        .bind(part.until.micros())
-        .bind(doc::write(part)?)
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    query.bind(part.until.micros()).bind(doc::write(part)?).execute(conn).await
 }
 
 pub async fn remove_part(conn: &mut AnyConnection, id: &BackupId) -> Result<()> {
-    sqlx::query("DELETE FROM log_parts WHERE id = $1")
-        .bind(id.as_str())
-        .execute(conn)
-        .await
-        .map(drop)
-        .map_err(error)
+    Query::new("DELETE FROM log_parts WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 /// With the cluster they belong to. Done as well when there is nothing.
@@ -112,9 +90,21 @@ pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) ->
     for sql in
         ["DELETE FROM log_archives WHERE cluster = $1", "DELETE FROM log_parts WHERE cluster = $1"]
     {
-        sqlx::query(sql).bind(cluster.as_str()).execute(&mut *conn).await.map_err(error)?;
+        Query::new(sql).bind(cluster.as_str()).execute(conn).await?;
     }
     Ok(())
+}
+
+impl doc::Document for WalArchiveState {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
+}
+
+impl doc::Document for WalPart {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }
 
 #[cfg(test)]
