@@ -13,7 +13,7 @@ pub async fn put(
     accounts: &Accounts,
 ) -> Result<()> {
     secrets::put(conn, sealer, cluster.as_str(), KIND, &Secret::new(doc::write(accounts)?)).await?;
-    // So that it is among the changes of the cluster.
+    // Touching the row makes the change feed report the cluster.
     Query::new("UPDATE clusters SET doc = doc WHERE id = $1")
         .bind(cluster.as_str())
         .execute(conn)

@@ -4,16 +4,16 @@ use crate::{error::error, query::Query};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{AnyConnection, Row};
 
-/// 256 blocks of 254 addresses.
+/// The highest host number: there are 256 blocks of 254 addresses.
 pub const LAST: i64 = 256 * 254;
 
-/// The smallest free host number from `first_host_number` (at least 1) on, recorded for
-/// `owner`. An owner that has one already gets the same again.
+/// Allocates the smallest free host number from `first_host_number` (at least 1) on to `owner`. An
+/// owner that already has a number gets the same one again.
 pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64) -> Result<i64> {
     const FREE: &str = "SELECT min(n) FROM (SELECT CAST($1 AS BIGINT) AS n UNION ALL SELECT host_number + 1 FROM addresses WHERE host_number \
                         >= $1) AS next WHERE NOT EXISTS (SELECT 1 FROM addresses WHERE host_number = n)";
-    let has = Query::new("SELECT host_number FROM addresses WHERE owner = $1").bind(owner);
-    if let Some(number) = has.fetch_optional_number(conn).await? {
+    let allocated = Query::new("SELECT host_number FROM addresses WHERE owner = $1").bind(owner);
+    if let Some(number) = allocated.fetch_optional_number(conn).await? {
         return Ok(number);
     }
     let free: i64 = Query::new(FREE).bind(first_host_number.max(1)).fetch_number(conn).await?;
@@ -33,8 +33,8 @@ pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64)
 /// Assigns this number if it is free. Returns whether the owner has it now.
 pub async fn take_this(conn: &mut AnyConnection, owner: &str, host_number: i64) -> Result<bool> {
     let all = all(conn).await?;
-    if let Some((_, has)) = all.iter().find(|(o, _)| o == owner) {
-        return Ok(*has == host_number);
+    if let Some((_, allocated)) = all.iter().find(|(o, _)| o == owner) {
+        return Ok(*allocated == host_number);
     }
     if !(1..=LAST).contains(&host_number) || all.iter().any(|(_, n)| *n == host_number) {
         return Ok(false);
@@ -46,12 +46,12 @@ pub async fn take_this(conn: &mut AnyConnection, owner: &str, host_number: i64) 
     Ok(true)
 }
 
-/// Done as well when the owner has none.
+/// Frees the owner's host number, if it has one.
 pub async fn release(conn: &mut AnyConnection, owner: &str) -> Result<()> {
     Query::new("DELETE FROM addresses WHERE owner = $1").bind(owner).execute(conn).await
 }
 
-/// Every owner with its host number, by number.
+/// Returns every owner with its host number, ordered by number.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<(String, i64)>> {
     let rows = Query::new("SELECT owner, host_number FROM addresses ORDER BY host_number")
         .fetch_all(conn)

@@ -1,7 +1,7 @@
 //! Alerts. A condition is open at most once: a unique index on its kind and object ensures that,
 //! even if it is reported twice at the same time.
 
-use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
+use crate::{Page, Paging, doc, error::map_unique_violation, query::Query, select::Select};
 use mainstay_model::{
     AlertId, ClusterId, Error, ErrorCode, ProjectId, Result, Time,
     alert::{Alert, AlertKind},
@@ -12,24 +12,26 @@ const LIST: &str = "alerts";
 /// With `ORDER BY id`, SQLite would scan the cleared alerts too.
 pub(crate) const OPEN: &str = "SELECT doc FROM alerts WHERE cleared_at IS NULL";
 
-/// What is `None` is not asked for.
+/// The conditions of a list. A field that is `None` matches every row.
 #[derive(Debug, Clone, Default)]
 pub struct AlertFilter {
     pub project: Option<ProjectId>,
     pub cluster: Option<ClusterId>,
-    /// Only those that hold, or only those that no longer do.
+    /// `true` lists only active alerts, and `false` only resolved ones.
     pub open: Option<bool>,
 }
 
 pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
-    let c = &alert.condition;
-    let sql = "INSERT INTO alerts (id, project, cluster, kind, object, raised_at, cleared_at, doc) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
+    let condition = &alert.condition;
+    let sql = "INSERT INTO alerts (id, project, cluster, kind, object, raised_at, \
+        cleared_at, doc) \
+        VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
     Query::new(sql)
         .bind(alert.id.as_str())
-        .bind(c.project.as_str())
-        .bind(c.cluster.as_ref().map(ClusterId::as_str))
-        .bind(c.kind.as_str())
-        .bind(c.object.as_str())
+        .bind(condition.project.as_str())
+        .bind(condition.cluster.as_ref().map(ClusterId::as_str))
+        .bind(condition.kind.as_str())
+        .bind(condition.object.as_str())
         .bind(alert.raised_at.micros())
         .bind(alert.cleared_at.map(Time::micros))
         .bind(doc::write(alert)?)
@@ -37,8 +39,12 @@ pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
         .await
         .map(drop)
         .map_err(|e| {
-            taken(e, ErrorCode::AlreadyRaised, || {
-                format!("the alert {} of {} is already active", c.kind.as_str(), c.object_name)
+            map_unique_violation(e, ErrorCode::AlreadyRaised, || {
+                format!(
+                    "the alert {} of {} is already active",
+                    condition.kind.as_str(),
+                    condition.object_name
+                )
             })
         })
 }
@@ -51,7 +57,7 @@ pub async fn get(conn: &mut AnyConnection, id: &AlertId) -> Result<Alert> {
     doc::read(&row.ok_or_else(|| Error::not_found("alert", id.as_str()))?)
 }
 
-/// The alert of a condition, while it holds.
+/// Returns the active alert of this kind about this object, if there is one.
 pub async fn open(
     conn: &mut AnyConnection,
     kind: AlertKind,
@@ -62,14 +68,14 @@ pub async fn open(
     row.as_ref().map(doc::read).transpose()
 }
 
-/// Every condition that holds, of every project, oldest first.
+/// Returns the active alerts of all projects, oldest first.
 pub async fn all_open(conn: &mut AnyConnection) -> Result<Vec<Alert>> {
     let mut open: Vec<Alert> = doc::read_all(&Query::new(OPEN).fetch_all(conn).await?)?;
     open.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(open)
 }
 
-/// Writes what may change: what it is about stays.
+/// Updates the alert. Its kind and object cannot change.
 pub async fn update(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
     let update = Query::new("UPDATE alerts SET cleared_at = $2, doc = $3 WHERE id = $1")
         .bind(alert.id.as_str());
@@ -81,7 +87,7 @@ pub async fn update(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
     if affected_rows == 0 { Err(Error::not_found("alert", alert.id.as_str())) } else { Ok(()) }
 }
 
-/// Newest first.
+/// Returns a page of the matching rows, newest first.
 pub async fn list(
     conn: &mut AnyConnection,
     filter: &AlertFilter,
@@ -89,7 +95,7 @@ pub async fn list(
 ) -> Result<Page<Alert>> {
     let select = Select::new("SELECT doc FROM alerts")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
-        // Of what clusters share the document names them.
+        // An alert about something that clusters share names them only in its document.
         .and_if_both(
             "(cluster = ? OR doc LIKE ?)",
             filter.cluster.as_ref().map(|id| (id.to_string(), format!("%\"{id}\"%"))),
@@ -101,10 +107,10 @@ pub async fn list(
         Some(false) => select.and("cleared_at IS NOT NULL"),
     };
     let items = select.docs(conn, " ORDER BY raised_at DESC, id DESC", paging.rows()?).await?;
-    Ok(Page::of(items, paging, LIST, |a: &Alert| (a.raised_at.micros(), a.id.to_string())))
+    Ok(Page::from_rows(items, paging, LIST, |a: &Alert| (a.raised_at.micros(), a.id.to_string())))
 }
 
-/// Forgets what was cleared before an instant.
+/// Deletes the alerts that were resolved before `before`, and returns their number.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<u64> {
     let delete = Query::new("DELETE FROM alerts WHERE cleared_at IS NOT NULL AND cleared_at < $1")
         .bind(before.micros());

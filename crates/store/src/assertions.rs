@@ -5,7 +5,7 @@ use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, assertion::Assertion};
 use sqlx::AnyConnection;
 
-/// In the order they were set; empty where nothing was said.
+/// Returns the cluster's assertions in the order in which they were set.
 pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<Assertion>> {
     let row = Query::new("SELECT doc FROM assertions WHERE cluster = $1")
         .bind(cluster.as_str())
@@ -19,11 +19,12 @@ pub async fn put(
     cluster: &ClusterId,
     assertions: &[Assertion],
 ) -> Result<()> {
-    let sql = "INSERT INTO assertions (cluster, doc) VALUES ($1, $2) ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
+    let sql = "INSERT INTO assertions (cluster, doc) VALUES ($1, $2) \
+        ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
     Query::new(sql).bind(cluster.as_str()).bind(doc::write(&assertions)?).execute(conn).await
 }
 
-/// With the cluster they belong to. Done as well when there is nothing.
+/// Deletes the cluster's rows, if it has any. Call it when the cluster is deleted.
 pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
     Query::new("DELETE FROM assertions WHERE cluster = $1")
         .bind(cluster.as_str())

@@ -13,10 +13,10 @@ use mainstay_model::{
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 const LIST: &str = "audit";
-/// Rows looked at at once by [`verify`].
+/// How many rows [`verify`] reads at once.
 const BATCH: i64 = 1_000;
 
-/// What an act was done to.
+/// Selects entries by the object of the action.
 #[derive(Debug, Clone)]
 pub enum ObjectFilter {
     Id(String),
@@ -24,7 +24,7 @@ pub enum ObjectFilter {
     Cluster(ClusterId),
 }
 
-/// What is `None` is not asked for.
+/// The conditions of a list. A field that is `None` matches every row.
 #[derive(Debug, Clone, Default)]
 pub struct AuditFilter {
     pub project: Option<ProjectId>,
@@ -33,11 +33,11 @@ pub struct AuditFilter {
     pub object_kind: Option<String>,
     pub object: Option<ObjectFilter>,
     pub result: Option<AuditResult>,
-    /// Where it came from.
+    /// The client's IP address.
     pub from: Option<std::net::IpAddr>,
-    /// From this moment on.
+    /// The start of the period, inclusive.
     pub since: Option<Time>,
-    /// Before this moment.
+    /// The end of the period, exclusive.
     pub until: Option<Time>,
 }
 
@@ -48,16 +48,17 @@ pub struct Head {
     pub hash: String,
 }
 
-/// Appends `entry`, cut to size ([`AuditEntry::truncated`]). To be called in the write that does
-/// what it tells of.
+/// Appends `entry`, shortened by [`AuditEntry::truncated`]. Call it in the transaction that
+/// performs the recorded action.
 pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> {
     let entry = entry.clone().truncated();
     let (last, previous) = read_head(conn).await?;
     let text = doc::write(&entry)?;
     let seq = last + 1;
-    let hash = chain(&previous, seq, &text);
+    let hash = chain_hash(&previous, seq, &text);
     insert(conn, seq, &entry, &text, &hash).await?;
-    // Compare and set: should two ever append at once, the second must not fork the chain.
+    // Compare and set: if two entries are ever appended at once, the second must not fork the
+    // chain.
     let set = Query::new("UPDATE audit_head SET seq = $1, hash = $2 WHERE one = 1 AND seq = $3")
         .bind(seq)
         .bind(hash)
@@ -75,17 +76,18 @@ async fn insert(
     text: &str,
     hash: &str,
 ) -> Result<()> {
-    let sql = "INSERT INTO audit (seq, id, at, actor, action, project, object_kind, object_id, result, doc, hash) \
-               VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
+    let sql = "INSERT INTO audit (seq, id, at, actor, action, project, object_kind, \
+        object_id, result, doc, hash) \
+        VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
     Query::new(sql)
         .bind(seq)
         .bind(entry.id.as_str())
         .bind(entry.at.micros())
-        .bind(column(&entry.actor))
-        .bind(column(&entry.action))
+        .bind(column_text(&entry.actor))
+        .bind(column_text(&entry.action))
         .bind(entry.project.as_ref().map(ProjectId::as_str))
-        .bind(column(&entry.object_kind))
-        .bind(entry.object_id.as_deref().map(column))
+        .bind(column_text(&entry.object_kind))
+        .bind(entry.object_id.as_deref().map(column_text))
         .bind(entry.result.as_str())
         .bind(text)
         .bind(hash)
@@ -93,13 +95,13 @@ async fn insert(
         .await
 }
 
-/// A caller's text as a column holds it. PostgreSQL keeps no NUL, and an act must not go
-/// unrecorded for one; the document beside it has the text as it was.
-fn column(text: &str) -> String {
+/// Converts a caller's text for a search column. PostgreSQL rejects NUL characters, and that must
+/// not prevent an entry. The document keeps the original text.
+fn column_text(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }
 
-fn chain(previous: &str, seq: i64, text: &str) -> String {
+fn chain_hash(previous: &str, seq: i64, text: &str) -> String {
     let mut context = Context::new(&SHA256);
     context.update(previous.as_bytes());
     context.update(&seq.to_be_bytes());
@@ -115,21 +117,22 @@ async fn read_head(conn: &mut AnyConnection) -> Result<(i64, String)> {
     Ok((row.try_get(0).map_err(error)?, row.try_get(1).map_err(error)?))
 }
 
-/// To be kept where this database's owner cannot reach.
+/// Returns the end of the chain, so that it can be stored where this database's owner cannot change
+/// it.
 pub async fn head(conn: &mut AnyConnection) -> Result<Head> {
     let (seq, hash) = read_head(conn).await?;
     Ok(Head { rows: seq.unsigned_abs(), hash })
 }
 
-/// Newest first, in the order they were appended, whatever the clock did.
+/// Returns a page of entries, last appended first, even if the clock was set back.
 pub async fn list(
     conn: &mut AnyConnection,
     filter: &AuditFilter,
     paging: &Paging,
 ) -> Result<Page<AuditEntry>> {
     let (id, cluster) = match &filter.object {
-        Some(ObjectFilter::Id(id)) => (Some(column(id)), None),
-        // The document says whose part an object is.
+        Some(ObjectFilter::Id(id)) => (Some(column_text(id)), None),
+        // Only the document says which cluster an object belongs to.
         Some(ObjectFilter::Cluster(id)) => {
             (None, Some((id.to_string(), format!("%\"cluster\":\"{id}\"%"))))
         }
@@ -137,14 +140,13 @@ pub async fn list(
     };
     let select = Select::new("SELECT doc, seq FROM audit")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
-        .and_if("actor = ?", filter.actor.as_deref().map(column))?
-        .and_if("action = ?", filter.action.as_deref().map(column))?
-        .and_if("object_kind = ?", filter.object_kind.as_deref().map(column))?
+        .and_if("actor = ?", filter.actor.as_deref().map(column_text))?
+        .and_if("action = ?", filter.action.as_deref().map(column_text))?
+        .and_if("object_kind = ?", filter.object_kind.as_deref().map(column_text))?
         .and_if("object_id = ?", id)?
         .and_if_both("(object_id = ? OR doc LIKE ?)", cluster)?
         .and_if("result = ?", filter.result.map(|r| r.as_str().to_string()))?
-        // The document is the only place that has it; an address holds nothing that a pattern
-        // knows.
+        // Only the document has the address. An IP address contains no wildcard of `LIKE`.
         .and_if("doc LIKE ?", filter.from.map(|ip| format!("%\"from\":\"{ip}\"%")))?
         .and_if("at >= ?", filter.since.map(Time::micros))?
         .and_if("at < ?", filter.until.map(Time::micros))?
@@ -152,54 +154,61 @@ pub async fn list(
     let rows = select.rows(conn, " ORDER BY seq DESC", paging.rows()?).await?;
     let read = |row: &AnyRow| Ok((row.try_get::<i64, _>(1).map_err(error)?, doc::read(row)?));
     let items = rows.iter().map(read).collect::<Result<Vec<(i64, AuditEntry)>>>()?;
-    let page = Page::of(items, paging, LIST, |(seq, _)| *seq);
+    let page = Page::from_rows(items, paging, LIST, |(seq, _)| *seq);
     Ok(Page { items: page.items.into_iter().map(|(_, entry)| entry).collect(), next: page.next })
 }
 
-/// Follows the whole chain. The number of rows, or an integrity error that names the first row
-/// that is not as it was written.
+/// Verifies the whole chain and returns the number of rows. An integrity error names the first row
+/// that was changed.
 pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
     let (end, end_hash) = read_head(conn).await?;
     let mut seq = 0;
     let mut hash = String::new();
     loop {
-        // Only up to the end read above: rows appended meanwhile are the next call's.
-        let sql = "SELECT doc, seq, hash, id, at, actor, action, project, object_kind, object_id, result \
-                   FROM audit WHERE seq > $1 AND seq <= $2 ORDER BY seq LIMIT $3";
+        // Rows that were appended after the head was read are left to the next call.
+        let sql = "SELECT doc, seq, hash, id, at, actor, action, project, object_kind, \
+            object_id, result FROM audit \
+            WHERE seq > $1 AND seq <= $2 ORDER BY seq LIMIT $3";
         let rows = Query::new(sql).bind(seq).bind(end).bind(BATCH).fetch_all(conn).await?;
         for row in &rows {
-            hash = check(row, seq + 1, &hash)?;
+            hash = verify_row(row, seq + 1, &hash)?;
             seq += 1;
         }
         if rows.is_empty() {
             break;
         }
     }
-    let beyond = Query::new("SELECT count(*) FROM audit WHERE seq < 1").fetch_number(conn).await?;
-    if seq != end || hash != end_hash || beyond != 0 {
-        return Err(broken(seq + 1, "is missing, or the end of the hash chain was changed"));
+    let rows_before_start =
+        Query::new("SELECT count(*) FROM audit WHERE seq < 1").fetch_number(conn).await?;
+    if seq != end || hash != end_hash || rows_before_start != 0 {
+        return Err(broken_chain_error(
+            seq + 1,
+            "is missing, or the end of the hash chain was changed",
+        ));
     }
     Ok(seq.unsigned_abs())
 }
 
-/// Checks one row against its place in the chain and gives its hash.
-fn check(row: &AnyRow, expected: i64, previous: &str) -> Result<String> {
+/// Checks one row against its position in the chain, and returns its hash.
+fn verify_row(row: &AnyRow, expected: i64, previous: &str) -> Result<String> {
     let text: &str = row.try_get(0).map_err(error)?;
     let seq: i64 = row.try_get(1).map_err(error)?;
     let hash: &str = row.try_get(2).map_err(error)?;
     if seq != expected {
-        return Err(broken(expected, "is missing"));
+        return Err(broken_chain_error(expected, "is missing"));
     }
-    if chain(previous, seq, text) != hash {
-        return Err(broken(seq, "was changed after it was written"));
+    if chain_hash(previous, seq, text) != hash {
+        return Err(broken_chain_error(seq, "was changed after it was written"));
     }
-    let entry: AuditEntry = doc::read(row).map_err(|_| broken(seq, "is not readable"))?;
+    let entry: AuditEntry =
+        doc::read(row).map_err(|_| broken_chain_error(seq, "is not readable"))?;
     if columns(row)? != columns_of(&entry) {
-        return Err(broken(seq, "was changed in its search fields"));
+        return Err(broken_chain_error(seq, "was changed in its search fields"));
     }
     Ok(hash.into())
 }
 
+/// The search columns of a row: its time, and its text columns.
 type Columns = (i64, [Option<String>; 7]);
 
 fn columns(row: &AnyRow) -> Result<Columns> {
@@ -219,17 +228,17 @@ fn columns(row: &AnyRow) -> Result<Columns> {
 fn columns_of(entry: &AuditEntry) -> Columns {
     let texts = [
         Some(entry.id.to_string()),
-        Some(column(&entry.actor)),
-        Some(column(&entry.action)),
+        Some(column_text(&entry.actor)),
+        Some(column_text(&entry.action)),
         entry.project.as_ref().map(ToString::to_string),
-        Some(column(&entry.object_kind)),
-        entry.object_id.as_deref().map(column),
+        Some(column_text(&entry.object_kind)),
+        entry.object_id.as_deref().map(column_text),
         Some(entry.result.as_str().to_string()),
     ];
     (entry.at.micros(), texts)
 }
 
-fn broken(seq: i64, how: &str) -> Error {
+fn broken_chain_error(seq: i64, how: &str) -> Error {
     Error::integrity(format!("entry {seq} of the audit log {how}"))
         .with_code(ErrorCode::AuditBroken)
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     Page, Paging, doc,
-    error::{error, taken},
+    error::{error, map_unique_violation},
     query::Query,
     select::Select,
 };
@@ -22,42 +22,45 @@ pub(crate) const LAPSED: &str = "SELECT cluster FROM backups WHERE lapses_at <= 
 /// This is true of every backup. It lets a search use the indexes that begin with the project.
 pub(crate) const IN_ANY_PROJECT: &str = "project IN (SELECT id FROM projects)";
 
-/// What is `None` is not asked for.
+/// The conditions of a list. A field that is `None` matches every row.
 #[derive(Debug, Clone, Default)]
 pub struct BackupFilter {
     pub project: Option<ProjectId>,
     pub cluster: Option<ClusterId>,
-    /// With `cluster`: the backups of this cluster are listed too.
+    /// If `cluster` is set, the backups of this cluster are listed too.
     pub recovered_from: Option<ClusterId>,
     pub status: Option<BackupStatus>,
     pub kind: Option<BackupKind>,
-    /// With a copy there that neither failed nor expired.
+    /// Selects backups with a copy in this storage that has neither failed nor expired.
     pub storage: Option<StorageId>,
 }
 
 pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
-    let sql = "INSERT INTO backups (id, project, cluster, kind, status, good, created_at, lapses_at, doc, schedule) \
+    let sql = "INSERT INTO backups (id, project, cluster, kind, status, good, created_at, \
+        lapses_at, doc, schedule) \
         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
     Query::new(sql)
         .bind(backup.id.as_str())
         .bind(backup.project.as_str())
         .bind(backup.cluster.as_str())
-        .bind(doc::word(&backup.kind)?)
-        .bind(doc::word(&backup.status)?)
+        .bind(doc::variant_name(&backup.kind)?)
+        .bind(doc::variant_name(&backup.status)?)
         .bind(i64::from(backup.is_good()))
         .bind(backup.created_at.micros())
-        .bind(lapses(backup))
+        .bind(expiry_column(backup))
         .bind(doc::write(backup)?)
         .bind(schedule(backup))
         .execute_raw(conn)
         .await
         .map_err(|e| {
-            taken(e, ErrorCode::AlreadyExists, || format!("a backup {} already exists", backup.id))
+            map_unique_violation(e, ErrorCode::AlreadyExists, || {
+                format!("a backup {} already exists", backup.id)
+            })
         })?;
     insert_copies(conn, backup).await
 }
 
-fn lapses(backup: &Backup) -> i64 {
+fn expiry_column(backup: &Backup) -> i64 {
     backup.next_expiry().map_or(i64::MAX, Time::micros)
 }
 
@@ -70,11 +73,11 @@ async fn insert_copies(conn: &mut AnyConnection, backup: &Backup) -> Result<()> 
         Query::new("INSERT INTO backup_copies (backup, storage, status) VALUES ($1, $2, $3)")
             .bind(backup.id.as_str())
             .bind(copy.storage.as_str())
-            .bind(doc::word(&copy.status)?)
+            .bind(doc::variant_name(&copy.status)?)
             .execute_raw(conn)
             .await
             .map_err(|e| {
-                taken(e, ErrorCode::CopyExists, || {
+                map_unique_violation(e, ErrorCode::CopyExists, || {
                     format!("backup {} has two copies in storage {}", backup.id, copy.storage_name)
                 })
             })?;
@@ -92,17 +95,19 @@ pub async fn get(conn: &mut AnyConnection, id: &BackupId) -> Result<Backup> {
 
 /// Writes the whole backup, copies included.
 pub async fn update(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
-    let sql = "UPDATE backups SET project = $2, cluster = $3, kind = $4, status = $5, good = $6, created_at = $7, \
-        lapses_at = $8, doc = $9, schedule = $10 WHERE id = $1";
+    let sql = "UPDATE backups \
+        SET project = $2, cluster = $3, kind = $4, status = $5, good = $6, created_at = $7, \
+        lapses_at = $8, doc = $9, schedule = $10 \
+        WHERE id = $1";
     let affected_rows = Query::new(sql)
         .bind(backup.id.as_str())
         .bind(backup.project.as_str())
         .bind(backup.cluster.as_str())
-        .bind(doc::word(&backup.kind)?)
-        .bind(doc::word(&backup.status)?)
+        .bind(doc::variant_name(&backup.kind)?)
+        .bind(doc::variant_name(&backup.status)?)
         .bind(i64::from(backup.is_good()))
         .bind(backup.created_at.micros())
-        .bind(lapses(backup))
+        .bind(expiry_column(backup))
         .bind(doc::write(backup)?)
         .bind(schedule(backup))
         .execute_counted(conn)
@@ -115,19 +120,19 @@ pub async fn update(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
     insert_copies(conn, backup).await
 }
 
-/// Done as well when there is none.
+/// Succeeds even if the row does not exist.
 pub async fn delete(conn: &mut AnyConnection, id: &BackupId) -> Result<()> {
     Query::new("DELETE FROM backups WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
-/// Newest first.
+/// Returns a page of the matching rows, newest first.
 pub async fn list(
     conn: &mut AnyConnection,
     filter: &BackupFilter,
     paging: &Paging,
 ) -> Result<Page<Backup>> {
     let in_storage = "id IN (SELECT backup FROM backup_copies WHERE storage = ? AND status NOT IN ('failed', 'expired'))";
-    let both = filter
+    let both_clusters = filter
         .cluster
         .as_ref()
         .zip(filter.recovered_from.as_ref())
@@ -136,26 +141,29 @@ pub async fn list(
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
         .and_if(
             "cluster = ?",
-            filter.cluster.as_ref().filter(|_| both.is_none()).map(ToString::to_string),
+            filter.cluster.as_ref().filter(|_| both_clusters.is_none()).map(ToString::to_string),
         )?
-        .and_if_both("cluster IN (?, ?)", both)?
-        .and_if("status = ?", filter.status.map(|s| doc::word(&s)).transpose()?)?
-        .and_if("kind = ?", filter.kind.map(|k| doc::word(&k)).transpose()?)?
+        .and_if_both("cluster IN (?, ?)", both_clusters)?
+        .and_if("status = ?", filter.status.map(|s| doc::variant_name(&s)).transpose()?)?
+        .and_if("kind = ?", filter.kind.map(|k| doc::variant_name(&k)).transpose()?)?
         .and_if(in_storage, filter.storage.as_ref().map(ToString::to_string))?
         .after("(created_at, id) < (?, ?)", paging.after(LIST)?)?;
     let is_by_status =
         filter.status.is_some() && filter.project.is_none() && filter.cluster.is_none();
     let select = if is_by_status { select.and(IN_ANY_PROJECT) } else { select };
     let items = select.docs(conn, NEWEST_FIRST, paging.rows()?).await?;
-    Ok(Page::of(items, paging, LIST, |b: &Backup| (b.created_at.micros(), b.id.to_string())))
+    Ok(Page::from_rows(items, paging, LIST, |b: &Backup| (b.created_at.micros(), b.id.to_string())))
 }
 
-/// The newest one a restore may start from without a doubt ([`Backup::is_good`]). A safety backup
-/// holds what a restore replaced: it is the last good one only where there is no other.
+/// Returns the cluster's newest good backup ([`Backup::is_good`]). A safety backup contains data
+/// that a restore replaced, so it is returned only if there is no other good backup.
 pub async fn last_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Option<Backup>> {
-    let others = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 AND kind <> 'pre_restore' ORDER BY created_at DESC, id DESC LIMIT 1";
-    let any = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 ORDER BY created_at DESC, id DESC LIMIT 1";
-    for sql in [others, any] {
+    let without_safety_backups = "SELECT doc FROM backups \
+        WHERE cluster = $1 AND good = 1 AND kind <> 'pre_restore' \
+        ORDER BY created_at DESC, id DESC LIMIT 1";
+    let with_safety_backups = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 \
+        ORDER BY created_at DESC, id DESC LIMIT 1";
+    for sql in [without_safety_backups, with_safety_backups] {
         let row = Query::new(sql).bind(cluster.as_str()).fetch_optional(conn).await?;
         if let Some(row) = row {
             return doc::read(&row).map(Some);
@@ -164,13 +172,13 @@ pub async fn last_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<
     Ok(None)
 }
 
-/// All of one cluster, newest first.
+/// Returns all backups of a cluster, newest first.
 pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<Backup>> {
     let sql = "SELECT doc FROM backups WHERE cluster = $1 ORDER BY created_at DESC, id DESC";
     doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
 }
 
-/// So many of one cluster, newest first.
+/// Returns up to `limit` backups of a cluster, newest first.
 pub async fn newest(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -181,13 +189,14 @@ pub async fn newest(
     doc::read_all(&Query::new(sql).bind(cluster.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
-/// So many of its good ones ([`Backup::is_good`]), newest first.
+/// Returns up to `limit` good backups ([`Backup::is_good`]) of a cluster, newest first.
 pub async fn newest_good(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
     limit: i64,
 ) -> Result<Vec<Backup>> {
-    let sql = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 ORDER BY created_at DESC, id DESC LIMIT $2";
+    let sql = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 \
+        ORDER BY created_at DESC, id DESC LIMIT $2";
     doc::read_all(&Query::new(sql).bind(cluster.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
@@ -202,34 +211,38 @@ pub async fn storages_with_good(
     rows.into_iter().map(StorageId::try_from).collect()
 }
 
-/// Whether backups were stored there, as far as is known: good copies, or some that were there and
-/// are missed.
+/// Returns whether the storage should contain backups: it has a good copy, or had one that has
+/// since gone missing.
 pub async fn lie_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<bool> {
     let good =
         "SELECT backup FROM backup_copies WHERE storage = $1 AND status = 'completed' LIMIT 1";
     if Query::new(good).bind(storage.as_str()).fetch_optional(conn).await?.is_some() {
         return Ok(true);
     }
-    let missed = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed' \
+    let failed = "SELECT b.doc FROM backups b \
+        JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed' \
         ORDER BY b.created_at DESC LIMIT 20";
-    let missed: Vec<Backup> =
-        doc::read_all(&Query::new(missed).bind(storage.as_str()).fetch_all(conn).await?)?;
-    Ok(missed.iter().flat_map(|b| &b.copies).any(|c| &c.storage == storage && c.snapshot.is_some()))
+    let failed: Vec<Backup> =
+        doc::read_all(&Query::new(failed).bind(storage.as_str()).fetch_all(conn).await?)?;
+    Ok(failed.iter().flat_map(|b| &b.copies).any(|c| &c.storage == storage && c.snapshot.is_some()))
 }
 
-/// Those whose copy in this storage has failed, when it was made or later.
+/// Returns the backups whose copy in this storage failed, when it was made or later.
 pub async fn with_failed_copy(
     conn: &mut AnyConnection,
     storage: &StorageId,
 ) -> Result<Vec<Backup>> {
-    let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed'";
+    let sql = "SELECT b.doc FROM backups b \
+        JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed'";
     doc::read_all(&Query::new(sql).bind(storage.as_str()).fetch_all(conn).await?)
 }
 
 /// Returns the backups that were made with a build and have neither failed nor expired, newest
 /// first.
 pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
-    let sql = "SELECT doc FROM backups WHERE status NOT IN ('failed', 'expired') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
+    let sql = "SELECT doc FROM backups \
+        WHERE status NOT IN ('failed', 'expired') AND doc LIKE $1 \
+        ORDER BY created_at DESC, id DESC LIMIT $2";
     let rows = Query::new(sql).bind(format!("%+{build}%")).bind(limit).fetch_all(conn).await?;
     let mut backups: Vec<Backup> = doc::read_all(&rows)?;
     backups
@@ -237,47 +250,54 @@ pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Res
     Ok(backups)
 }
 
-/// The newest good one with a good copy in the storage.
+/// Returns the cluster's newest good backup that has a good copy in the storage.
 pub async fn last_good_in(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
     storage: &StorageId,
 ) -> Result<Option<Backup>> {
-    let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $2 AND c.status = 'completed' \
+    let sql = "SELECT b.doc FROM backups b \
+        JOIN backup_copies c ON c.backup = b.id AND c.storage = $2 AND c.status = 'completed' \
         WHERE b.cluster = $1 AND b.good = 1 ORDER BY b.created_at DESC, b.id DESC LIMIT 1";
     let row =
         Query::new(sql).bind(cluster.as_str()).bind(storage.as_str()).fetch_optional(conn).await?;
     row.as_ref().map(doc::read).transpose()
 }
 
-/// Clusters with a backup that could be restored and does not count: suspicious, or not looked at
-/// yet.
+/// Returns the clusters with a backup that can be restored but is not good, because it is
+/// suspicious or not yet verified.
 pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
-    let sql = "SELECT DISTINCT cluster FROM backups WHERE good = 0 AND status IN ('completed', 'partial') ORDER BY cluster";
+    let sql = "SELECT DISTINCT cluster FROM backups \
+        WHERE good = 0 AND status IN ('completed', 'partial') ORDER BY cluster";
     let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
-/// Clusters with a backup that time alone may let go by now ([`Backup::next_expiry`]).
+/// Returns the clusters with a backup or copy whose expiry ([`Backup::next_expiry`]) has been
+/// reached.
 pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<BTreeSet<ClusterId>> {
     let rows: Vec<String> = Query::new(LAPSED).bind(now.micros()).fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
-/// Of each cluster that is not deleted its last good one, where there is one. One that does not
-/// read is that cluster's alone.
+/// Returns the last good backup of each cluster that is not deleted and has one. An unreadable
+/// backup is an error only for its own cluster.
 pub async fn last_good_of_all(
     conn: &mut AnyConnection,
 ) -> Result<Vec<(ClusterId, Result<Backup>)>> {
-    let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
-        WHERE n.cluster = c.id AND n.good = 1 ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
-    of_clusters(Query::new(sql).fetch_all(conn).await?)
+    let sql = "SELECT b.doc, b.cluster FROM clusters c \
+        JOIN backups b ON b.id = (SELECT n.id FROM backups n \
+        WHERE n.cluster = c.id AND n.good = 1 \
+        ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
+    read_with_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
-/// The same without reading the backups.
+/// Like [`last_good_of_all`], but returns only the IDs.
 pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, BackupId)>> {
-    let sql = "SELECT b.cluster, b.id FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
-        WHERE n.cluster = c.id AND n.good = 1 ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
+    let sql = "SELECT b.cluster, b.id FROM clusters c \
+        JOIN backups b ON b.id = (SELECT n.id FROM backups n \
+        WHERE n.cluster = c.id AND n.good = 1 \
+        ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
     let rows = Query::new(sql).fetch_all(conn).await?;
     let read = |row: &AnyRow| {
         let cluster = ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
@@ -287,11 +307,11 @@ pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, B
     rows.iter().map(read).collect()
 }
 
-/// Of each schedule when its last good one was made that lies in all its storages, where there is
-/// one.
+/// Returns for each schedule the time of its last good backup that reached all its storages.
+/// Schedules without such a backup are left out.
 pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(ScheduleId, Time)>> {
-    let sql = "SELECT s.id, (SELECT MAX(b.created_at) FROM backups b WHERE b.schedule = s.id AND b.good = 1 AND b.status = 'completed') \
-        FROM schedules s";
+    let sql = "SELECT s.id, (SELECT MAX(b.created_at) FROM backups b \
+        WHERE b.schedule = s.id AND b.good = 1 AND b.status = 'completed') FROM schedules s";
     let rows = Query::new(sql).fetch_all(conn).await?;
     let read = |row: &AnyRow| {
         let at: Option<i64> = row.try_get(1).map_err(error)?;
@@ -301,43 +321,50 @@ pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(Sc
     rows.iter().filter_map(|row| read(row).transpose()).collect()
 }
 
-/// Of each cluster that is not deleted its newest one that has ended and was not removed since,
-/// where that one is not completed.
+/// Returns the newest finished backup of each cluster that is not deleted, if that backup is
+/// partial or has failed.
 pub async fn newest_bad_of_all(
     conn: &mut AnyConnection,
 ) -> Result<Vec<(ClusterId, Result<Backup>)>> {
-    let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
-        WHERE n.cluster = c.id AND n.status IN ('completed', 'partial', 'failed') ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
+    let sql = "SELECT b.doc, b.cluster FROM clusters c \
+        JOIN backups b ON b.id = (SELECT n.id FROM backups n \
+        WHERE n.cluster = c.id AND n.status IN ('completed', 'partial', 'failed') \
+        ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
         WHERE c.deleted_at IS NULL AND b.status <> 'completed'";
-    of_clusters(Query::new(sql).fetch_all(conn).await?)
+    read_with_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
-/// Of each cluster that is not deleted its newest one that can be restored, where that one does not
-/// count.
+/// Returns the newest restorable backup of each cluster that is not deleted, if that backup is not
+/// good.
 pub async fn newest_doubtful_of_all(
     conn: &mut AnyConnection,
 ) -> Result<Vec<(ClusterId, Result<Backup>)>> {
-    let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
-        WHERE n.cluster = c.id AND n.status IN ('completed', 'partial') ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
+    let sql = "SELECT b.doc, b.cluster FROM clusters c \
+        JOIN backups b ON b.id = (SELECT n.id FROM backups n \
+        WHERE n.cluster = c.id AND n.status IN ('completed', 'partial') \
+        ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
         WHERE c.deleted_at IS NULL AND b.good = 0";
-    of_clusters(Query::new(sql).fetch_all(conn).await?)
+    read_with_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
-fn of_clusters(rows: Vec<AnyRow>) -> Result<Vec<(ClusterId, Result<Backup>)>> {
-    let of = |row: &AnyRow| {
+fn read_with_clusters(rows: Vec<AnyRow>) -> Result<Vec<(ClusterId, Result<Backup>)>> {
+    let read = |row: &AnyRow| {
         Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)))
     };
-    rows.iter().map(of).collect()
+    rows.iter().map(read).collect()
 }
 
-/// The newest one made by hand since then that neither failed nor is going away.
+/// Returns the newest manual backup after `since` that has not failed and is not deleted or being
+/// deleted.
 pub async fn manual_since(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
     since: Time,
 ) -> Result<Option<Backup>> {
-    let sql = "SELECT doc FROM backups WHERE cluster = $1 AND created_at > $2 AND kind = 'manual' \
-        AND status NOT IN ('failed', 'deleting', 'expired') ORDER BY created_at DESC, id DESC LIMIT 1";
+    let sql = "SELECT doc FROM backups \
+        WHERE cluster = $1 AND created_at > $2 AND kind = 'manual' AND status NOT IN ('failed', \
+        'deleting', 'expired') \
+        ORDER BY created_at DESC, id DESC LIMIT 1";
     let row =
         Query::new(sql).bind(cluster.as_str()).bind(since.micros()).fetch_optional(conn).await?;
     row.as_ref().map(doc::read).transpose()

@@ -12,7 +12,7 @@ use crate::{StoreKind, error::error, query::Query};
 use mainstay_model::Result;
 use sqlx::{AnyConnection, AssertSqlSafe, Row};
 
-/// One object whose row, or the row of a part of it, was written or removed.
+/// Reports that the row of an object, or of one of its parts, was written or deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeNote {
     pub seq: i64,
@@ -21,8 +21,8 @@ pub struct ChangeNote {
     pub project: String,
 }
 
-/// Which object a row belongs to, by columns of the row. Where the row has no project, it is looked
-/// up by the cluster's id.
+/// A table with triggers, and the columns that identify the object of each row. If a row has no
+/// project, the project is looked up by the cluster's ID.
 struct WatchedTable {
     table: &'static str,
     noun: &'static str,
@@ -63,23 +63,26 @@ const WATCHED: &[WatchedTable] = &[
     watched("members", "member", "user_id", Project::Column("project")),
 ];
 
-/// Makes the triggers that are missing. SQLite keeps them as they were written.
+/// Creates the missing triggers. SQLite stores the text of each trigger, so unchanged ones are
+/// skipped there.
 pub(crate) async fn watch(conn: &mut AnyConnection, kind: StoreKind) -> Result<()> {
     let statements = match kind {
         StoreKind::Sqlite => {
-            let there: Vec<String> =
+            let existing: Vec<String> =
                 Query::new("SELECT sql FROM sqlite_master WHERE type = 'trigger'")
                     .fetch_texts(conn)
                     .await?;
-            let missing =
-                WATCHED.iter().flat_map(sqlite).filter(|(_, trigger)| !there.contains(trigger));
+            let missing = WATCHED
+                .iter()
+                .flat_map(sqlite_triggers)
+                .filter(|(_, trigger)| !existing.contains(trigger));
             missing
                 .map(|(name, trigger)| format!("DROP TRIGGER IF EXISTS {name}; {trigger};"))
                 .collect::<Vec<_>>()
         }
-        StoreKind::Postgres => {
-            std::iter::once(FUNCTION.to_string()).chain(WATCHED.iter().flat_map(postgres)).collect()
-        }
+        StoreKind::Postgres => std::iter::once(POSTGRES_FUNCTION.to_string())
+            .chain(WATCHED.iter().flat_map(postgres_triggers))
+            .collect(),
     };
     for sql in statements {
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await.map_err(error)?;
@@ -87,13 +90,14 @@ pub(crate) async fn watch(conn: &mut AnyConnection, kind: StoreKind) -> Result<(
     Ok(())
 }
 
-const VERBS: [(&str, &str); 3] = [("insert", "NEW"), ("update", "NEW"), ("delete", "OLD")];
+/// Each statement that fires a trigger, with the name of the row that the trigger reads.
+const TRIGGER_EVENTS: [(&str, &str); 3] = [("insert", "NEW"), ("update", "NEW"), ("delete", "OLD")];
 
-/// Names and statements.
-fn sqlite(w: &WatchedTable) -> [(String, String); 3] {
+/// Returns the name and the statement of each trigger of the table.
+fn sqlite_triggers(watched_table: &WatchedTable) -> [(String, String); 3] {
     let trigger = |(verb, row): (&str, &str)| {
-        let WatchedTable { table, noun, id, .. } = w;
-        let project = match w.project {
+        let WatchedTable { table, noun, id, .. } = watched_table;
+        let project = match watched_table.project {
             Project::Column(column) => format!("{row}.{column}"),
             Project::OfCluster => format!("(SELECT project FROM clusters WHERE id = {row}.{id})"),
         };
@@ -110,11 +114,12 @@ fn sqlite(w: &WatchedTable) -> [(String, String); 3] {
         );
         (name, trigger)
     };
-    VERBS.map(trigger)
+    TRIGGER_EVENTS.map(trigger)
 }
 
-/// Given the noun, the column of the id, and the column of the project or nothing.
-const FUNCTION: &str =
+/// The trigger function. Its arguments are the object's noun, the column of its ID, and the column
+/// of its project, which may be empty.
+const POSTGRES_FUNCTION: &str =
     "CREATE OR REPLACE FUNCTION note_change() RETURNS trigger LANGUAGE plpgsql AS $$
     DECLARE
         written jsonb := to_jsonb(CASE WHEN TG_OP = 'DELETE' THEN OLD ELSE NEW END);
@@ -134,9 +139,9 @@ const FUNCTION: &str =
         RETURN NULL;
     END $$";
 
-fn postgres(w: &WatchedTable) -> Vec<String> {
-    let WatchedTable { table, noun, id, .. } = w;
-    let project = match w.project {
+fn postgres_triggers(watched_table: &WatchedTable) -> Vec<String> {
+    let WatchedTable { table, noun, id, .. } = watched_table;
+    let project = match watched_table.project {
         Project::Column(column) => column,
         Project::OfCluster => "",
     };
@@ -155,7 +160,7 @@ pub async fn head(conn: &mut AnyConnection) -> Result<i64> {
     Query::new("SELECT seq FROM change_head WHERE one = 1").fetch_number(conn).await
 }
 
-/// What changed after `seq`, the oldest change first. Each object once.
+/// Returns the changes after `seq`, oldest first. Each object appears once.
 pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec<ChangeNote>> {
     let sql = "SELECT seq, noun, id, project FROM changes WHERE seq > $1 ORDER BY seq LIMIT $2";
     let rows = Query::new(sql).bind(seq).bind(limit).fetch_all(conn).await?;

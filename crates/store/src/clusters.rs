@@ -1,7 +1,7 @@
 //! Clusters. Deleted ones stay as rows, for their backups and the recycle bin; their names are
 //! free again.
 
-use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
+use crate::{Page, Paging, doc, error::map_unique_violation, query::Query, select::Select};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, cluster::Cluster,
     cluster_copy::VerificationState,
@@ -11,13 +11,15 @@ use sqlx::AnyConnection;
 const LIST: &str = "clusters";
 
 fn name_taken(e: sqlx::Error, cluster: &Cluster) -> Error {
-    taken(e, ErrorCode::NameTaken, || {
+    map_unique_violation(e, ErrorCode::NameTaken, || {
         format!("this project already has a cluster \"{}\"; choose another name", cluster.name)
     })
 }
 
 pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
-    Query::new("INSERT INTO clusters (id, project, name, created_at, deleted_at, doc) VALUES ($1, $2, $3, $4, $5, $6)")
+    let sql = "INSERT INTO clusters (id, project, name, created_at, deleted_at, doc) \
+        VALUES ($1, $2, $3, $4, $5, $6)";
+    Query::new(sql)
         .bind(cluster.id.as_str())
         .bind(cluster.project.as_str())
         .bind(cluster.name.as_str())
@@ -30,7 +32,7 @@ pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
         .map_err(|e| name_taken(e, cluster))
 }
 
-/// Deleted or not.
+/// Returns the cluster, even if it is deleted.
 pub async fn get(conn: &mut AnyConnection, id: &ClusterId) -> Result<Cluster> {
     let row = Query::new("SELECT doc FROM clusters WHERE id = $1")
         .bind(id.as_str())
@@ -39,7 +41,7 @@ pub async fn get(conn: &mut AnyConnection, id: &ClusterId) -> Result<Cluster> {
     doc::read(&row.ok_or_else(|| Error::not_found("cluster", id.as_str()))?)
 }
 
-/// Among those not deleted.
+/// Finds a cluster by name among those that are not deleted.
 pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<Cluster> {
     let row = Query::new(
         "SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NULL",
@@ -51,9 +53,12 @@ pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) 
     doc::read(&row.ok_or_else(|| Error::not_found("cluster", name))?)
 }
 
-/// Writes the whole row. A deleted cluster that is brought back may find its name taken.
+/// Writes the whole row. This fails if a deleted cluster is restored and its name is in use again.
 pub async fn update(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
-    let affected_rows = Query::new("UPDATE clusters SET project = $2, name = $3, created_at = $4, deleted_at = $5, doc = $6 WHERE id = $1")
+    let sql = "UPDATE clusters \
+        SET project = $2, name = $3, created_at = $4, deleted_at = $5, doc = $6 \
+        WHERE id = $1";
+    let affected_rows = Query::new(sql)
         .bind(cluster.id.as_str())
         .bind(cluster.project.as_str())
         .bind(cluster.name.as_str())
@@ -66,7 +71,7 @@ pub async fn update(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
     if affected_rows == 0 { Err(Error::not_found("cluster", cluster.id.as_str())) } else { Ok(()) }
 }
 
-/// Oldest first.
+/// Returns a page of the project's clusters, oldest first.
 pub async fn list(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -80,10 +85,12 @@ pub async fn list(
     }
     let select = select.after("(created_at, id) > (?, ?)", paging.after(LIST)?)?;
     let items = select.docs(conn, " ORDER BY created_at, id", paging.rows()?).await?;
-    Ok(Page::of(items, paging, LIST, |c: &Cluster| (c.created_at.micros(), c.id.to_string())))
+    Ok(Page::from_rows(items, paging, LIST, |c: &Cluster| {
+        (c.created_at.micros(), c.id.to_string())
+    }))
 }
 
-/// Of all projects, those not deleted, oldest first.
+/// Returns the clusters of all projects that are not deleted, oldest first.
 pub async fn all_alive(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at IS NULL ORDER BY created_at, id";
     doc::read_all(&Query::new(sql).fetch_all(conn).await?)
@@ -103,31 +110,34 @@ pub async fn backups_for_verification(conn: &mut AnyConnection) -> Result<Vec<Ba
         .collect())
 }
 
-/// All there are rows of, deleted ones too.
+/// Returns the IDs of all clusters, including deleted ones.
 pub async fn ids(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let rows: Vec<String> =
         Query::new("SELECT id FROM clusters ORDER BY id").fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
-/// Those deleted whose backups were kept, of all projects.
+/// Returns the clusters in the recycle bins of all projects: deleted ones whose backups were kept.
 pub async fn in_bin(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at IS NOT NULL ORDER BY deleted_at, id";
     let deleted: Vec<Cluster> = doc::read_all(&Query::new(sql).fetch_all(conn).await?)?;
     Ok(deleted.into_iter().filter(|c| c.bin.is_some()).collect())
 }
 
-/// Deleted ones that had this name, the last deleted first.
+/// Returns the deleted clusters that had this name, most recently deleted first.
 pub async fn deleted_by_name(
     conn: &mut AnyConnection,
     project: &ProjectId,
     name: &str,
 ) -> Result<Vec<Cluster>> {
-    let sql = "SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NOT NULL ORDER BY deleted_at DESC, id DESC";
+    let sql = "SELECT doc FROM clusters \
+        WHERE project = $1 AND name = $2 AND deleted_at IS NOT NULL \
+        ORDER BY deleted_at DESC, id DESC";
     doc::read_all(&Query::new(sql).bind(project.as_str()).bind(name).fetch_all(conn).await?)
 }
 
-/// Removes a cluster that never came to be, with its nodes. Done as well when there is none.
+/// Deletes the rows of a cluster and its nodes, for example after a failed creation. Succeeds even
+/// if they do not exist.
 pub async fn remove_unborn(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
     for sql in ["DELETE FROM nodes WHERE cluster = $1", "DELETE FROM clusters WHERE id = $1"] {
         Query::new(sql).bind(id.as_str()).execute(conn).await?;

@@ -12,13 +12,14 @@ pub(crate) trait Document: Sized {
     fn from_json(json: &str) -> serde_json::Result<Self>;
 }
 
-pub(crate) fn write<T: Serialize>(noun: &T) -> Result<String> {
-    serde_json::to_string(noun)
+pub(crate) fn write<T: Serialize>(object: &T) -> Result<String> {
+    serde_json::to_string(object)
         .map_err(|e| Error::internal(format!("a document does not write: {e}")))
 }
 
-/// Reads the first column of `row`. A document that does not read is damage, or was written by a
-/// newer Mainstay: it is never skipped, for a list that leaves out what it cannot read lies.
+/// Parses the document in the first column of `row`. An unreadable document is damaged, or was
+/// written by a newer Mainstay. It is never skipped, as a list would then be incomplete without
+/// saying so.
 pub(crate) fn read<T: Document>(row: &AnyRow) -> Result<T> {
     let text: &str = row.try_get(0).map_err(error)?;
     T::from_json(text).map_err(|e| {
@@ -33,10 +34,10 @@ pub(crate) fn read_all<T: Document>(rows: &[AnyRow]) -> Result<Vec<T>> {
     rows.iter().map(read).collect()
 }
 
-/// The snake_case word an enum is written as, for a column.
-pub(crate) fn word<T: Serialize>(value: &T) -> Result<String> {
+/// Returns the snake_case name of an enum's variant, for a column.
+pub(crate) fn variant_name<T: Serialize>(value: &T) -> Result<String> {
     match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(word)) => Ok(word),
+        Ok(serde_json::Value::String(name)) => Ok(name),
         other => Err(Error::internal(format!("not a word: {other:?}"))),
     }
 }

@@ -8,8 +8,8 @@ tokio::task_local! {
     static EFFECT_REACHED: Arc<Notify>;
 }
 
-/// What `request` returns, or `None` if it was dropped at its first effect. A transaction that is
-/// open then is rolled back. Tasks that the request spawns are not covered.
+/// Returns the result of `request`, or `None` if it was dropped at its first effect. An open
+/// transaction is then rolled back. Tasks that the request spawns are not covered.
 pub async fn until_effect<T>(request: impl Future<Output = T>) -> Option<T> {
     let reached = Arc::new(Notify::new());
     tokio::select! {
@@ -18,8 +18,8 @@ pub async fn until_effect<T>(request: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Comes before every effect: a commit, and a verb that changes something on a host. In a dry run
-/// it does not return.
+/// Call this before every effect: a commit, or a verb that changes something on a host. In a dry
+/// run it does not return.
 pub async fn before_effect() {
     if EFFECT_REACHED.try_with(|reached| reached.notify_one()).is_ok() {
         std::future::pending().await

@@ -8,10 +8,10 @@ use futures::future::BoxFuture;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{Any, Transaction, error::DatabaseError};
 
-/// What a failed query means to us.
+/// Converts an error of sqlx into Mainstay's error.
 pub fn error(e: sqlx::Error) -> Error {
     match &e {
-        sqlx::Error::Database(d) => database(d.as_ref()),
+        sqlx::Error::Database(cause) => database_error(cause.as_ref()),
         sqlx::Error::Io(io) => unavailable("lost the connection to Mainstay's database").with_internal_detail(io),
         sqlx::Error::Tls(_) => unavailable("no TLS connection to Mainstay's database; check its certificate and the sslmode in its URL")
             .with_internal_detail(&e),
@@ -24,8 +24,8 @@ pub fn error(e: sqlx::Error) -> Error {
     }
 }
 
-/// Commits, with the error mapped. Where it fails because the connection broke, whether it was
-/// committed is not known: [`ErrorKind::Unavailable`].
+/// Commits the transaction. If the connection breaks, the outcome is unknown, and the error has the
+/// kind [`ErrorKind::Unavailable`].
 pub fn commit(tx: Transaction<'static, Any>) -> BoxFuture<'static, Result<()>> {
     Box::pin(async move {
         crate::dry_run::before_effect().await;
@@ -33,18 +33,22 @@ pub fn commit(tx: Transaction<'static, Any>) -> BoxFuture<'static, Result<()>> {
     })
 }
 
-/// As [`error`], but a value that is taken already becomes a conflict with `code` and `message`.
-pub(crate) fn taken(e: sqlx::Error, code: ErrorCode, message: impl FnOnce() -> String) -> Error {
+/// Like [`error`], but a unique violation becomes a conflict with `code` and `message`.
+pub(crate) fn map_unique_violation(
+    e: sqlx::Error,
+    code: ErrorCode,
+    message: impl FnOnce() -> String,
+) -> Error {
     match e.as_database_error() {
-        Some(d) if d.is_unique_violation() => {
-            Error::conflict(code, message()).with_internal_detail(d)
+        Some(cause) if cause.is_unique_violation() => {
+            Error::conflict(code, message()).with_internal_detail(cause)
         }
         _ => error(e),
     }
 }
 
 /// Whether the whole transaction may simply be run again.
-pub(crate) fn is_rerun(e: &Error) -> bool {
+pub(crate) fn is_retryable(e: &Error) -> bool {
     e.code == ErrorCode::StoreBusy
 }
 
@@ -52,46 +56,53 @@ fn unavailable(message: &str) -> Error {
     Error::unavailable(ErrorCode::StoreUnavailable, message)
 }
 
-fn database(d: &dyn DatabaseError) -> Error {
-    if d.is_unique_violation() {
+fn database_error(cause: &dyn DatabaseError) -> Error {
+    if cause.is_unique_violation() {
         return Error::conflict(ErrorCode::AlreadyExists, "it already exists")
-            .with_internal_detail(d);
+            .with_internal_detail(cause);
     }
-    if d.is_foreign_key_violation() {
+    if cause.is_foreign_key_violation() {
         let message =
             "this change refers to an object that no longer exists, or that is still in use";
-        return Error::conflict(ErrorCode::Reference, message).with_internal_detail(d);
+        return Error::conflict(ErrorCode::Reference, message).with_internal_detail(cause);
     }
-    let code = d.code().unwrap_or_default();
+    let code = cause.code().unwrap_or_default();
     let known = match code.parse::<i32>() {
-        Ok(number) if code.len() != 5 => sqlite(number),
-        _ => postgres(&code),
+        Ok(number) if code.len() != 5 => sqlite_error(number),
+        _ => postgres_error(&code),
     };
     known
         .unwrap_or_else(|| Error::internal("store"))
-        .with_internal_detail(format!("store: {code} {d}"))
+        .with_internal_detail(format!("store: {code} {cause}"))
 }
 
-/// By SQLite's extended result codes; the low byte is the primary one.
-fn sqlite(code: i32) -> Option<Error> {
+/// Converts an extended result code of SQLite. Its low byte is the primary code.
+fn sqlite_error(code: i32) -> Option<Error> {
+    const BUSY: i32 = 5;
+    const LOCKED: i32 = 6;
+    const READONLY: i32 = 8;
+    const IOERR: i32 = 10;
+    const CORRUPT: i32 = 11;
     const FULL: i32 = 13;
+    const CANTOPEN: i32 = 14;
+    const NOTADB: i32 = 26;
     const IOERR_SHMSIZE: i32 = 4874;
     Some(match (code, code & 0xff) {
-        // The shared-memory file cannot grow: what a full disk looks like to the first reader.
+        // On a full disk, the first reader finds that the shared-memory file cannot grow.
         (IOERR_SHMSIZE, _) | (_, FULL) => no_space(),
-        (_, 5 | 6) => Error::unavailable(
+        (_, BUSY | LOCKED) => Error::unavailable(
             ErrorCode::StoreBusy,
             "Mainstay's database is locked by another process; try again",
         ),
-        (_, 8) => Error::failed(
+        (_, READONLY) => Error::failed(
             ErrorCode::StoreReadOnly,
             "Mainstay's database is read-only; check its file and device",
         ),
-        (_, 10) => device(),
-        (_, 11 | 26) => Error::integrity(
+        (_, IOERR) => disk_error(),
+        (_, CORRUPT | NOTADB) => Error::integrity(
             "the file of Mainstay's database is damaged; restore it from a backup of Mainstay",
         ),
-        (_, 14) => Error::failed(
+        (_, CANTOPEN) => Error::failed(
             ErrorCode::StoreOpen,
             "the file of Mainstay's database cannot be opened; check that it exists and that Mainstay can access its directory",
         ),
@@ -99,8 +110,8 @@ fn sqlite(code: i32) -> Option<Error> {
     })
 }
 
-/// By SQLSTATE; the first two characters are the class.
-fn postgres(code: &str) -> Option<Error> {
+/// Converts an SQLSTATE of PostgreSQL. Its first two characters are the class.
+fn postgres_error(code: &str) -> Option<Error> {
     Some(match (code, code.get(..2).unwrap_or_default()) {
         ("53100", _) => no_space(),
         ("40001" | "40P01", _) => Error::unavailable(
@@ -115,7 +126,7 @@ fn postgres(code: &str) -> Option<Error> {
             ErrorCode::StoreReadOnly,
             "Mainstay's database is read-only; check that it is not a replica",
         ),
-        ("58030", _) => device(),
+        ("58030", _) => disk_error(),
         ("22021", _) => Error::malformed("the text contains a NUL character, which is not allowed"),
         ("XX001" | "XX002", _) => Error::integrity(
             "PostgreSQL reports damaged data in Mainstay's database; restore it from a backup of Mainstay",
@@ -143,7 +154,7 @@ fn no_space() -> Error {
     )
 }
 
-fn device() -> Error {
+fn disk_error() -> Error {
     Error::failed(
         ErrorCode::StoreFailed,
         "the disk of Mainstay's database reported errors; check the disk, then restart Mainstay",
@@ -157,22 +168,22 @@ mod tests {
     #[test]
     fn codes_become_kinds() {
         let rows: [(Option<Error>, ErrorKind, &str); 10] = [
-            (sqlite(13), ErrorKind::NoSpace, "no_space"),
-            (sqlite(4874), ErrorKind::NoSpace, "no_space"),
-            (sqlite(1034), ErrorKind::Failed, "store_failed"),
-            (sqlite(5), ErrorKind::Unavailable, "store_busy"),
-            (sqlite(517), ErrorKind::Unavailable, "store_busy"),
-            (sqlite(26), ErrorKind::Integrity, "integrity"),
-            (postgres("53100"), ErrorKind::NoSpace, "no_space"),
-            (postgres("57P01"), ErrorKind::Unavailable, "store_unavailable"),
-            (postgres("40001"), ErrorKind::Unavailable, "store_busy"),
-            (postgres("58030"), ErrorKind::Failed, "store_failed"),
+            (sqlite_error(13), ErrorKind::NoSpace, "no_space"),
+            (sqlite_error(4874), ErrorKind::NoSpace, "no_space"),
+            (sqlite_error(1034), ErrorKind::Failed, "store_failed"),
+            (sqlite_error(5), ErrorKind::Unavailable, "store_busy"),
+            (sqlite_error(517), ErrorKind::Unavailable, "store_busy"),
+            (sqlite_error(26), ErrorKind::Integrity, "integrity"),
+            (postgres_error("53100"), ErrorKind::NoSpace, "no_space"),
+            (postgres_error("57P01"), ErrorKind::Unavailable, "store_unavailable"),
+            (postgres_error("40001"), ErrorKind::Unavailable, "store_busy"),
+            (postgres_error("58030"), ErrorKind::Failed, "store_failed"),
         ];
         for (e, kind, code) in rows {
             let e = e.expect(code);
             assert_eq!((e.kind, e.code.as_str()), (kind, code));
         }
-        assert_eq!(sqlite(1), None);
-        assert_eq!(postgres("42601"), None);
+        assert_eq!(sqlite_error(1), None);
+        assert_eq!(postgres_error("42601"), None);
     }
 }

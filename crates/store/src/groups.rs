@@ -1,6 +1,7 @@
-//! Groups and their backups. A group's backup outlives the group: its parts do too.
+//! Backup groups and their backups. A group backup outlives its group, as do the backups of its
+//! members.
 
-use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
+use crate::{Page, Paging, doc, error::map_unique_violation, query::Query, select::Select};
 use mainstay_model::{
     Error, ErrorCode, GroupBackupId, GroupId, ProjectId, Result, Time,
     group::{Group, GroupBackup},
@@ -19,7 +20,7 @@ pub async fn insert(conn: &mut AnyConnection, group: &Group) -> Result<()> {
         .await
         .map(drop)
         .map_err(|e| {
-            taken(e, ErrorCode::NameTaken, || {
+            map_unique_violation(e, ErrorCode::NameTaken, || {
                 format!("this project already has a group \"{}\"", group.name)
             })
         })
@@ -41,7 +42,7 @@ pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) 
     doc::read(&row.ok_or_else(|| Error::not_found("group", name))?)
 }
 
-/// Writes what may change: the name stays.
+/// Updates the group. Its name cannot change.
 pub async fn update(conn: &mut AnyConnection, group: &Group) -> Result<()> {
     let update = Query::new("UPDATE backup_groups SET doc = $2 WHERE id = $1")
         .bind(group.id.as_str())
@@ -50,19 +51,21 @@ pub async fn update(conn: &mut AnyConnection, group: &Group) -> Result<()> {
     if affected_rows == 0 { Err(Error::not_found("group", group.id.as_str())) } else { Ok(()) }
 }
 
-/// Of one project, by name.
+/// Returns the project's groups, ordered by name.
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<Group>> {
     let sql = "SELECT doc FROM backup_groups WHERE project = $1 ORDER BY name";
     doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)
 }
 
-/// Done as well when there is none.
+/// Succeeds even if the row does not exist.
 pub async fn delete(conn: &mut AnyConnection, id: &GroupId) -> Result<()> {
     Query::new("DELETE FROM backup_groups WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
 pub async fn insert_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Result<()> {
-    Query::new("INSERT INTO group_backups (id, project, group_id, created_at, doc) VALUES ($1, $2, $3, $4, $5)")
+    let sql = "INSERT INTO group_backups (id, project, group_id, created_at, doc) \
+        VALUES ($1, $2, $3, $4, $5)";
+    Query::new(sql)
         .bind(backup.id.as_str())
         .bind(backup.project.as_str())
         .bind(backup.group.as_str())
@@ -71,7 +74,11 @@ pub async fn insert_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Re
         .execute_raw(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a group backup {} already exists", backup.id)))
+        .map_err(|e| {
+            map_unique_violation(e, ErrorCode::AlreadyExists, || {
+                format!("a group backup {} already exists", backup.id)
+            })
+        })
 }
 
 pub async fn backup(conn: &mut AnyConnection, id: &GroupBackupId) -> Result<GroupBackup> {
@@ -98,16 +105,16 @@ pub async fn update_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Re
 pub async fn prune_backups(conn: &mut AnyConnection, before: Time) -> Result<()> {
     let select =
         Query::new("SELECT doc FROM group_backups WHERE created_at < $1").bind(before.micros());
-    for whole in doc::read_all::<GroupBackup>(&select.fetch_all(conn).await?)? {
+    for group_backup in doc::read_all::<GroupBackup>(&select.fetch_all(conn).await?)? {
         let mut has_part = false;
-        for part in &whole.parts {
+        for part in &group_backup.parts {
             let select =
                 Query::new("SELECT id FROM backups WHERE id = $1").bind(part.backup.as_str());
             has_part = has_part || select.fetch_optional(conn).await?.is_some();
         }
         if !has_part {
             Query::new("DELETE FROM group_backups WHERE id = $1")
-                .bind(whole.id.as_str())
+                .bind(group_backup.id.as_str())
                 .execute(conn)
                 .await?;
         }
@@ -115,7 +122,7 @@ pub async fn prune_backups(conn: &mut AnyConnection, before: Time) -> Result<()>
     Ok(())
 }
 
-/// Newest first; of one group where it is given.
+/// Returns a page of the project's group backups, newest first, optionally of one group only.
 pub async fn backups(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -127,7 +134,7 @@ pub async fn backups(
         .and_if("group_id = ?", group.map(ToString::to_string))?
         .after("(created_at, id) < (?, ?)", paging.after(BACKUPS)?)?;
     let items = select.docs(conn, " ORDER BY created_at DESC, id DESC", paging.rows()?).await?;
-    Ok(Page::of(items, paging, BACKUPS, |b: &GroupBackup| {
+    Ok(Page::from_rows(items, paging, BACKUPS, |b: &GroupBackup| {
         (b.created_at.micros(), b.id.to_string())
     }))
 }

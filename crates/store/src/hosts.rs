@@ -1,12 +1,13 @@
-//! Hosts.
+//! The rows of hosts: the machines that run an agent.
 
 use crate::{doc, query::Query};
 use mainstay_model::{Error, HostId, Result, fleet::Host};
 use sqlx::AnyConnection;
 
-/// In place of the one with that ID.
+/// Inserts the row, or replaces the row with the same ID.
 pub async fn put(conn: &mut AnyConnection, host: &Host) -> Result<()> {
-    let sql = "INSERT INTO hosts (id, doc) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
+    let sql = "INSERT INTO hosts (id, doc) VALUES ($1, $2) \
+        ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
     Query::new(sql).bind(host.id.as_str()).bind(doc::write(host)?).execute(conn).await
 }
 
@@ -18,17 +19,17 @@ pub async fn get(conn: &mut AnyConnection, id: &HostId) -> Result<Host> {
     doc::read(&row.ok_or_else(|| Error::not_found("host", id.as_str()))?)
 }
 
-/// Oldest first.
+/// Returns all rows, oldest first.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<Host>> {
     doc::read_all(&Query::new("SELECT doc FROM hosts ORDER BY id").fetch_all(conn).await?)
 }
 
-/// Done as well when there is none.
+/// Succeeds even if the row does not exist.
 pub async fn delete(conn: &mut AnyConnection, id: &HostId) -> Result<()> {
     Query::new("DELETE FROM hosts WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
-/// Whether there are other hosts, or clusters, deleted ones too.
+/// Returns whether the installation has more than one host, or has ever had a cluster.
 pub async fn is_installation_used(conn: &mut AnyConnection) -> Result<bool> {
     let clusters: i64 = Query::new("SELECT count(*) FROM clusters").fetch_number(conn).await?;
     Ok(clusters > 0 || all(conn).await?.len() > 1)

@@ -1,26 +1,26 @@
-//! Requests that carry a key are done once: the same request again gets the same answer.
+//! Idempotency keys. A request with such a key runs once, and a repetition gets the stored
+//! response.
 
 use crate::{error::error, query::Query};
 use mainstay_model::{Error, Result, Time};
 use sqlx::{AnyConnection, Row};
 
-/// How long an answer is kept.
+/// How long a response is stored.
 pub const KEPT_DAYS: i64 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IdempotencyStatus {
-    /// Not seen before; noted as in progress. Ends with [`finish`] or [`abandon`].
+    /// The key is new, and is now marked as in progress. Call [`finish`] or [`abandon`] next.
     New,
-    /// Done before, with this answer.
+    /// The request has already run, with this response.
     Replay { status: i64, body: String },
-    /// The first one has no answer yet.
+    /// The first request with this key has no response yet.
     InProgress,
     /// The key was used for another request.
     Mismatch,
 }
 
-/// Notes that the request is being done, unless it was or is. Keys of different actors are
-/// different keys.
+/// Marks the request as in progress, unless its key is already known. Each actor has its own keys.
 pub async fn begin(
     conn: &mut AnyConnection,
     key: &str,
@@ -28,7 +28,7 @@ pub async fn begin(
     request_hash: &str,
     now: Time,
 ) -> Result<IdempotencyStatus> {
-    forget(conn, key, actor, now).await?;
+    delete_if_expired(conn, key, actor, now).await?;
     let row = Query::new(
         "SELECT request_hash, status, body FROM idempotency WHERE actor = $1 AND name = $2",
     )
@@ -51,8 +51,13 @@ pub async fn begin(
     }))
 }
 
-/// Drops this key if it is too old to count; the others are [`forget_old`]'s.
-async fn forget(conn: &mut AnyConnection, key: &str, actor: &str, now: Time) -> Result<()> {
+/// Deletes this key if it has expired. [`forget_old`] deletes all other expired keys.
+async fn delete_if_expired(
+    conn: &mut AnyConnection,
+    key: &str,
+    actor: &str,
+    now: Time,
+) -> Result<()> {
     let sql = "DELETE FROM idempotency WHERE actor = $1 AND name = $2 AND created_at < $3";
     let delete = Query::new(sql).bind(actor).bind(key).bind(now.plus_days(-KEPT_DAYS).micros());
     delete.execute(conn).await
@@ -84,14 +89,9 @@ pub async fn finish(
     status: i64,
     body: &str,
 ) -> Result<()> {
+    let sql = "UPDATE idempotency SET status = $3, body = $4 WHERE actor = $1 AND name = $2";
     let affected_rows =
-        Query::new("UPDATE idempotency SET status = $3, body = $4 WHERE actor = $1 AND name = $2")
-            .bind(actor)
-            .bind(key)
-            .bind(status)
-            .bind(body)
-            .execute_counted(conn)
-            .await?;
+        Query::new(sql).bind(actor).bind(key).bind(status).bind(body).execute_counted(conn).await?;
     if affected_rows == 0 {
         Err(Error::internal("an idempotency key was finished that was not begun"))
     } else {
@@ -99,21 +99,21 @@ pub async fn finish(
     }
 }
 
-/// Gives the key free again: nothing was done, so the request may be sent once more.
+/// Frees the key of a request that had no effect, so that the request may be sent again.
 pub async fn abandon(conn: &mut AnyConnection, key: &str, actor: &str) -> Result<()> {
     let sql = "DELETE FROM idempotency WHERE actor = $1 AND name = $2 AND status IS NULL";
     Query::new(sql).bind(actor).bind(key).execute(conn).await
 }
 
-/// Drops answers older than a day. How many.
+/// Deletes the responses that are older than a day, and returns their number.
 pub async fn forget_old(conn: &mut AnyConnection, now: Time) -> Result<u64> {
     let delete = Query::new("DELETE FROM idempotency WHERE created_at < $1")
         .bind(now.plus_days(-KEPT_DAYS).micros());
     delete.execute_counted(conn).await
 }
 
-/// At start: what a process that is gone had in progress will never be answered, and would be
-/// "in progress" to all who ask until it is a day old.
+/// Frees all keys that are in progress. Call it at startup: the previous process will never answer
+/// those requests, and their keys would stay blocked for a day.
 pub async fn abandon_all(conn: &mut AnyConnection) -> Result<u64> {
     let delete = Query::new("DELETE FROM idempotency WHERE status IS NULL");
     delete.execute_counted(conn).await

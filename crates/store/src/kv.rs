@@ -1,4 +1,4 @@
-//! Single facts about the installation: its id, its address block.
+//! A key-value table for single values, such as the installation's ID and its address block.
 
 use crate::query::Query;
 use mainstay_model::{Error, Result};
@@ -9,14 +9,15 @@ pub async fn get(conn: &mut AnyConnection, key: &str) -> Result<Option<String>> 
     Query::new("SELECT value FROM kv WHERE name = $1").bind(key).fetch_optional_text(conn).await
 }
 
-/// Done as well when there is none.
+/// Succeeds even if the row does not exist.
 pub async fn delete(conn: &mut AnyConnection, key: &str) -> Result<()> {
     Query::new("DELETE FROM kv WHERE name = $1").bind(key).execute(conn).await
 }
 
-/// In place of the value there.
+/// Sets the key's value, replacing any previous one.
 pub async fn put(conn: &mut AnyConnection, key: &str, value: &str) -> Result<()> {
-    let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+    let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) \
+        ON CONFLICT (name) DO UPDATE SET value = excluded.value";
     Query::new(sql).bind(key).bind(value).execute(conn).await
 }
 

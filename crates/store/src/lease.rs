@@ -1,21 +1,21 @@
-//! Which of several control planes leads: one row with a term, which grows at each change, and a
-//! number that the leader keeps changing. Not an advisory lock: that of a machine that lost power
-//! stays until TCP gives up.
+//! The lease that decides which of several control planes leads. It is one row with a *term*, which
+//! grows at each change of leader, and a counter that the leader keeps changing. An advisory lock
+//! would not do: if its holder loses power, the lock stays until TCP times out.
 
 use crate::{error::error, kv, open};
 use mainstay_model::{Error, HostId, Result};
 use sqlx::{AnyConnection, AnyPool};
 
 pub(crate) const NAME: &str = "leader";
-/// A standby that has not looked for so many seconds does not count.
-const WATCHES_WITHIN: i64 = 30;
+/// A standby that has not reported for this long does not count.
+const STANDBY_MAX_SILENCE_SECONDS: i64 = 30;
 
-/// The row, as it was at one moment.
+/// The value of the lease's row at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseHeartbeat(Option<String>);
 
 impl LeaseHeartbeat {
-    /// 0 if nobody has led yet.
+    /// Returns the leader's term, or 0 if no control plane has led yet.
     pub fn term(&self) -> i64 {
         self.0.as_deref().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
     }
@@ -25,22 +25,24 @@ pub(crate) async fn beat(conn: &mut AnyConnection) -> Result<LeaseHeartbeat> {
     kv::get(conn, NAME).await.map(LeaseHeartbeat)
 }
 
-/// A connection of its own, which waits for no other write. It changes no table's definition.
+/// Accesses the lease over its own connection, which waits for no other write. It runs no
+/// migration.
 #[derive(Clone)]
 pub struct Lease(AnyPool);
 
 impl Lease {
-    /// Connects at the first call.
+    /// Creates the handle. It connects at its first use.
     pub fn at(url: &str) -> Result<Lease> {
         open::single(url).map(Lease)
     }
 
+    /// Reads the lease's current value.
     pub async fn look(&self) -> Result<LeaseHeartbeat> {
         beat(&mut *self.0.acquire().await.map_err(error)?).await
     }
 
-    /// The new term, unless the row has changed since it was `seen`. No write of an earlier term
-    /// succeeds afterwards.
+    /// Takes the lease and returns the new term, unless the row has changed since it was `seen`. No
+    /// write of an earlier term succeeds afterwards.
     pub async fn take(&self, seen: &LeaseHeartbeat) -> Result<Option<i64>> {
         let pool = self.0.clone();
         let seen = seen.clone();
@@ -48,7 +50,8 @@ impl Lease {
         let take = async move {
             let mut tx = pool.begin().await.map_err(error)?;
             sqlx::raw_sql(open::WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
-            let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE kv.value = $3";
+            let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) \
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE kv.value = $3";
             let query = sqlx::query(sql)
                 .bind(NAME)
                 .bind(format!("{} 0", seen.term() + 1))
@@ -59,7 +62,7 @@ impl Lease {
         tokio::spawn(take).await.map_err(Error::internal)?
     }
 
-    /// False if another term has begun.
+    /// Renews the lease. Returns `false` if another term has begun.
     pub async fn renew(&self, term: i64, number: u64) -> Result<bool> {
         let query =
             sqlx::query("UPDATE kv SET value = $2 WHERE name = $1 AND value LIKE $3").bind(NAME);
@@ -73,7 +76,8 @@ impl Lease {
             == 1)
     }
 
-    /// It may have been removed, or made an ordinary host, while it did not answer.
+    /// Returns whether the host is still a standby. It may have been removed, or made an ordinary
+    /// host, while it was unreachable.
     pub async fn is_standby(&self, host: &HostId) -> Result<bool> {
         Ok(crate::hosts::all(&mut *self.0.acquire().await.map_err(error)?)
             .await?
@@ -81,7 +85,7 @@ impl Lease {
             .any(|known| known.id == *host && known.standby))
     }
 
-    /// Says that this standby reaches the store. By the store's clock.
+    /// Records that this standby reaches the database, with the time of the database's clock.
     pub async fn watch(&self, host: &HostId) -> Result<()> {
         let sql =
             "INSERT INTO kv (name, value) VALUES ($1, extract(epoch FROM now())::bigint::text)
@@ -95,23 +99,25 @@ impl Lease {
     }
 }
 
-/// What a database has before Mainstay changes anything in it.
+/// The content of a database before Mainstay changes anything in it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DatabaseStatus {
-    /// Nothing, or what an interrupted move has left.
+    /// The database is empty, or has only the remains of an interrupted move.
     Free,
     /// A control plane has led there.
     InUse,
-    /// A table of another program.
+    /// The database has this table of another program.
     Foreign(String),
 }
 
-/// The error is the server's or the network's own sentence.
+/// Finds out whether Mainstay can move into this database. The error is the message of the server
+/// or the network.
 pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
     sqlx::any::install_default_drivers();
-    let ask = async {
+    let inspection = async {
         let mut conn = <AnyConnection as sqlx::Connection>::connect(url).await?;
-        let sql = "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema() ORDER BY tablename <> 'store_schema' LIMIT 1";
+        let sql = "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema() \
+            ORDER BY tablename <> 'store_schema' LIMIT 1";
         match sqlx::query_scalar::<_, String>(sql).fetch_optional(&mut conn).await? {
             Some(table) if table != "store_schema" => Ok(DatabaseStatus::Foreign(table)),
             Some(_) => Ok(if beat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) {
@@ -126,13 +132,13 @@ pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
         }
     };
     let answer: sqlx::Result<DatabaseStatus> =
-        tokio::time::timeout(std::time::Duration::from_secs(10), ask)
+        tokio::time::timeout(std::time::Duration::from_secs(10), inspection)
             .await
             .map_err(|_| "no answer within 10 s")?;
     answer.map_err(|e| e.as_database_error().map_or_else(|| e.to_string(), |e| e.message().into()))
 }
 
-/// Only in PostgreSQL.
+/// Returns whether this standby has recently called [`Lease::watch`]. It works only in PostgreSQL.
 pub async fn is_watched_by(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
     let sql = "SELECT extract(epoch FROM now())::bigint - value::bigint FROM kv WHERE name = $1";
     let age: Option<i64> = sqlx::query_scalar(sql)
@@ -140,5 +146,5 @@ pub async fn is_watched_by(conn: &mut AnyConnection, host: &HostId) -> Result<bo
         .fetch_optional(conn)
         .await
         .map_err(error)?;
-    Ok(age.is_some_and(|age| age <= WATCHES_WITHIN))
+    Ok(age.is_some_and(|age| age <= STANDBY_MAX_SILENCE_SECONDS))
 }

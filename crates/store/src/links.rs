@@ -5,7 +5,8 @@ use mainstay_model::{LinkId, ProjectId, Result, Time, UserId, user::OneTimeLink}
 use sqlx::AnyConnection;
 
 pub async fn insert(conn: &mut AnyConnection, link: &OneTimeLink, hash: &str) -> Result<()> {
-    let sql = "INSERT INTO links (id, hash, project, user_id, expires_at, doc) VALUES ($1, $2, $3, $4, $5, $6)";
+    let sql = "INSERT INTO links (id, hash, project, user_id, expires_at, doc) \
+        VALUES ($1, $2, $3, $4, $5, $6)";
     Query::new(sql)
         .bind(link.id.as_str())
         .bind(hash)
@@ -27,7 +28,8 @@ pub async fn by_hash(
     row.as_ref().map(doc::read).transpose()
 }
 
-/// Whether it was there: who uses one removes it first.
+/// Deletes the link and returns whether it existed. Call it before using a link, so that the link
+/// works only once.
 pub async fn remove(conn: &mut AnyConnection, id: &LinkId) -> Result<bool> {
     let affected_rows = Query::new("DELETE FROM links WHERE id = $1")
         .bind(id.as_str())
@@ -36,7 +38,7 @@ pub async fn remove(conn: &mut AnyConnection, id: &LinkId) -> Result<bool> {
     Ok(affected_rows == 1)
 }
 
-/// Of a project, the oldest first.
+/// Returns the project's links that have not expired, oldest first.
 pub async fn of_project(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -46,7 +48,7 @@ pub async fn of_project(
     doc::read_all(&Query::new(sql).bind(project.as_str()).bind(now.micros()).fetch_all(conn).await?)
 }
 
-/// Those that lead to no project: the first administrator's, and new passwords.
+/// Returns the links without a project: those for the first administrator and for new passwords.
 pub async fn of_nobody(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink>> {
     doc::read_all(
         &Query::new("SELECT doc FROM links WHERE project IS NULL ORDER BY id")
@@ -56,8 +58,8 @@ pub async fn of_nobody(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink>> {
 }
 
 pub async fn forget_expired(conn: &mut AnyConnection, now: Time) -> Result<u64> {
-    let end = Query::new("DELETE FROM links WHERE expires_at <= $1").bind(now.micros());
-    end.execute_counted(conn).await
+    let delete = Query::new("DELETE FROM links WHERE expires_at <= $1").bind(now.micros());
+    delete.execute_counted(conn).await
 }
 
 impl doc::Document for OneTimeLink {

@@ -1,4 +1,4 @@
-//! Who has which role in which project.
+//! Project memberships: the role of each user in each project.
 
 use crate::{doc, error::error, query::Query};
 use mainstay_model::{Error, ProjectId, Result, Role, Time, UserId, user::User};
@@ -11,7 +11,7 @@ pub struct Member {
     pub added_at: Time,
 }
 
-/// In place of the role there was.
+/// Sets the user's role in the project, replacing any previous one.
 pub async fn put(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -40,7 +40,7 @@ fn role(text: &str) -> Result<Role> {
     })
 }
 
-/// Of a project, oldest member first.
+/// Returns the project's members, oldest first.
 pub async fn of_project(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<Member>> {
     let sql = "SELECT u.doc, m.role, m.added_at FROM members m JOIN users u ON u.id = m.user_id \
                WHERE m.project = $1 ORDER BY m.added_at, u.id";

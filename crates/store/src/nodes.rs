@@ -1,11 +1,11 @@
-//! Nodes.
+//! The rows of nodes: the database servers of each cluster.
 
-use crate::{doc, error::taken, query::Query};
+use crate::{doc, error::map_unique_violation, query::Query};
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::Node};
 use sqlx::AnyConnection;
 
 fn number_taken(e: sqlx::Error, node: &Node) -> Error {
-    taken(e, ErrorCode::NumberTaken, || {
+    map_unique_violation(e, ErrorCode::NumberTaken, || {
         format!("a node {} already exists; node numbers are never reused", node.name)
     })
 }
@@ -43,18 +43,18 @@ pub async fn update(conn: &mut AnyConnection, node: &Node) -> Result<()> {
     if affected_rows == 0 { Err(Error::not_found("node", node.id.as_str())) } else { Ok(()) }
 }
 
-/// Done as well when there is none.
+/// Succeeds even if the row does not exist.
 pub async fn delete(conn: &mut AnyConnection, id: &NodeId) -> Result<()> {
     Query::new("DELETE FROM nodes WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
-/// By number.
+/// Returns the cluster's nodes, ordered by number.
 pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<Node>> {
     let sql = "SELECT doc FROM nodes WHERE cluster = $1 ORDER BY number";
     doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
 }
 
-/// By cluster and number.
+/// Returns all nodes, ordered by cluster and number.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<Node>> {
     doc::read_all(
         &Query::new("SELECT doc FROM nodes ORDER BY cluster, number").fetch_all(conn).await?,

@@ -1,7 +1,7 @@
 //! Notification channels. A channel's address and credentials are stored encrypted with the
 //! secrets, under its id: the URL of a webhook alone is often enough to post to it.
 
-use crate::{Sealer, doc, error::taken, query::Query, secrets};
+use crate::{Sealer, doc, error::map_unique_violation, query::Query, secrets};
 use mainstay_model::{
     Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notification::EventFilter,
 };
@@ -15,39 +15,39 @@ pub struct NotifierRow {
     pub id: NotifierId,
     pub project: ProjectId,
     pub name: Name,
-    /// A driver's name.
+    /// The name of the channel's driver.
     pub kind: String,
-    /// Where it sends to, as it may be shown.
+    /// The destination, in a form that may be shown to users.
     pub target: String,
     pub events: EventFilter,
-    /// Nothing new is given to one that is not; what waits, waits.
+    /// A disabled channel gets no new notifications. Its pending ones stay pending.
     pub enabled: bool,
     /// Counts the changes of the URL and the secret, which are not in this row.
     #[serde(default)]
     pub revision: u64,
     pub created_at: Time,
     pub delivered_at: Option<Time>,
-    /// What its newest attempt came to, where it failed.
+    /// The current failures, if the latest attempt failed.
     pub failing: Option<FailureStreak>,
 }
 
-/// A row of failed attempts.
+/// A series of consecutive failed attempts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FailureStreak {
     pub since: Time,
     pub failures: u32,
     pub error: String,
-    /// When it is tried again.
+    /// The time of the next attempt.
     pub next_at: Time,
 }
 
 fn name_taken(e: sqlx::Error, row: &NotifierRow) -> Error {
-    taken(e, ErrorCode::NameTaken, || {
+    map_unique_violation(e, ErrorCode::NameTaken, || {
         format!("this project already has a notification channel \"{}\"", row.name)
     })
 }
 
-/// `spec` is kept sealed.
+/// Inserts the channel. `spec`, its address and credentials, is stored encrypted.
 pub async fn insert(
     conn: &mut AnyConnection,
     sealer: &Sealer,
@@ -75,8 +75,8 @@ pub async fn set_spec(
 }
 
 pub async fn spec(conn: &mut AnyConnection, sealer: &Sealer, id: &NotifierId) -> Result<Secret> {
-    let found = secrets::get(conn, sealer, id.as_str(), SPEC).await?;
-    found.ok_or_else(|| {
+    let secret = secrets::get(conn, sealer, id.as_str(), SPEC).await?;
+    secret.ok_or_else(|| {
         Error::integrity(format!("the address of notification channel {id} is missing; remove the channel and add it again"))
     })
 }
@@ -101,19 +101,20 @@ pub async fn by_name(
     doc::read(&row.ok_or_else(|| Error::not_found("notification channel", name))?)
 }
 
-/// Of one project, oldest first.
+/// Returns the project's rows, oldest first.
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<NotifierRow>> {
     let sql = "SELECT doc FROM notifiers WHERE project = $1 ORDER BY id";
     doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)
 }
 
-/// Those with something to deliver.
+/// Returns the channels that have pending notifications.
 pub async fn waiting(conn: &mut AnyConnection) -> Result<Vec<NotifierRow>> {
-    let sql = "SELECT doc FROM notifiers WHERE id IN (SELECT notifier FROM outbox WHERE status = 'pending') ORDER BY id";
+    let sql = "SELECT doc FROM notifiers WHERE id IN (SELECT notifier FROM outbox \
+        WHERE status = 'pending') ORDER BY id";
     doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
-/// Writes what may change: the project stays.
+/// Updates the channel. Its project cannot change.
 pub async fn update(conn: &mut AnyConnection, row: &NotifierRow) -> Result<()> {
     let update =
         Query::new("UPDATE notifiers SET name = $2, doc = $3 WHERE id = $1").bind(row.id.as_str());
@@ -130,7 +131,8 @@ pub async fn update(conn: &mut AnyConnection, row: &NotifierRow) -> Result<()> {
     }
 }
 
-/// With what waits for it. Done as well when there is none.
+/// Deletes the channel with its secrets and pending notifications. Succeeds even if it does not
+/// exist.
 pub async fn delete(conn: &mut AnyConnection, id: &NotifierId) -> Result<()> {
     secrets::delete_owner(conn, id.as_str()).await?;
     Query::new("DELETE FROM notifiers WHERE id = $1").bind(id.as_str()).execute(conn).await

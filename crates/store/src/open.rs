@@ -1,12 +1,12 @@
-//! Opening a store, and how reads and writes begin.
+//! Opens the store, and begins reads and writes.
 //!
-//! There are two pools. Writes go through one with a single connection, so that writers of this
-//! process queue fairly in memory and not in a busy loop inside the database; against other
-//! processes a write holds the store's own lock (`BEGIN IMMEDIATE`, or a table lock) from its
-//! start. Reads have a pool of their own whose connections refuse to write; on both stores they
-//! go on beside a write and see what was committed before.
+//! There are two pools. The pool for writes has a single connection, so that the writers of this
+//! process queue fairly in memory instead of polling the database. To exclude other processes, a
+//! write holds the database's lock (`BEGIN IMMEDIATE`, or a table lock) from its start. The pool
+//! for reads has read-only connections. In both databases, reads continue during a write and see
+//! only committed data.
 
-use crate::{Sealer, error, error::is_rerun, schema, secrets, sqlite};
+use crate::{Sealer, error, error::is_retryable, schema, secrets, sqlite};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
 use sqlx::{
     Any, AnyConnection, AnyPool, Connection, Transaction,
@@ -24,7 +24,7 @@ pub enum StoreKind {
 }
 
 impl StoreKind {
-    fn of(url: &str) -> Result<StoreKind> {
+    fn from_url(url: &str) -> Result<StoreKind> {
         match url.split_once(':').map(|(scheme, _)| scheme) {
             Some("sqlite") => Ok(StoreKind::Sqlite),
             Some("postgres" | "postgresql") => Ok(StoreKind::Postgres),
@@ -37,23 +37,23 @@ impl StoreKind {
     }
 }
 
-/// How long a write waits for its turn before it gives up as busy.
-const TURN: Duration = Duration::from_secs(15);
+/// How long a write waits for other writes before it fails as busy.
+const WRITE_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const WRITE_TURN: &str = "LOCK TABLE write_turn IN EXCLUSIVE MODE";
 const READERS: u32 = 8;
-const ATTEMPTS: u32 = 5;
+const MAX_WRITE_ATTEMPTS: u32 = 5;
 
-const SQLITE: [&str; 6] = [
+const SQLITE_SETTINGS: [&str; 6] = [
     "PRAGMA busy_timeout = 10000",
     "PRAGMA journal_mode = WAL",
-    // Each commit is on the disk before it is answered: NORMAL would lose the last ones with the
-    // power.
+    // Each commit is on the disk before it is confirmed. With NORMAL, a power loss could lose the
+    // last ones.
     "PRAGMA synchronous = FULL",
     "PRAGMA foreign_keys = ON",
     "PRAGMA trusted_schema = OFF",
     "PRAGMA journal_size_limit = 67108864",
 ];
-const POSTGRES: [&str; 2] = [
+const POSTGRES_SETTINGS: [&str; 2] = [
     "SET lock_timeout = '10s'",
     // A control plane that stopped in the middle of a write must not hold up the next one for ever.
     "SET idle_in_transaction_session_timeout = '60s'",
@@ -70,14 +70,15 @@ struct Inner {
     term: std::sync::OnceLock<i64>,
 }
 
-/// What [`Store::write`] runs: everything it does, it does through the connection.
+/// The future that [`Store::write`] runs. It must have no effects outside its connection, as it may
+/// run again.
 pub type Work<'c, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'c>>;
 
 impl Store {
     /// Opens the store at `url` (`sqlite:///absolute/path` or `postgres://..`), creates or
     /// migrates its tables, and checks that `sealer` has the key its secrets were sealed with.
     pub async fn open(url: &str, sealer: Sealer) -> Result<Store> {
-        let kind = StoreKind::of(url)?;
+        let kind = StoreKind::from_url(url)?;
         let writer = writer(url, kind).await?;
         schema::migrate(&writer, kind).await?;
         let readers = pool(kind, true).max_connections(READERS).connect_lazy_with(options(url)?);
@@ -92,13 +93,13 @@ impl Store {
         let _ = self.0.term.set(term);
     }
 
-    /// For reads only. Shared with the journal.
+    /// Returns the read-only pool, which the journal uses too.
     pub fn pool(&self) -> &AnyPool {
         &self.0.readers
     }
 
-    /// Boxed, as the next one is: else the compiler goes through all that a pool may do once more
-    /// for each caller.
+    /// Takes a read-only connection. The future is boxed, so that the pool's code is not compiled
+    /// again for each caller.
     pub fn read(&self) -> Boxed<'_, PoolConnection<Any>> {
         Box::pin(async { self.0.readers.acquire().await.map_err(error) })
     }
@@ -117,11 +118,11 @@ impl Store {
         // In a task: if sqlx is dropped while it begins, it returns the connection to the pool
         // inside the transaction.
         let writer = self.0.writer.clone();
-        let begun =
+        let begin_task =
             tokio::spawn(
                 async move { writer.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await },
             );
-        let mut tx = begun
+        let mut tx = begin_task
             .await
             .map_err(|e| Error::internal(format!("a write could not begin: {e}")))?
             .map_err(error)?;
@@ -139,8 +140,8 @@ impl Store {
         Ok(tx)
     }
 
-    /// Runs `work` in a write and commits it; again, up to five times, where only the moment was
-    /// to blame.
+    /// Runs `work` in a transaction and commits it. If the database is busy, it makes up to five
+    /// attempts.
     pub async fn write<T, F>(&self, mut work: F) -> Result<T>
     where
         F: for<'c> FnMut(&'c mut AnyConnection) -> Work<'c, T>,
@@ -148,12 +149,12 @@ impl Store {
         let mut attempt = 1;
         loop {
             match self.try_write(&mut work).await {
-                Err(e) if is_rerun(&e) && attempt < ATTEMPTS => {
+                Err(e) if is_retryable(&e) && attempt < MAX_WRITE_ATTEMPTS => {
                     tracing::debug!(attempt, error = %e, "a write is tried again");
                     tokio::time::sleep(Duration::from_millis(10 << attempt)).await;
                     attempt += 1;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -176,8 +177,8 @@ impl Store {
         self.0.kind
     }
 
-    /// Writes the whole store, as of one moment, to the new file `target`, which only its owner may
-    /// read. What goes on meanwhile is not held up for longer than the copy takes.
+    /// Writes a consistent copy of the store to the new file `target`, which only its owner may
+    /// read. Writes wait while the copy is made.
     pub async fn copy_to(&self, target: &Path) -> Result<()> {
         if self.0.kind == StoreKind::Postgres {
             let why = "a database in PostgreSQL is copied row by row";
@@ -187,19 +188,20 @@ impl Store {
         sqlite::copy_to(&mut conn, target).await
     }
 
-    /// Ends all connections; SQLite then folds its journal into the one file.
+    /// Closes all connections. SQLite then merges its journal into the database file.
     pub async fn close(&self) {
         self.0.readers.close().await;
         self.0.writer.close().await;
     }
 
-    /// With the wrong key everything would seem well until the first secret is needed.
+    /// Checks the key at startup. A wrong key would otherwise go unnoticed until the first secret
+    /// is needed.
     async fn check_key(&self) -> Result<()> {
         const OWNER: &str = "store";
         const KIND: &str = "key-check";
         let mut tx = self.begin_write().await?;
-        let found = secrets::get(&mut tx, self.sealer(), OWNER, KIND).await;
-        match found.map_err(|_| wrong_key())? {
+        let test_secret = secrets::get(&mut tx, self.sealer(), OWNER, KIND).await;
+        match test_secret.map_err(|_| wrong_key())? {
             Some(_) => Ok(()),
             None => {
                 secrets::put(&mut tx, self.sealer(), OWNER, KIND, &Secret::new("mainstay")).await?;
@@ -230,7 +232,7 @@ pub(crate) async fn writer(url: &str, kind: StoreKind) -> Result<AnyPool> {
     if kind == StoreKind::Sqlite {
         sqlite::prepare(url)?;
     }
-    let pool = pool(kind, false).max_connections(1).acquire_timeout(TURN);
+    let pool = pool(kind, false).max_connections(1).acquire_timeout(WRITE_WAIT_TIMEOUT);
     pool.connect_with(options(url)?)
         .await
         .map_err(|e| error(e).context("cannot open Mainstay's database"))
@@ -239,7 +241,7 @@ pub(crate) async fn writer(url: &str, kind: StoreKind) -> Result<AnyPool> {
 /// One connection to PostgreSQL, made at the first use.
 pub(crate) fn single(url: &str) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
-    match StoreKind::of(url)? {
+    match StoreKind::from_url(url)? {
         StoreKind::Postgres => Ok(pool(StoreKind::Postgres, false)
             .max_connections(1)
             .acquire_timeout(Duration::from_millis(1500))
@@ -253,15 +255,15 @@ pub(crate) fn single(url: &str) -> Result<AnyPool> {
 
 fn pool(kind: StoreKind, read_only: bool) -> PoolOptions<Any> {
     let settings: &'static [&'static str] = match kind {
-        StoreKind::Sqlite => &SQLITE,
-        StoreKind::Postgres => &POSTGRES,
+        StoreKind::Sqlite => &SQLITE_SETTINGS,
+        StoreKind::Postgres => &POSTGRES_SETTINGS,
     };
     let read_only = read_only.then_some(match kind {
         StoreKind::Sqlite => "PRAGMA query_only = ON",
         StoreKind::Postgres => "SET default_transaction_read_only = on",
     });
     PoolOptions::new()
-        // A file does not go away between two queries; a server does.
+        // Only the connection to a server can break between two queries.
         .test_before_acquire(kind == StoreKind::Postgres)
         // On a full disk SQLite ends the transaction by itself; the ROLLBACK that follows fails and
         // sqlx counts the connection as in a transaction for ever. Without this check the one

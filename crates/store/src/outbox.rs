@@ -14,7 +14,7 @@ use sqlx::{AnyConnection, Row};
 pub enum DeliveryStatus {
     Pending,
     Delivered,
-    /// Given up.
+    /// The delivery was given up.
     Dead,
 }
 
@@ -24,7 +24,7 @@ pub struct Delivery {
     pub notice: Notification,
     pub status: DeliveryStatus,
     pub tries: u32,
-    /// Of the newest try, where it failed.
+    /// The error of the latest attempt, if it failed.
     pub error: Option<String>,
     pub ended_at: Option<Time>,
 }
@@ -35,7 +35,7 @@ pub struct Counts {
     pub dead: i64,
 }
 
-/// A second time it changes nothing.
+/// Queues the notification for the channel, unless it is already queued.
 pub async fn add(
     conn: &mut AnyConnection,
     notifier: &NotifierId,
@@ -49,30 +49,32 @@ pub async fn add(
         error: None,
         ended_at: None,
     };
-    let sql = "INSERT INTO outbox (notifier, notice, status, created_at, ended_at, doc) VALUES ($1, $2, $3, $4, NULL, $5) \
-               ON CONFLICT (notifier, notice) DO NOTHING";
+    let sql = "INSERT INTO outbox (notifier, notice, status, created_at, ended_at, doc) \
+        VALUES ($1, $2, $3, $4, NULL, $5) ON CONFLICT (notifier, notice) DO NOTHING";
     Query::new(sql)
         .bind(notifier.as_str())
         .bind(notice.id.as_str())
-        .bind(doc::word(&delivery.status)?)
+        .bind(doc::variant_name(&delivery.status)?)
         .bind(notice.at.micros())
         .bind(doc::write(&delivery)?)
         .execute(conn)
         .await
 }
 
-/// What is to be delivered next.
+/// Returns the channel's next pending delivery.
 pub async fn head(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Option<Delivery>> {
     head_except(conn, notifier, &[]).await
 }
 
-/// The same without these notices, which were delivered although their rows do not say so yet.
+/// Like [`head`], but skips the notifications that were delivered although their rows do not say so
+/// yet.
 pub async fn head_except(
     conn: &mut AnyConnection,
     notifier: &NotifierId,
     delivered: &[NotificationId],
 ) -> Result<Option<Delivery>> {
-    let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' ORDER BY notice LIMIT $2";
+    let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' \
+        ORDER BY notice LIMIT $2";
     let rows = Query::new(sql)
         .bind(notifier.as_str())
         .bind(delivered.len() as i64 + 1)
@@ -95,11 +97,12 @@ pub async fn get(
 }
 
 pub async fn update(conn: &mut AnyConnection, delivery: &Delivery) -> Result<()> {
-    let sql = "UPDATE outbox SET status = $3, ended_at = $4, doc = $5 WHERE notifier = $1 AND notice = $2";
+    let sql = "UPDATE outbox SET status = $3, ended_at = $4, doc = $5 \
+        WHERE notifier = $1 AND notice = $2";
     let affected_rows = Query::new(sql)
         .bind(delivery.notifier.as_str())
         .bind(delivery.notice.id.as_str())
-        .bind(doc::word(&delivery.status)?)
+        .bind(doc::variant_name(&delivery.status)?)
         .bind(delivery.ended_at.map(Time::micros))
         .bind(doc::write(delivery)?)
         .execute_counted(conn)
@@ -111,18 +114,20 @@ pub async fn update(conn: &mut AnyConnection, delivery: &Delivery) -> Result<()>
     }
 }
 
-/// What did not arrive, newest first.
+/// Returns the channel's pending and abandoned deliveries, newest first.
 pub async fn undelivered(
     conn: &mut AnyConnection,
     notifier: &NotifierId,
     limit: i64,
 ) -> Result<Vec<Delivery>> {
-    let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status IN ('pending', 'dead') ORDER BY notice DESC LIMIT $2";
+    let sql = "SELECT doc FROM outbox \
+        WHERE notifier = $1 AND status IN ('pending', 'dead') ORDER BY notice DESC LIMIT $2";
     doc::read_all(&Query::new(sql).bind(notifier.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
 pub async fn counts(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Counts> {
-    let sql = "SELECT status, count(*) FROM outbox WHERE notifier = $1 AND status IN ('pending', 'dead') GROUP BY status";
+    let sql = "SELECT status, count(*) FROM outbox \
+        WHERE notifier = $1 AND status IN ('pending', 'dead') GROUP BY status";
     let mut counts = Counts::default();
     for row in Query::new(sql).bind(notifier.as_str()).fetch_all(conn).await? {
         let count: i64 = row.try_get(1).map_err(error)?;
@@ -134,7 +139,8 @@ pub async fn counts(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<C
     Ok(counts)
 }
 
-/// Forgets what was delivered, or given up, before an instant.
+/// Deletes the deliveries that succeeded or were given up before `before`, and returns their
+/// number.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<u64> {
     let delete = Query::new("DELETE FROM outbox WHERE ended_at IS NOT NULL AND ended_at < $1")
         .bind(before.micros());

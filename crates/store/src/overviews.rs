@@ -65,9 +65,9 @@ pub async fn read(
     clusters: &[&ClusterId],
     recent_days: i64,
 ) -> Result<Vec<Overview>> {
-    let mut all = vec![Overview::default(); clusters.len()];
+    let mut overviews = vec![Overview::default(); clusters.len()];
     if clusters.is_empty() {
-        return Ok(all);
+        return Ok(overviews);
     }
     let mut query =
         Query::new(AssertSqlSafe(sql(2..clusters.len() + 2))).bind(recent_days * DAY_MICROS);
@@ -75,20 +75,20 @@ pub async fn read(
         query = query.bind(cluster.as_str());
     }
     let rows = query.fetch_all(conn).await?;
-    let places: HashMap<&str, usize> =
+    let positions: HashMap<&str, usize> =
         clusters.iter().map(|cluster| cluster.as_str()).zip(0..).collect();
     for row in &rows {
-        match places.get(text(row, 2)?) {
-            Some(place) => all[*place].add(row)?,
-            None => add_shared_alert(&mut all, clusters, row)?,
+        match positions.get(text(row, 2)?) {
+            Some(position) => overviews[*position].add(row)?,
+            None => add_shared_alert(&mut overviews, clusters, row)?,
         }
     }
-    for overview in &mut all {
+    for overview in &mut overviews {
         overview.nodes.sort_by_key(|node| node.number);
         overview.recent_storages.sort();
         overview.alerts.sort_by(|a, b| (b.raised_at, &b.id).cmp(&(a.raised_at, &a.id)));
     }
-    Ok(all)
+    Ok(overviews)
 }
 
 fn add_shared_alert(all: &mut [Overview], clusters: &[&ClusterId], row: &AnyRow) -> Result<()> {

@@ -20,7 +20,7 @@ pub struct Page<T> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paging {
-    /// 1 to 500.
+    /// The number of items on a page, from 1 to 500.
     pub limit: u32,
     pub cursor: Option<String>,
 }
@@ -55,23 +55,23 @@ impl Paging {
 }
 
 impl<T> Page<T> {
-    /// Of rows fetched with [`Paging::rows`].
-    pub(crate) fn of<K: Serialize>(
+    /// Builds a page from as many rows as [`Paging::rows`] asked for.
+    pub(crate) fn from_rows<K: Serialize>(
         mut items: Vec<T>,
         paging: &Paging,
         list: &str,
         key: impl Fn(&T) -> K,
     ) -> Self {
         let limit = paging.limit as usize;
-        let more = items.len() > limit;
+        let has_more = items.len() > limit;
         items.truncate(limit);
-        let next = items.last().filter(|_| more).map(|last| encode(list, &key(last)));
+        let next = items.last().filter(|_| has_more).map(|last| encode(list, &key(last)));
         Page { items, next }
     }
 }
 
 fn encode<K: Serialize>(list: &str, key: &K) -> String {
-    // A tuple of texts and numbers always serialises.
+    // Serializing a tuple of strings and numbers cannot fail.
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(&(list, key)).unwrap_or_default())
 }
 
@@ -115,8 +115,8 @@ mod tests {
     #[test]
     fn the_last_page_has_no_next() {
         let paging = Paging { limit: 2, cursor: None };
-        assert_eq!(Page::of(vec![1, 2], &paging, "l", |i| *i).next, None);
-        let page = Page::of(vec![1, 2, 3], &paging, "l", |i| *i);
+        assert_eq!(Page::from_rows(vec![1, 2], &paging, "l", |i| *i).next, None);
+        let page = Page::from_rows(vec![1, 2, 3], &paging, "l", |i| *i);
         assert_eq!((page.items, page.next.is_some()), (vec![1, 2], true));
     }
 }

@@ -1,6 +1,6 @@
-//! Projects.
+//! The rows of projects, which own clusters, storages and notification channels.
 
-use crate::{doc, error::taken, query::Query};
+use crate::{doc, error::map_unique_violation, query::Query};
 use mainstay_model::{
     Error, ErrorCode, Name, Project, ProjectId, Result, Time, project::DEFAULT_NAME,
 };
@@ -15,7 +15,7 @@ pub async fn insert(conn: &mut AnyConnection, project: &Project) -> Result<()> {
         .await
         .map(drop)
         .map_err(|e| {
-            taken(e, ErrorCode::NameTaken, || {
+            map_unique_violation(e, ErrorCode::NameTaken, || {
                 format!("a project \"{}\" already exists", project.name)
             })
         })
@@ -37,12 +37,12 @@ pub async fn by_name(conn: &mut AnyConnection, name: &str) -> Result<Project> {
     doc::read(&row.ok_or_else(|| Error::not_found("project", name))?)
 }
 
-/// All, oldest first.
+/// Returns all rows, oldest first.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<Project>> {
     doc::read_all(&Query::new("SELECT doc FROM projects ORDER BY id").fetch_all(conn).await?)
 }
 
-/// The project that is meant where none is named; created if it is missing.
+/// Returns the project that is used if none is named, and creates it if it is missing.
 pub async fn ensure_default(conn: &mut AnyConnection, now: Time) -> Result<Project> {
     match by_name(conn, DEFAULT_NAME).await {
         Err(e) if e.kind == mainstay_model::ErrorKind::NotFound => {
@@ -51,7 +51,7 @@ pub async fn ensure_default(conn: &mut AnyConnection, now: Time) -> Result<Proje
             insert(conn, &project).await?;
             Ok(project)
         }
-        found => found,
+        result => result,
     }
 }
 

@@ -1,23 +1,24 @@
-//! Accounts at providers.
+//! Accounts at cloud providers. Their credentials are stored with the secrets.
 
-use crate::{Sealer, doc, error::taken, query::Query, secrets};
+use crate::{Sealer, doc, error::map_unique_violation, query::Query, secrets};
 use mainstay_model::{Error, ErrorCode, ProviderId, Result, Secret, provider::ProviderAccount};
 use sqlx::AnyConnection;
 
 const SECRET: &str = "provider";
 
-/// In place of the one with that ID.
+/// Inserts the row, or replaces the row with the same ID.
 pub async fn put(
     conn: &mut AnyConnection,
     sealer: &Sealer,
     account: &ProviderAccount,
     secret: &Secret,
 ) -> Result<()> {
-    let sql = "INSERT INTO providers (id, name, doc) VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
+    let sql = "INSERT INTO providers (id, name, doc) VALUES ($1, $2, $3) \
+        ON CONFLICT (id) DO UPDATE SET doc = excluded.doc";
     let insert =
         Query::new(sql).bind(account.id.as_str()).bind(&account.name).bind(doc::write(account)?);
     let name_taken = |e| {
-        taken(e, ErrorCode::NameTaken, || {
+        map_unique_violation(e, ErrorCode::NameTaken, || {
             format!("a provider named {} already exists", account.name)
         })
     };
@@ -39,12 +40,12 @@ pub async fn secret(conn: &mut AnyConnection, sealer: &Sealer, id: &ProviderId) 
         .ok_or_else(|| Error::not_found("provider", id.as_str()))
 }
 
-/// Oldest first.
+/// Returns all rows, oldest first.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<ProviderAccount>> {
     doc::read_all(&Query::new("SELECT doc FROM providers ORDER BY id").fetch_all(conn).await?)
 }
 
-/// It must have no machines.
+/// Deletes the account and its secret. The account must have no machines.
 pub async fn delete(conn: &mut AnyConnection, id: &ProviderId) -> Result<()> {
     secrets::delete_owner(conn, id.as_str()).await?;
     Query::new("DELETE FROM providers WHERE id = $1").bind(id.as_str()).execute(conn).await

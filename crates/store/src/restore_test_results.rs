@@ -8,24 +8,30 @@ use mainstay_model::{
 use sqlx::{AnyConnection, Row};
 
 const LIST: &str = "drills";
-/// How many a cluster remembers.
-const REMEMBERED: i64 = 200;
+/// How many results are kept for each cluster.
+const MAX_PER_CLUSTER: i64 = 200;
 
-/// Forgets the oldest beyond those that are remembered.
-pub async fn insert(conn: &mut AnyConnection, drill: &RestoreTestRecord) -> Result<()> {
-    Query::new("INSERT INTO drills (id, cluster, at, result, doc) VALUES ($1, $2, $3, $4, $5)")
-        .bind(drill.id.as_str())
-        .bind(drill.cluster.as_str())
-        .bind(drill.at.micros())
-        .bind(doc::word(&drill.result)?)
-        .bind(doc::write(drill)?)
+/// Inserts the result, and deletes the cluster's oldest ones beyond the limit.
+pub async fn insert(conn: &mut AnyConnection, test: &RestoreTestRecord) -> Result<()> {
+    let sql = "INSERT INTO drills (id, cluster, at, result, doc) VALUES ($1, $2, $3, $4, $5)";
+    Query::new(sql)
+        .bind(test.id.as_str())
+        .bind(test.cluster.as_str())
+        .bind(test.at.micros())
+        .bind(doc::variant_name(&test.result)?)
+        .bind(doc::write(test)?)
         .execute(conn)
         .await?;
-    let old = "DELETE FROM drills WHERE cluster = $1 AND at < (SELECT at FROM drills WHERE cluster = $1 ORDER BY at DESC LIMIT 1 OFFSET $2)";
-    Query::new(old).bind(drill.cluster.as_str()).bind(REMEMBERED - 1).execute(conn).await
+    let delete_oldest = "DELETE FROM drills WHERE cluster = $1 AND at < (SELECT at FROM drills \
+        WHERE cluster = $1 ORDER BY at DESC LIMIT 1 OFFSET $2)";
+    Query::new(delete_oldest)
+        .bind(test.cluster.as_str())
+        .bind(MAX_PER_CLUSTER - 1)
+        .execute(conn)
+        .await
 }
 
-/// Deletes those from before `before` of deleted clusters without backups.
+/// Deletes the results from before `before` of deleted clusters without backups.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
     let sql = "DELETE FROM drills WHERE at < $1
         AND NOT EXISTS (SELECT 1 FROM clusters c WHERE c.id = drills.cluster AND c.deleted_at IS NULL)
@@ -33,7 +39,7 @@ pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
     Query::new(sql).bind(before.micros()).execute(conn).await
 }
 
-/// Newest first.
+/// Returns a page of the matching rows, newest first.
 pub async fn list(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -43,10 +49,12 @@ pub async fn list(
         .and_if("cluster = ?", Some(cluster.to_string()))?
         .after("(at, id) < (?, ?)", paging.after(LIST)?)?;
     let items = select.docs(conn, " ORDER BY at DESC, id DESC", paging.rows()?).await?;
-    Ok(Page::of(items, paging, LIST, |d: &RestoreTestRecord| (d.at.micros(), d.id.to_string())))
+    Ok(Page::from_rows(items, paging, LIST, |d: &RestoreTestRecord| {
+        (d.at.micros(), d.id.to_string())
+    }))
 }
 
-/// The newest one that passed.
+/// Returns the cluster's newest test that passed.
 pub async fn last_passed(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -59,16 +67,18 @@ async fn newest(
     cluster: &ClusterId,
     result: RestoreTestOutcome,
 ) -> Result<Option<RestoreTestRecord>> {
-    let sql = "SELECT doc FROM drills WHERE result = $1 AND cluster = $2 ORDER BY at DESC, id DESC LIMIT 1";
+    let sql = "SELECT doc FROM drills WHERE result = $1 AND cluster = $2 \
+        ORDER BY at DESC, id DESC LIMIT 1";
     let row = Query::new(sql)
-        .bind(doc::word(&result)?)
+        .bind(doc::variant_name(&result)?)
         .bind(cluster.as_str())
         .fetch_optional(conn)
         .await?;
     row.as_ref().map(doc::read).transpose()
 }
 
-/// The newest one that failed, unless one has passed since. What could not be done says nothing.
+/// Returns the cluster's newest failed test, unless a test has passed since. Tests that could not
+/// run are ignored.
 pub async fn failed_since(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -80,17 +90,19 @@ pub async fn failed_since(
     Ok(passed.is_none_or(|p| (p.at, &p.id) < (failed.at, &failed.id)).then_some(failed))
 }
 
-/// Clusters that ever had a failed one.
+/// Returns the clusters that have a failed test.
 pub async fn with_failures(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM drills WHERE result = $1 ORDER BY cluster";
-    let rows =
-        Query::new(sql).bind(doc::word(&RestoreTestOutcome::Failed)?).fetch_all(conn).await?;
+    let rows = Query::new(sql)
+        .bind(doc::variant_name(&RestoreTestOutcome::Failed)?)
+        .fetch_all(conn)
+        .await?;
     rows.iter()
         .map(|row| ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?))
         .collect()
 }
 
-/// When each cluster was last drilled or should have been, whatever came of it.
+/// Returns the time of each cluster's last attempt at a test, whatever its outcome.
 pub async fn last_tries(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Time)>> {
     let rows =
         Query::new("SELECT cluster, MAX(at) FROM drills GROUP BY cluster").fetch_all(conn).await?;
@@ -101,14 +113,15 @@ pub async fn last_tries(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Time
     rows.iter().map(read).collect()
 }
 
-/// Of each cluster that is not deleted when its newest drill of this result was.
+/// Returns the time of the newest test with this result, for each cluster that is not deleted.
 pub async fn newest_of_all(
     conn: &mut AnyConnection,
     result: RestoreTestOutcome,
 ) -> Result<Vec<(ClusterId, Time)>> {
-    let sql = "SELECT c.id, (SELECT MAX(d.at) FROM drills d WHERE d.result = $1 AND d.cluster = c.id) \
-        FROM clusters c WHERE c.deleted_at IS NULL";
-    let rows = Query::new(sql).bind(doc::word(&result)?).fetch_all(conn).await?;
+    let sql = "SELECT c.id, (SELECT MAX(d.at) FROM drills d \
+        WHERE d.result = $1 AND d.cluster = c.id) FROM clusters c \
+        WHERE c.deleted_at IS NULL";
+    let rows = Query::new(sql).bind(doc::variant_name(&result)?).fetch_all(conn).await?;
     let read = |row: &sqlx::any::AnyRow| {
         let at: Option<i64> = row.try_get(1).map_err(error)?;
         let cluster = ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;

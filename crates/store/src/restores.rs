@@ -1,6 +1,6 @@
 //! Restores. They outlive the backup they came from and the cluster they went to.
 
-use crate::{Page, Paging, doc, error::taken, query::Query, select::Select};
+use crate::{Page, Paging, doc, error::map_unique_violation, query::Query, select::Select};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, ProjectId, RestoreId, Result, Time,
     restore::{Restore, RestoreStatus},
@@ -9,7 +9,7 @@ use sqlx::AnyConnection;
 
 const LIST: &str = "restores";
 
-/// What is `None` is not asked for.
+/// The conditions of a list. A field that is `None` matches every row.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreFilter {
     pub project: Option<ProjectId>,
@@ -19,25 +19,32 @@ pub struct RestoreFilter {
     pub status: Option<RestoreStatus>,
 }
 
-/// For the column: only where there is data aside.
+/// Returns the value of the column `previous_until`, which is set only while replaced data is kept.
 fn previous_until(restore: &Restore) -> Option<i64> {
     restore.previous_label.as_ref().and(restore.previous_until).map(Time::micros)
 }
 
 pub async fn insert(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
-    Query::new("INSERT INTO restores (id, project, backup, target, status, started_at, previous_until, doc) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)")
+    let sql = "INSERT INTO restores (id, project, backup, target, status, started_at, \
+        previous_until, doc) \
+        VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
+    Query::new(sql)
         .bind(restore.id.as_str())
         .bind(restore.project.as_str())
         .bind(restore.backup.as_str())
         .bind(restore.target.as_str())
-        .bind(doc::word(&restore.status)?)
+        .bind(doc::variant_name(&restore.status)?)
         .bind(restore.started_at.micros())
         .bind(previous_until(restore))
         .bind(doc::write(restore)?)
         .execute_raw(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a restore {} already exists", restore.id)))
+        .map_err(|e| {
+            map_unique_violation(e, ErrorCode::AlreadyExists, || {
+                format!("a restore {} already exists", restore.id)
+            })
+        })
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &RestoreId) -> Result<Restore> {
@@ -49,13 +56,16 @@ pub async fn get(conn: &mut AnyConnection, id: &RestoreId) -> Result<Restore> {
 }
 
 pub async fn update(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
-    let sql = "UPDATE restores SET project = $2, backup = $3, target = $4, status = $5, started_at = $6, previous_until = $7, doc = $8 WHERE id = $1";
+    let sql = "UPDATE restores \
+        SET project = $2, backup = $3, target = $4, status = $5, started_at = $6, \
+        previous_until = $7, doc = $8 \
+        WHERE id = $1";
     let affected_rows = Query::new(sql)
         .bind(restore.id.as_str())
         .bind(restore.project.as_str())
         .bind(restore.backup.as_str())
         .bind(restore.target.as_str())
-        .bind(doc::word(&restore.status)?)
+        .bind(doc::variant_name(&restore.status)?)
         .bind(restore.started_at.micros())
         .bind(previous_until(restore))
         .bind(doc::write(restore)?)
@@ -64,20 +74,21 @@ pub async fn update(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
     if affected_rows == 0 { Err(Error::not_found("restore", restore.id.as_str())) } else { Ok(()) }
 }
 
-/// Those whose data put aside has stood its time, the longest overdue first.
+/// Returns the restores whose replaced data has expired, the longest overdue first.
 pub async fn previous_due(conn: &mut AnyConnection, now: Time) -> Result<Vec<Restore>> {
     let sql = "SELECT doc FROM restores WHERE previous_until <= $1 ORDER BY previous_until, id";
     doc::read_all(&Query::new(sql).bind(now.micros()).fetch_all(conn).await?)
 }
 
-/// Data that stood aside on a node goes with it.
+/// Records that the replaced data on this node is gone. Call it when the node is deleted.
 pub async fn forget_aside(conn: &mut AnyConnection, node: &NodeId) -> Result<()> {
     for mut restore in previous_due(conn, Time(i64::MAX))
         .await?
         .into_iter()
         .filter(|r| r.previous_node.as_ref() == Some(node))
     {
-        (restore.previous_label, restore.previous_until) = (None, None);
+        restore.previous_label = None;
+        restore.previous_until = None;
         update(conn, &restore).await?;
     }
     Ok(())
@@ -90,7 +101,7 @@ pub async fn in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
     rows.into_iter().map(BackupId::try_from).collect()
 }
 
-/// Deletes those that started before `before` and have left no previous data. The one that a
+/// Deletes the restores that started before `before` and keep no replaced data. The restore that a
 /// cluster's data comes from stays, as the cluster's next backup is compared with its source.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
     let sql = "DELETE FROM restores WHERE started_at < $1 AND status <> 'running' AND previous_until IS NULL AND (
@@ -101,7 +112,7 @@ pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
     Query::new(sql).bind(before.micros()).execute(conn).await
 }
 
-/// Newest first.
+/// Returns a page of the matching rows, newest first.
 pub async fn list(
     conn: &mut AnyConnection,
     filter: &RestoreFilter,
@@ -111,10 +122,12 @@ pub async fn list(
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
         .and_if("target = ?", filter.target.as_ref().map(ToString::to_string))?
         .and_if("backup = ?", filter.backup.as_ref().map(ToString::to_string))?
-        .and_if("status = ?", filter.status.map(|s| doc::word(&s)).transpose()?)?
+        .and_if("status = ?", filter.status.map(|s| doc::variant_name(&s)).transpose()?)?
         .after("(started_at, id) < (?, ?)", paging.after(LIST)?)?;
     let items = select.docs(conn, " ORDER BY started_at DESC, id DESC", paging.rows()?).await?;
-    Ok(Page::of(items, paging, LIST, |r: &Restore| (r.started_at.micros(), r.id.to_string())))
+    Ok(Page::from_rows(items, paging, LIST, |r: &Restore| {
+        (r.started_at.micros(), r.id.to_string())
+    }))
 }
 
 impl doc::Document for Restore {

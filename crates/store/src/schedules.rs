@@ -9,7 +9,7 @@
 
 use crate::{
     Page, Paging, doc,
-    error::{error, taken},
+    error::{error, map_unique_violation},
     query::Query,
     select::Select,
 };
@@ -20,11 +20,12 @@ use mainstay_model::{
 use sqlx::{AnyConnection, Row};
 
 const LIST: &str = "schedules";
-/// How many runs a schedule remembers.
-const RUNS: i64 = 500;
+/// How many runs are kept for each schedule.
+const MAX_RUNS: i64 = 500;
 
 pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()> {
-    let sql = "INSERT INTO schedules (id, project, cluster, name, done_until, next_at, doc) VALUES ($1, $2, $3, $4, $5, $6, $7)";
+    let sql = "INSERT INTO schedules (id, project, cluster, name, done_until, next_at, doc) \
+        VALUES ($1, $2, $3, $4, $5, $6, $7)";
     Query::new(sql)
         .bind(schedule.id.as_str())
         .bind(schedule.project.as_str())
@@ -37,7 +38,7 @@ pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
         .await
         .map(drop)
         .map_err(|e| {
-            taken(e, ErrorCode::NameTaken, || {
+            map_unique_violation(e, ErrorCode::NameTaken, || {
                 format!("{} already has a schedule \"{}\"", schedule.owner, schedule.name)
             })
         })
@@ -61,7 +62,7 @@ pub async fn by_name(conn: &mut AnyConnection, owner: &str, name: &str) -> Resul
     )
 }
 
-/// Writes what may change: owner and name stay.
+/// Updates the schedule. Its owner and name cannot change.
 pub async fn update(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()> {
     let affected_rows =
         Query::new("UPDATE schedules SET done_until = $2, next_at = $3, doc = $4 WHERE id = $1")
@@ -78,17 +79,17 @@ pub async fn update(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
     }
 }
 
-/// With its runs. Done as well when there is none.
+/// Deletes the schedule and its runs. Succeeds even if it does not exist.
 pub async fn delete(conn: &mut AnyConnection, id: &ScheduleId) -> Result<()> {
     Query::new("DELETE FROM schedules WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
-/// With the cluster they belong to.
+/// Deletes the schedules of a cluster that is being deleted.
 pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
     delete_of(conn, cluster.as_str()).await
 }
 
-/// With the group they belong to.
+/// Deletes the schedules of a group that is being deleted.
 pub async fn delete_of_group(conn: &mut AnyConnection, group: &GroupId) -> Result<()> {
     delete_of(conn, group.as_str()).await
 }
@@ -97,52 +98,60 @@ async fn delete_of(conn: &mut AnyConnection, owner: &str) -> Result<()> {
     Query::new("DELETE FROM schedules WHERE cluster = $1").bind(owner).execute(conn).await
 }
 
-/// Of one cluster, oldest first; those of its groups are theirs.
+/// Returns the cluster's schedules, oldest first, without those of its groups.
 pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<Schedule>> {
-    of(conn, cluster.as_str()).await
+    of_owner(conn, cluster.as_str()).await
 }
 
-/// Of the cluster or the group with that id, oldest first.
-pub async fn of(conn: &mut AnyConnection, owner: &str) -> Result<Vec<Schedule>> {
+/// Returns the schedules of the cluster or group with this ID, oldest first.
+pub async fn of_owner(conn: &mut AnyConnection, owner: &str) -> Result<Vec<Schedule>> {
     let sql = "SELECT doc FROM schedules WHERE cluster = $1 ORDER BY id";
     doc::read_all(&Query::new(sql).bind(owner).fetch_all(conn).await?)
 }
 
-/// Of all groups, oldest first.
+/// Returns the schedules of all groups, oldest first.
 pub async fn of_groups(conn: &mut AnyConnection) -> Result<Vec<Schedule>> {
     let sql =
         "SELECT s.doc FROM backup_groups g JOIN schedules s ON s.cluster = g.id ORDER BY s.id";
     doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
-/// Of all clusters that are not deleted, oldest first.
+/// Returns the schedules of all clusters that are not deleted, oldest first.
 pub async fn of_all(conn: &mut AnyConnection) -> Result<Vec<Schedule>> {
-    let sql = "SELECT s.doc FROM clusters c JOIN schedules s ON s.cluster = c.id WHERE c.deleted_at IS NULL ORDER BY s.id";
+    let sql = "SELECT s.doc FROM clusters c JOIN schedules s ON s.cluster = c.id \
+        WHERE c.deleted_at IS NULL ORDER BY s.id";
     doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
-/// Of schedules whose newest time was missed, that time.
+/// Returns the latest run of each schedule, if that run was missed.
 pub async fn newest_missed(conn: &mut AnyConnection) -> Result<Vec<ScheduleRun>> {
-    let sql = "SELECT r.doc FROM schedules s JOIN schedule_runs r ON r.schedule = s.id \
-        AND r.nominal = (SELECT MAX(n.nominal) FROM schedule_runs n WHERE n.schedule = s.id) WHERE r.status = $1";
-    doc::read_all(&Query::new(sql).bind(doc::word(&RunStatus::Missed)?).fetch_all(conn).await?)
+    let sql = "SELECT r.doc FROM schedules s \
+        JOIN schedule_runs r ON r.schedule = s.id AND r.nominal = (SELECT MAX(n.nominal) FROM \
+        schedule_runs n \
+        WHERE n.schedule = s.id) WHERE r.status = $1";
+    doc::read_all(
+        &Query::new(sql).bind(doc::variant_name(&RunStatus::Missed)?).fetch_all(conn).await?,
+    )
 }
 
-/// Of groups, and of clusters that are there, those that go to a storage.
+/// Returns the schedules that write to the storage, except those of deleted clusters.
 pub async fn of_storage(
     conn: &mut AnyConnection,
     project: &ProjectId,
     storage: &StorageId,
 ) -> Result<Vec<Schedule>> {
-    let sql = "SELECT s.doc FROM schedules s WHERE s.project = $1 AND (s.cluster IN (SELECT id FROM backup_groups) \
-        OR s.cluster IN (SELECT id FROM clusters WHERE deleted_at IS NULL))";
+    let sql = "SELECT s.doc FROM schedules s \
+        WHERE s.project = $1 AND (s.cluster IN (SELECT id FROM backup_groups) OR s.cluster IN \
+        (SELECT id FROM clusters \
+        WHERE deleted_at IS NULL))";
     let mut all: Vec<Schedule> =
         doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)?;
     all.retain(|s| s.storages.contains(storage));
     Ok(all)
 }
 
-/// Of one project, oldest first; of one cluster or one group where its id is given.
+/// Returns a page of the project's schedules, oldest first. `owner` limits it to one cluster or
+/// group.
 pub async fn list(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -154,16 +163,18 @@ pub async fn list(
         .and_if("cluster = ?", owner.map(ToString::to_string))?
         .after("(0, id) > (?, ?)", paging.after(LIST)?)?;
     let items = select.docs(conn, " ORDER BY id", paging.rows()?).await?;
-    Ok(Page::of(items, paging, LIST, |s: &Schedule| (0i64, s.id.to_string())))
+    Ok(Page::from_rows(items, paging, LIST, |s: &Schedule| (0i64, s.id.to_string())))
 }
 
-/// Those to be looked at now, at most `limit`: their time has come, or the clock was put back
-/// behind what they have done.
+/// Returns the schedules to check now: up to `limit` that are due, and up to `limit` whose last run
+/// is in the future because the clock was set back.
 pub async fn due(conn: &mut AnyConnection, now: Time, limit: i64) -> Result<Vec<ScheduleId>> {
-    let come = "SELECT id FROM schedules WHERE next_at IS NOT NULL AND next_at <= $1 ORDER BY next_at, id LIMIT $2";
-    let ahead = "SELECT id FROM schedules WHERE next_at IS NOT NULL AND done_until > $1 ORDER BY done_until, id LIMIT $2";
+    let reached = "SELECT id FROM schedules WHERE next_at IS NOT NULL AND next_at <= $1 \
+        ORDER BY next_at, id LIMIT $2";
+    let clock_set_back = "SELECT id FROM schedules WHERE next_at IS NOT NULL AND done_until > $1 \
+        ORDER BY done_until, id LIMIT $2";
     let mut ids = Vec::new();
-    for sql in [come, ahead] {
+    for sql in [reached, clock_set_back] {
         let rows = Query::new(sql).bind(now.micros()).bind(limit).fetch_all(conn).await?;
         for row in rows {
             let id = ScheduleId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
@@ -175,7 +186,7 @@ pub async fn due(conn: &mut AnyConnection, now: Time, limit: i64) -> Result<Vec<
     Ok(ids)
 }
 
-/// When the first of all is to be looked at.
+/// Returns the earliest time at which any schedule is due.
 pub async fn next_at(conn: &mut AnyConnection) -> Result<Option<Time>> {
     let sql =
         "SELECT next_at FROM schedules WHERE next_at IS NOT NULL ORDER BY next_at, id LIMIT 1";
@@ -183,34 +194,34 @@ pub async fn next_at(conn: &mut AnyConnection) -> Result<Option<Time>> {
     Ok(first.map(Time::from_micros))
 }
 
-/// Writes down what became of a time. `false`: it was used before, and nothing is changed. A time
-/// that was only missed may be used later.
+/// Records the run of a scheduled time. Returns `false`, and changes nothing, if that time was
+/// already used. A time that was only missed can still be claimed.
 pub async fn claim(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<bool> {
     let sql = "INSERT INTO schedule_runs (schedule, nominal, status, doc) VALUES ($1, $2, $3, $4)
         ON CONFLICT (schedule, nominal) DO UPDATE SET status = excluded.status, doc = excluded.doc
         WHERE schedule_runs.status = 'missed' AND excluded.status <> 'missed'";
-    let done = write(sql, conn, run).await?;
-    let old = "DELETE FROM schedule_runs WHERE schedule = $1 AND nominal <
+    let affected_rows = write_run(sql, conn, run).await?;
+    let delete_oldest = "DELETE FROM schedule_runs WHERE schedule = $1 AND nominal <
         (SELECT nominal FROM schedule_runs WHERE schedule = $1 ORDER BY nominal DESC LIMIT 1 OFFSET $2)";
-    Query::new(old).bind(run.schedule.as_str()).bind(RUNS - 1).execute(conn).await?;
-    Ok(done > 0)
+    Query::new(delete_oldest).bind(run.schedule.as_str()).bind(MAX_RUNS - 1).execute(conn).await?;
+    Ok(affected_rows > 0)
 }
 
-/// Completes what [`claim`] wrote.
+/// Updates a run that [`claim`] has recorded.
 pub async fn set_run(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<()> {
     let sql = "UPDATE schedule_runs SET status = $3, doc = $4 WHERE schedule = $1 AND nominal = $2";
-    write(sql, conn, run).await.map(drop)
+    write_run(sql, conn, run).await.map(drop)
 }
 
-async fn write(sql: &'static str, conn: &mut AnyConnection, run: &ScheduleRun) -> Result<u64> {
+async fn write_run(sql: &'static str, conn: &mut AnyConnection, run: &ScheduleRun) -> Result<u64> {
     let query = Query::new(sql)
         .bind(run.schedule.as_str())
         .bind(run.scheduled_at.micros())
-        .bind(doc::word(&run.status)?);
+        .bind(doc::variant_name(&run.status)?);
     query.bind(doc::write(run)?).execute_counted(conn).await
 }
 
-/// Newest first.
+/// Returns up to `limit` runs of the schedule, newest first.
 pub async fn runs(
     conn: &mut AnyConnection,
     schedule: &ScheduleId,
@@ -225,10 +236,11 @@ pub async fn last_started(
     conn: &mut AnyConnection,
     schedule: &ScheduleId,
 ) -> Result<Option<ScheduleRun>> {
-    let sql = "SELECT doc FROM schedule_runs WHERE schedule = $1 AND status = $2 ORDER BY nominal DESC LIMIT 1";
+    let sql = "SELECT doc FROM schedule_runs WHERE schedule = $1 AND status = $2 \
+        ORDER BY nominal DESC LIMIT 1";
     let row = Query::new(sql)
         .bind(schedule.as_str())
-        .bind(doc::word(&RunStatus::Started)?)
+        .bind(doc::variant_name(&RunStatus::Started)?)
         .fetch_optional(conn)
         .await?;
     row.as_ref().map(doc::read).transpose()

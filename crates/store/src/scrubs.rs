@@ -5,12 +5,12 @@ use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, StorageId, scrub::ScrubRecord};
 use sqlx::AnyConnection;
 
-/// In place of the last one.
-pub async fn put(conn: &mut AnyConnection, reading: &ScrubRecord) -> Result<()> {
+/// Stores the record, replacing the previous one of its cluster and storage.
+pub async fn put(conn: &mut AnyConnection, scrub: &ScrubRecord) -> Result<()> {
     let sql = "INSERT INTO readings (cluster, storage, doc) VALUES ($1, $2, $3) \
         ON CONFLICT (cluster, storage) DO UPDATE SET doc = excluded.doc";
-    let query = Query::new(sql).bind(reading.cluster.as_str()).bind(reading.storage.as_str());
-    query.bind(doc::write(reading)?).execute(conn).await
+    let query = Query::new(sql).bind(scrub.cluster.as_str()).bind(scrub.storage.as_str());
+    query.bind(doc::write(scrub)?).execute(conn).await
 }
 
 pub async fn get(
@@ -24,18 +24,18 @@ pub async fn get(
     row.as_ref().map(doc::read).transpose()
 }
 
-/// Cluster by cluster.
+/// Returns all records, ordered by cluster and storage.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<ScrubRecord>> {
     doc::read_all(
         &Query::new("SELECT doc FROM readings ORDER BY cluster, storage").fetch_all(conn).await?,
     )
 }
 
-/// Done as well when there is none.
-pub async fn remove(conn: &mut AnyConnection, reading: &ScrubRecord) -> Result<()> {
+/// Succeeds even if the row does not exist.
+pub async fn remove(conn: &mut AnyConnection, scrub: &ScrubRecord) -> Result<()> {
     let query = Query::new("DELETE FROM readings WHERE cluster = $1 AND storage = $2")
-        .bind(reading.cluster.as_str());
-    query.bind(reading.storage.as_str()).execute(conn).await
+        .bind(scrub.cluster.as_str());
+    query.bind(scrub.storage.as_str()).execute(conn).await
 }
 
 impl doc::Document for ScrubRecord {

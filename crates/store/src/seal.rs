@@ -12,7 +12,7 @@ use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use mainstay_model::{Error, Result, SecretCipher};
 use std::sync::Arc;
 
-/// Says which algorithm sealed a text, should there ever be a second one.
+/// Identifies the encryption algorithm, in case there is ever a second one.
 const VERSION: &str = "1.";
 
 #[derive(Clone)]
@@ -31,7 +31,8 @@ impl Sealer {
         Sealer(Arc::new(Inner { bytes, key }))
     }
 
-    /// With a new key; keep [`Sealer::reveal_key`] or lose what it seals.
+    /// Creates a sealer with a new key. Save [`Sealer::reveal_key`], or all that it encrypts is
+    /// lost.
     pub fn generate() -> Result<Self> {
         let mut bytes = [0; 32];
         rand::fill(&mut bytes)
@@ -44,16 +45,16 @@ impl Sealer {
         &self.0.bytes
     }
 
-    /// Seals `plain` for one place, named by `owner` and `kind`.
+    /// Encrypts `plain` and binds it to `owner` and `kind`.
     pub fn seal(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String> {
         let mut text = plain.to_vec();
-        let nonce = self.0.key.seal_in_place_append_tag(place(owner, kind), &mut text);
+        let nonce = self.0.key.seal_in_place_append_tag(associated_data(owner, kind), &mut text);
         let nonce = nonce.map_err(|_| Error::internal("encryption failed"))?;
         let whole = [nonce.as_ref().as_slice(), &text].concat();
         Ok(format!("{VERSION}{}", STANDARD_NO_PAD.encode(whole)))
     }
 
-    /// Opens what was sealed for the same place with the same key.
+    /// Decrypts a secret that was sealed with the same key, owner and kind.
     pub fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
         let closed = || {
             Error::integrity(format!(
@@ -64,8 +65,11 @@ impl Sealer {
         let mut whole = STANDARD_NO_PAD.decode(body).map_err(|_| closed())?;
         let (nonce, text) = whole.split_at_mut_checked(NONCE_LEN).ok_or_else(closed)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| closed())?;
-        let plain =
-            self.0.key.open_in_place(nonce, place(owner, kind), text).map_err(|_| closed())?;
+        let plain = self
+            .0
+            .key
+            .open_in_place(nonce, associated_data(owner, kind), text)
+            .map_err(|_| closed())?;
         Ok(plain.to_vec())
     }
 }
@@ -80,7 +84,7 @@ impl SecretCipher for Sealer {
 }
 
 /// The owner's length in front keeps `a` + `bc` and `ab` + `c` apart.
-fn place(owner: &str, kind: &str) -> Aad<String> {
+fn associated_data(owner: &str, kind: &str) -> Aad<String> {
     Aad::from(format!("{}:{owner}:{kind}", owner.len()))
 }
 

@@ -4,7 +4,7 @@ use crate::{Sealer, error::error, query::Query};
 use mainstay_model::{Error, Result, Secret};
 use sqlx::{AnyConnection, Row};
 
-/// Keeps `secret`, in place of the one there.
+/// Encrypts and stores the secret, replacing any previous one.
 pub async fn put(
     conn: &mut AnyConnection,
     sealer: &Sealer,
@@ -13,11 +13,12 @@ pub async fn put(
     secret: &Secret,
 ) -> Result<()> {
     let sealed = sealer.seal(owner, kind, secret.reveal().as_bytes())?;
-    let sql = "INSERT INTO secrets (owner, kind, sealed) VALUES ($1, $2, $3) ON CONFLICT (owner, kind) DO UPDATE SET sealed = excluded.sealed";
+    let sql = "INSERT INTO secrets (owner, kind, sealed) VALUES ($1, $2, $3) \
+        ON CONFLICT (owner, kind) DO UPDATE SET sealed = excluded.sealed";
     Query::new(sql).bind(owner).bind(kind).bind(sealed).execute(conn).await
 }
 
-/// A secret that does not open is an error, not an absent one.
+/// Returns the decrypted secret, if there is one. A secret that cannot be decrypted is an error.
 pub async fn get(
     conn: &mut AnyConnection,
     sealer: &Sealer,
@@ -35,7 +36,7 @@ pub async fn get(
     Ok(Some(Secret::new(text)))
 }
 
-/// Done as well when there is none.
+/// Succeeds even if the row does not exist.
 pub async fn delete(conn: &mut AnyConnection, owner: &str, kind: &str) -> Result<()> {
     Query::new("DELETE FROM secrets WHERE owner = $1 AND kind = $2")
         .bind(owner)
@@ -44,7 +45,7 @@ pub async fn delete(conn: &mut AnyConnection, owner: &str, kind: &str) -> Result
         .await
 }
 
-/// All kinds of one owner. Done as well when there are none.
+/// Deletes all secrets of the owner, if it has any.
 pub async fn delete_owner(conn: &mut AnyConnection, owner: &str) -> Result<()> {
     Query::new("DELETE FROM secrets WHERE owner = $1").bind(owner).execute(conn).await
 }

@@ -18,12 +18,12 @@ pub(crate) struct Select {
 }
 
 impl Select {
-    /// Starts with `SELECT .. KEY_FROM ..`, without a `WHERE`.
+    /// Starts a query with `SELECT .. FROM ..`, without a `WHERE`.
     pub(crate) fn new(start: &'static str) -> Self {
         Select { sql: start.into(), args: AnyArguments::default(), bound: 0, conditions: 0 }
     }
 
-    /// Adds a condition; each `?` in it stands for one of `values` still to be bound.
+    /// Adds a condition. The caller binds one value for each `?` in it.
     fn condition(&mut self, text: &'static str) {
         self.sql.push_str(if self.conditions == 0 { " WHERE " } else { " AND " });
         self.conditions += 1;
@@ -71,10 +71,10 @@ impl Select {
         condition: &'static str,
         values: Option<(String, String)>,
     ) -> Result<Self> {
-        if let Some((one, other)) = values {
+        if let Some((first, second)) = values {
             self.condition(condition);
-            self.bind(one)?;
-            self.bind(other)?;
+            self.bind(first)?;
+            self.bind(second)?;
         }
         Ok(self)
     }
@@ -105,7 +105,7 @@ impl Select {
         Query::with_arguments(AssertSqlSafe(self.sql), self.args).fetch_all(conn).await
     }
 
-    /// Documents, where `doc` is the first column.
+    /// Runs the query and parses the documents in its first column.
     pub(crate) async fn docs<T: doc::Document>(
         self,
         conn: &mut AnyConnection,

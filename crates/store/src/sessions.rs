@@ -20,8 +20,9 @@ fn read(row: &AnyRow) -> Result<UserSession> {
 }
 
 pub async fn insert(conn: &mut AnyConnection, session: &UserSession, hash: &str) -> Result<()> {
-    let sql = "INSERT INTO sessions (id, hash, user_id, created_at, last_seen_at, expires_at, from_address, agent) \
-               VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
+    let sql = "INSERT INTO sessions (id, hash, user_id, created_at, last_seen_at, \
+        expires_at, from_address, agent) \
+        VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
     Query::new(sql)
         .bind(session.id.as_str())
         .bind(hash)
@@ -35,21 +36,26 @@ pub async fn insert(conn: &mut AnyConnection, session: &UserSession, hash: &str)
         .await
 }
 
-/// Whether it is still good is for the caller to say.
+/// Returns the session with this token hash. The caller checks whether it is still valid.
 pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<UserSession>> {
-    let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions WHERE hash = $1";
+    let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent \
+        FROM sessions \
+        WHERE hash = $1";
     Query::new(sql).bind(hash).fetch_optional(conn).await?.as_ref().map(read).transpose()
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &SessionId) -> Result<Option<UserSession>> {
-    let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions WHERE id = $1";
+    let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent \
+        FROM sessions \
+        WHERE id = $1";
     Query::new(sql).bind(id.as_str()).fetch_optional(conn).await?.as_ref().map(read).transpose()
 }
 
-/// A user's, the newest first.
+/// Returns the user's sessions, newest first.
 pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<UserSession>> {
-    let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent FROM sessions \
-               WHERE user_id = $1 ORDER BY created_at DESC, id DESC";
+    let sql = "SELECT id, user_id, created_at, last_seen_at, expires_at, from_address, agent \
+        FROM sessions \
+        WHERE user_id = $1 ORDER BY created_at DESC, id DESC";
     Query::new(sql).bind(user.as_str()).fetch_all(conn).await?.iter().map(read).collect()
 }
 
@@ -62,21 +68,22 @@ pub async fn end(conn: &mut AnyConnection, id: &SessionId) -> Result<()> {
     Query::new("DELETE FROM sessions WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
-/// All of a user but `kept`. How many there were.
+/// Ends all sessions of the user other than `except`, and returns their number.
 pub async fn end_of_user(
     conn: &mut AnyConnection,
     user: &UserId,
-    kept: Option<&SessionId>,
+    except: Option<&SessionId>,
 ) -> Result<u64> {
     let sql = "DELETE FROM sessions WHERE user_id = $1 AND id <> $2";
-    let end = Query::new(sql).bind(user.as_str()).bind(kept.map_or("", SessionId::as_str));
-    end.execute_counted(conn).await
+    let delete = Query::new(sql).bind(user.as_str()).bind(except.map_or("", SessionId::as_str));
+    delete.execute_counted(conn).await
 }
 
-/// Those that ended by themselves: begun too long ago, or last seen before `idle_since`.
+/// Deletes the sessions that have expired or were last seen before `idle_since`, and returns their
+/// number.
 pub async fn forget_ended(conn: &mut AnyConnection, now: Time, idle_since: Time) -> Result<u64> {
-    let end = Query::new("DELETE FROM sessions WHERE expires_at <= $1 OR last_seen_at <= $2")
+    let delete = Query::new("DELETE FROM sessions WHERE expires_at <= $1 OR last_seen_at <= $2")
         .bind(now.micros())
         .bind(idle_since.micros());
-    end.execute_counted(conn).await
+    delete.execute_counted(conn).await
 }

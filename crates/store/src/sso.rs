@@ -88,14 +88,14 @@ pub async fn account_of_subject(
     select.fetch_optional(conn).await?.as_ref().map(doc::read).transpose()
 }
 
-/// Oldest user first.
+/// Returns all linked accounts, oldest user first.
 pub async fn accounts(conn: &mut AnyConnection) -> Result<Vec<LinkedAccount>> {
     doc::read_all(
         &Query::new("SELECT doc FROM sso_accounts ORDER BY user_id").fetch_all(conn).await?,
     )
 }
 
-/// Whether there was one.
+/// Deletes the user's linked account, and returns whether there was one.
 pub async fn delete_account(conn: &mut AnyConnection, user: &UserId) -> Result<bool> {
     let delete = Query::new("DELETE FROM sso_accounts WHERE user_id = $1").bind(user.as_str());
     delete.execute_counted(conn).await.map(|deleted_rows| deleted_rows > 0)

@@ -3,7 +3,7 @@
 
 use crate::{
     doc,
-    error::{error, taken},
+    error::{error, map_unique_violation},
     query::Query,
 };
 use mainstay_model::{
@@ -20,16 +20,17 @@ pub struct StorageRow {
     pub name: Name,
     /// `local`, `s3`, `borg`, `sftp`: a driver's name.
     pub kind: String,
-    /// A label, for choosing places far apart.
+    /// A label by which storages in different regions are chosen.
     pub region: Option<String>,
     pub place: serde_json::Value,
     pub created_at: Time,
     #[serde(default)]
     pub limits: StorageLimits,
-    /// Which of the repositories that lie beside each other in the place are meant.
+    /// The generation of repositories at this location that the storage uses. Each change of the
+    /// encryption key begins a new one.
     #[serde(default = "first_edition")]
     pub edition: u32,
-    /// What holds the backups since, where new ones go to others beside these.
+    /// The storage that takes new backups since this one's encryption key was changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed_by: Option<StorageId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +46,7 @@ fn first_edition() -> u32 {
 }
 
 fn name_taken(e: sqlx::Error, storage: &StorageRow) -> Error {
-    taken(e, ErrorCode::NameTaken, || {
+    map_unique_violation(e, ErrorCode::NameTaken, || {
         format!("this project already has a storage \"{}\"", storage.name)
     })
 }
@@ -82,12 +83,12 @@ pub async fn by_name(
     doc::read(&row.ok_or_else(|| Error::not_found("storage", name))?)
 }
 
-/// Of all projects.
+/// Returns the storages of all projects.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<StorageRow>> {
     doc::read_all(&Query::new("SELECT doc FROM storages ORDER BY id").fetch_all(conn).await?)
 }
 
-/// Of one project, oldest first.
+/// Returns the project's rows, oldest first.
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<StorageRow>> {
     let sql = "SELECT doc FROM storages WHERE project = $1 ORDER BY id";
     doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)
@@ -118,7 +119,7 @@ pub async fn update(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()
     if affected_rows == 0 { Err(Error::not_found("storage", storage.id.as_str())) } else { Ok(()) }
 }
 
-/// Done as well when there is none. Whether copies still lie in it is for the caller to ask
+/// Deletes the storage, if it exists. The caller must first check that it holds no copies
 /// ([`crate::backups::BackupFilter::storage`]).
 pub async fn delete(conn: &mut AnyConnection, id: &StorageId) -> Result<()> {
     Query::new("DELETE FROM storages WHERE id = $1").bind(id.as_str()).execute(conn).await

@@ -2,7 +2,7 @@
 
 use crate::{
     doc,
-    error::{error, taken},
+    error::{error, map_unique_violation},
     query::Query,
 };
 use mainstay_model::{
@@ -14,7 +14,7 @@ use sqlx::{AnyConnection, Row, any::AnyRow};
 pub struct TokenRow {
     pub id: TokenId,
     pub name: String,
-    /// The project it is bound to; `None` reaches all.
+    /// The project that the token is limited to; `None` is all projects.
     pub project: Option<ProjectId>,
     pub role: Role,
     pub is_administrator: bool,
@@ -23,7 +23,7 @@ pub struct TokenRow {
     pub expires_at: Option<Time>,
     pub last_used_at: Option<Time>,
     pub revoked_at: Option<Time>,
-    /// The person who made it, where it was one: with the person it goes.
+    /// The user who created the token, if a user did. The token ends with that user.
     pub made_by: Option<UserId>,
     /// A token with these limits has no rights from `role`, which is then the role that its creator
     /// has to keep.
@@ -49,7 +49,7 @@ fn read(row: &AnyRow) -> Result<TokenRow> {
     Ok(TokenRow {
         id: text(0)?.and_then(|t| TokenId::parse(&t)).ok_or_else(damaged)?,
         name: text(1)?.ok_or_else(damaged)?,
-        // Read strictly: a project that got lost must not make a bound token an unbound one.
+        // An unreadable project is an error, as it must not give the token access to all projects.
         project: text(2)?.map(|t| ProjectId::parse(&t).ok_or_else(damaged)).transpose()?,
         role: text(3)?.and_then(|t| Role::parse(&t)).ok_or_else(damaged)?,
         is_administrator: row.try_get::<i64, _>(4).map_err(error)? == 1,
@@ -66,8 +66,9 @@ fn read(row: &AnyRow) -> Result<TokenRow> {
 }
 
 pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
-    let sql = "INSERT INTO tokens (id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, \
-               made_by, copies) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
+    let sql = "INSERT INTO tokens (id, name, project, role, is_administrator, hash, \
+        created_at, expires_at, last_used_at, revoked_at, made_by, copies) \
+        VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
     Query::new(sql)
         .bind(token.id.as_str())
         .bind(token.name.as_str())
@@ -85,26 +86,30 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
         .await
         .map(drop)
         .map_err(|e| {
-            taken(e, ErrorCode::AlreadyExists, || format!("a token {} already exists", token.id))
+            map_unique_violation(e, ErrorCode::AlreadyExists, || {
+                format!("a token {} already exists", token.id)
+            })
         })
 }
 
-/// Whatever its state; see [`TokenRow::is_valid`].
+/// Returns the token with this hash, even if it is expired or revoked; see [`TokenRow::is_valid`].
 pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<TokenRow>> {
-    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by, copies \
-               FROM tokens WHERE hash = $1";
+    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, \
+        expires_at, last_used_at, revoked_at, made_by, copies \
+        FROM tokens WHERE hash = $1";
     let row = Query::new(sql).bind(hash).fetch_optional(conn).await?;
     row.as_ref().map(read).transpose()
 }
 
-/// All, oldest first, revoked ones included.
+/// Returns all tokens, oldest first, including revoked ones.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<TokenRow>> {
-    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by, copies \
-               FROM tokens ORDER BY created_at, id";
+    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, \
+        expires_at, last_used_at, revoked_at, made_by, copies \
+        FROM tokens ORDER BY created_at, id";
     Query::new(sql).fetch_all(conn).await?.iter().map(read).collect()
 }
 
-/// A second call keeps the time of the first.
+/// Revokes the token. A second call keeps the time of the first.
 pub async fn revoke(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result<()> {
     let update =
         Query::new("UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE id = $1")
@@ -114,7 +119,8 @@ pub async fn revoke(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result
     if affected_rows == 0 { Err(Error::not_found("token", id.as_str())) } else { Ok(()) }
 }
 
-/// Those a person made in a project that may more than `role`; all of them where there is none.
+/// Revokes the tokens that a user created in a project and that have a higher role than `role`.
+/// With `None`, it revokes all of them.
 pub async fn revoke_above(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -123,10 +129,10 @@ pub async fn revoke_above(
     now: Time,
 ) -> Result<()> {
     for token in list(conn).await? {
-        let too_much = role.is_none_or(|r| token.role > r);
+        let exceeds_role = role.is_none_or(|r| token.role > r);
         if token.made_by.as_ref() == Some(made_by)
             && token.project.as_ref() == Some(project)
-            && too_much
+            && exceeds_role
         {
             revoke(conn, &token.id, now).await?;
         }
@@ -139,16 +145,19 @@ pub async fn revoke_made_by(conn: &mut AnyConnection, made_by: &UserId, now: Tim
     Query::new(sql).bind(made_by.as_str()).bind(now.micros()).execute(conn).await
 }
 
-/// Whether [`touch`] would write anything: ask before a write is begun for it.
+/// Returns whether [`touch`] would write anything, so that no transaction is begun in vain.
 pub fn needs_touch(token: &TokenRow, now: Time) -> bool {
     token.last_used_at.is_none_or(|t| t.plus_seconds(TOUCH_SECONDS) <= now)
 }
 
 /// Notes that the token was used.
 pub async fn touch(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result<()> {
-    Query::new("UPDATE tokens SET last_used_at = $2 WHERE id = $1 AND (last_used_at IS NULL OR last_used_at <= $3)")
+    let sql = "UPDATE tokens SET last_used_at = $2 \
+        WHERE id = $1 AND (last_used_at IS NULL OR last_used_at <= $3)";
+    Query::new(sql)
         .bind(id.as_str())
         .bind(now.micros())
         .bind(now.plus_seconds(-TOUCH_SECONDS).micros())
-        .execute(conn).await
+        .execute(conn)
+        .await
 }

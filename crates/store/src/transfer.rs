@@ -5,14 +5,15 @@ use futures::TryStreamExt;
 use mainstay_model::Result;
 use sqlx::{AnyConnection, AssertSqlSafe, Row, ValueRef};
 
-/// In the order of their creation, so that a row comes after those that it refers to. Each store
-/// keeps its own bookkeeping.
+/// Lists the columns of all tables in PostgreSQL. Tables come in the order of their creation, so
+/// that a row is copied after the rows that it refers to. Bookkeeping tables are left out, as each
+/// store has its own.
 const COLUMNS: &str = "
 SELECT c.relname::text, a.attname::text, a.atttypid::regtype::text FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
  WHERE c.relkind = 'r' AND c.relnamespace = current_schema()::regnamespace AND a.attnum > 0 AND NOT a.attisdropped
    AND c.relname NOT IN ('store_schema', 'write_turn', 'changes', 'change_head') ORDER BY c.oid, a.attnum";
 
-/// Its table, its name and its type.
+/// A column's table, name and type.
 type Column = (String, String, String);
 
 /// Replaces all rows of `to` by those that `from` has at one moment. Both must have the same
@@ -21,11 +22,11 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     let (postgres, file) = if from.kind() == StoreKind::Postgres { (from, to) } else { (to, from) };
     let mut columns: Vec<Column> =
         sqlx::query_as(COLUMNS).fetch_all(postgres.pool()).await.map_err(error)?;
-    let ours: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master")
+    let own_tables: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master")
         .fetch_all(file.pool())
         .await
         .map_err(error)?;
-    columns.retain(|(table, ..)| ours.contains(table));
+    columns.retain(|(table, ..)| own_tables.contains(table));
     let begin = if from.kind() == StoreKind::Postgres {
         "BEGIN ISOLATION LEVEL REPEATABLE READ"
     } else {
@@ -58,24 +59,24 @@ async fn copy_rows(
     let mut rows = sqlx::query(AssertSqlSafe(format!("SELECT {names} FROM {table}"))).fetch(source);
     while let Some(row) = rows.try_next().await.map_err(error)? {
         let filled: Vec<usize> = (0..columns.len())
-            .filter(|at| !row.try_get_raw(*at).is_ok_and(|value| value.is_null()))
+            .filter(|index| !row.try_get_raw(*index).is_ok_and(|value| value.is_null()))
             .collect();
-        let place = |at| {
+        let placeholder = |index| {
             filled
                 .iter()
-                .position(|filled| *filled == at)
+                .position(|filled| *filled == index)
                 .map_or("NULL".into(), |n| format!("${}", n + 1))
         };
-        let places: Vec<String> = (0..columns.len()).map(place).collect();
+        let placeholders: Vec<String> = (0..columns.len()).map(placeholder).collect();
         let mut insert = sqlx::query(AssertSqlSafe(format!(
             "INSERT INTO {table} ({names}) VALUES ({})",
-            places.join(", ")
+            placeholders.join(", ")
         )));
-        for at in filled {
-            insert = match columns[at].2.as_str() {
-                "bigint" => insert.bind(row.try_get::<i64, _>(at).map_err(error)?),
-                "double precision" => insert.bind(row.try_get::<f64, _>(at).map_err(error)?),
-                _ => insert.bind(row.try_get::<String, _>(at).map_err(error)?),
+        for index in filled {
+            insert = match columns[index].2.as_str() {
+                "bigint" => insert.bind(row.try_get::<i64, _>(index).map_err(error)?),
+                "double precision" => insert.bind(row.try_get::<f64, _>(index).map_err(error)?),
+                _ => insert.bind(row.try_get::<String, _>(index).map_err(error)?),
             };
         }
         insert.execute(&mut *target).await.map_err(error)?;

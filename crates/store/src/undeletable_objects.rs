@@ -4,28 +4,30 @@ use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, StorageId, Time, undeletable::UndeletableObject};
 use sqlx::AnyConnection;
 
-/// How much of it is looked after at a time.
-const SOME: i64 = 1000;
+/// How many deletions are retried at a time.
+const RETRY_BATCH: i64 = 1000;
 
-/// In place of what was known of it.
-pub async fn put(conn: &mut AnyConnection, left: &UndeletableObject) -> Result<()> {
-    let sql = "INSERT INTO left_behind (storage, cluster, snapshot, tried_at, doc) VALUES ($1, $2, $3, $4, $5) \
-        ON CONFLICT (storage, cluster, snapshot) DO UPDATE SET tried_at = excluded.tried_at, doc = excluded.doc";
+/// Stores the object, replacing any previous record of it.
+pub async fn put(conn: &mut AnyConnection, object: &UndeletableObject) -> Result<()> {
+    let sql = "INSERT INTO left_behind (storage, cluster, snapshot, tried_at, doc) \
+        VALUES ($1, $2, $3, $4, $5) \
+        ON CONFLICT (storage, cluster, snapshot) DO UPDATE SET tried_at = excluded.tried_at, \
+        doc = excluded.doc";
     Query::new(sql)
-        .bind(left.storage.as_str())
-        .bind(left.cluster.as_str())
-        .bind(left.snapshot.as_deref().unwrap_or_default())
-        .bind(left.tried_at.micros())
-        .bind(doc::write(left)?)
+        .bind(object.storage.as_str())
+        .bind(object.cluster.as_str())
+        .bind(object.snapshot.as_deref().unwrap_or_default())
+        .bind(object.tried_at.micros())
+        .bind(doc::write(object)?)
         .execute(conn)
         .await
 }
 
-/// Done as well when it is not there.
-pub async fn remove(conn: &mut AnyConnection, left: &UndeletableObject) -> Result<()> {
+/// Deletes the object's record, if there is one.
+pub async fn remove(conn: &mut AnyConnection, object: &UndeletableObject) -> Result<()> {
     let sql = "DELETE FROM left_behind WHERE storage = $1 AND cluster = $2 AND snapshot = $3";
-    let query = Query::new(sql).bind(left.storage.as_str()).bind(left.cluster.as_str());
-    query.bind(left.snapshot.as_deref().unwrap_or_default()).execute(conn).await
+    let query = Query::new(sql).bind(object.storage.as_str()).bind(object.cluster.as_str());
+    query.bind(object.snapshot.as_deref().unwrap_or_default()).execute(conn).await
 }
 
 /// Removes all entries of a storage that is being removed.
@@ -36,7 +38,7 @@ pub async fn remove_of_storage(conn: &mut AnyConnection, storage: &StorageId) ->
         .await
 }
 
-/// Cluster by cluster, what was tried the longest ago first.
+/// Returns the storage's objects, ordered by cluster and then by their last attempt.
 pub async fn of_storage(
     conn: &mut AnyConnection,
     storage: &StorageId,
@@ -53,10 +55,12 @@ pub async fn of_cluster(
     doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
 }
 
-/// Some of what was last tried by then, that which waits the longest first.
-pub async fn tried_before(conn: &mut AnyConnection, then: Time) -> Result<Vec<UndeletableObject>> {
-    let sql = "SELECT doc FROM left_behind WHERE tried_at <= $1 ORDER BY tried_at, storage, cluster, snapshot LIMIT $2";
-    doc::read_all(&Query::new(sql).bind(then.micros()).bind(SOME).fetch_all(conn).await?)
+/// Returns a batch of objects whose deletion was last tried at or before `time`, the longest
+/// waiting first.
+pub async fn tried_before(conn: &mut AnyConnection, time: Time) -> Result<Vec<UndeletableObject>> {
+    let sql = "SELECT doc FROM left_behind WHERE tried_at <= $1 \
+        ORDER BY tried_at, storage, cluster, snapshot LIMIT $2";
+    doc::read_all(&Query::new(sql).bind(time.micros()).bind(RETRY_BATCH).fetch_all(conn).await?)
 }
 
 impl doc::Document for UndeletableObject {

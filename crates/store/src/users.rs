@@ -2,7 +2,7 @@
 
 use crate::{
     doc,
-    error::{error, taken},
+    error::{error, map_unique_violation},
     query::Query,
 };
 use mainstay_model::{
@@ -12,7 +12,8 @@ use mainstay_model::{
 use sqlx::{AnyConnection, Row};
 
 pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Result<()> {
-    let sql = "INSERT INTO users (id, name_key, email_key, created_at, password, doc) VALUES ($1, $2, $3, $4, $5, $6)";
+    let sql = "INSERT INTO users (id, name_key, email_key, created_at, password, doc) \
+        VALUES ($1, $2, $3, $4, $5, $6)";
     Query::new(sql)
         .bind(user.id.as_str())
         .bind(lookup_key(&user.name))
@@ -24,13 +25,13 @@ pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Re
         .await
         .map(drop)
         .map_err(|e| {
-            taken(e, ErrorCode::UserTaken, || {
+            map_unique_violation(e, ErrorCode::UserTaken, || {
                 "this user name or e-mail address is already in use".into()
             })
         })
 }
 
-/// All but the password.
+/// Updates everything except the password.
 pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
     let sql = "UPDATE users SET name_key = $2, email_key = $3, doc = $4 WHERE id = $1";
     let update = Query::new(sql)
@@ -39,34 +40,34 @@ pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
         .bind(lookup_key(&user.email))
         .bind(doc::write(user)?);
     let affected_rows = update.execute_raw(conn).await.map_err(|e| {
-        taken(e, ErrorCode::UserTaken, || {
+        map_unique_violation(e, ErrorCode::UserTaken, || {
             "this user name or e-mail address is already in use".into()
         })
     })?;
-    one(affected_rows, &user.id)
+    require_one_row(affected_rows, &user.id)
 }
 
 pub async fn set_password(conn: &mut AnyConnection, id: &UserId, password: &str) -> Result<()> {
     let update =
         Query::new("UPDATE users SET password = $2 WHERE id = $1").bind(id.as_str()).bind(password);
-    one(update.execute_counted(conn).await?, id)
+    require_one_row(update.execute_counted(conn).await?, id)
 }
 
-/// With it go memberships, sessions and links.
+/// Deletes the user, with the user's memberships, sessions and links.
 pub async fn delete(conn: &mut AnyConnection, id: &UserId) -> Result<()> {
     let affected_rows = Query::new("DELETE FROM users WHERE id = $1")
         .bind(id.as_str())
         .execute_counted(conn)
         .await?;
-    one(affected_rows, id)
+    require_one_row(affected_rows, id)
 }
 
-fn one(rows: u64, id: &UserId) -> Result<()> {
-    if rows == 1 { Ok(()) } else { Err(missing(id.as_str())) }
+fn require_one_row(rows: u64, id: &UserId) -> Result<()> {
+    if rows == 1 { Ok(()) } else { Err(user_not_found(id.as_str())) }
 }
 
-fn missing(what: &str) -> Error {
-    Error::not_found("user", what)
+fn user_not_found(id: &str) -> Error {
+    Error::not_found("user", id)
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &UserId) -> Result<User> {
@@ -74,10 +75,10 @@ pub async fn get(conn: &mut AnyConnection, id: &UserId) -> Result<User> {
         .bind(id.as_str())
         .fetch_optional(conn)
         .await?;
-    doc::read(&row.ok_or_else(|| missing(id.as_str()))?)
+    doc::read(&row.ok_or_else(|| user_not_found(id.as_str()))?)
 }
 
-/// By name or e-mail address, with the password's hash.
+/// Finds a user by name or e-mail address, and returns the user with the password's hash.
 pub async fn named(conn: &mut AnyConnection, name: &str) -> Result<Option<(User, String)>> {
     let sql = "SELECT doc, password FROM users WHERE name_key = $1 OR email_key = $1";
     let row = Query::new(sql).bind(lookup_key(name)).fetch_optional(conn).await?;
@@ -89,10 +90,10 @@ pub async fn password(conn: &mut AnyConnection, id: &UserId) -> Result<String> {
         .bind(id.as_str())
         .fetch_optional_text(conn)
         .await?;
-    hash.ok_or_else(|| missing(id.as_str()))
+    hash.ok_or_else(|| user_not_found(id.as_str()))
 }
 
-/// All, oldest first.
+/// Returns all rows, oldest first.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<User>> {
     doc::read_all(
         &Query::new("SELECT doc FROM users ORDER BY created_at, id").fetch_all(conn).await?,

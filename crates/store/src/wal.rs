@@ -7,7 +7,7 @@ use mainstay_model::{
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
-/// `None` where its log is not kept and nothing has to be ended.
+/// Returns `None` if the cluster has no WAL archive, and none that still has to be ended.
 pub async fn archive_state(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -24,7 +24,8 @@ pub async fn put_archive_state(
     cluster: &ClusterId,
     archive: &WalArchiveState,
 ) -> Result<()> {
-    let sql = "INSERT INTO log_archives (cluster, doc) VALUES ($1, $2) ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
+    let sql = "INSERT INTO log_archives (cluster, doc) VALUES ($1, $2) \
+        ON CONFLICT (cluster) DO UPDATE SET doc = excluded.doc";
     Query::new(sql).bind(cluster.as_str()).bind(doc::write(archive)?).execute(conn).await
 }
 
@@ -35,14 +36,14 @@ pub async fn remove_archive_state(conn: &mut AnyConnection, cluster: &ClusterId)
         .await
 }
 
-/// Clusters whose log is kept, or was until now.
+/// Returns the clusters whose WAL is archived, or whose archiving still has to be ended.
 pub async fn archiving_clusters(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let rows =
         Query::new("SELECT cluster FROM log_archives ORDER BY cluster").fetch_all(conn).await?;
     rows.iter().map(read_cluster_id).collect()
 }
 
-/// Clusters of whose log something lies in storages.
+/// Returns the clusters that have archived WAL in any storage.
 pub async fn clusters_with_parts(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let rows = Query::new("SELECT DISTINCT cluster FROM log_parts ORDER BY cluster")
         .fetch_all(conn)
@@ -50,7 +51,7 @@ pub async fn clusters_with_parts(conn: &mut AnyConnection) -> Result<Vec<Cluster
     rows.iter().map(read_cluster_id).collect()
 }
 
-/// Clusters of whose log something lies in this storage.
+/// Returns the clusters that have archived WAL in this storage.
 pub async fn clusters_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM log_parts WHERE storage = $1 ORDER BY cluster";
     let rows = Query::new(sql).bind(storage.as_str()).fetch_all(conn).await?;
@@ -65,7 +66,7 @@ fn read_cluster_id(row: &AnyRow) -> Result<ClusterId> {
     })
 }
 
-/// Oldest first, storage by storage.
+/// Returns the parts of the cluster's WAL archive, ordered by storage and then oldest first.
 pub async fn parts(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<WalPart>> {
     let sql = "SELECT doc FROM log_parts WHERE cluster = $1 ORDER BY storage, until, id";
     doc::read_all(&Query::new(sql).bind(cluster.as_str()).fetch_all(conn).await?)
@@ -85,7 +86,7 @@ pub async fn remove_part(conn: &mut AnyConnection, id: &BackupId) -> Result<()> 
     Query::new("DELETE FROM log_parts WHERE id = $1").bind(id.as_str()).execute(conn).await
 }
 
-/// With the cluster they belong to. Done as well when there is nothing.
+/// Deletes the cluster's rows, if it has any. Call it when the cluster is deleted.
 pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
     for sql in
         ["DELETE FROM log_archives WHERE cluster = $1", "DELETE FROM log_parts WHERE cluster = $1"]
