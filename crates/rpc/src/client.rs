@@ -3,7 +3,7 @@
 use crate::{
     CONNECTION_WINDOW, MAX_MESSAGE_BYTES, PING_INTERVAL, PING_TIMEOUT, PeerStream, Verb,
     erased::{ErasedVerb, PendingReply, ProgressCallback, ignore_progress, parse_reply},
-    message::{CallEvent, CallEventKind, CallRequest, PERFORM_PATH},
+    message::{CallEvent, CallEventKind, CallRequest, PERFORM_PATH, ProgressEvent},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
@@ -126,11 +126,7 @@ impl AgentClient {
                 .map_err(|e| transport_error(&self.unreachable_message, &e))?
             {
                 match event.kind {
-                    Some(CallEventKind::Progress(p)) => progress(ProgressSample {
-                        done: p.done,
-                        total: p.total,
-                        sentence: p.sentence,
-                    }),
+                    Some(CallEventKind::Progress(update)) => progress(to_sample(update)),
                     Some(CallEventKind::Reply(json)) => return Ok(json),
                     Some(CallEventKind::Error(json)) => return Err(parse_reply::<Error>(&json)?),
                     Some(CallEventKind::Chunk(_)) | None => {}
@@ -175,14 +171,16 @@ impl AgentClient {
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: Progress,
     ) -> BoxFuture<'a, Result<ChunkStream>> {
-        let next = |(mut events, progress, silent): (
+        let next = |(mut events, progress, unreachable_message): (
             tonic::Streaming<CallEvent>,
             Progress,
             Arc<Message>,
         )| async move {
             loop {
-                let Some(event) =
-                    events.message().await.map_err(|e| transport_error(&silent, &e))?
+                let Some(event) = events
+                    .message()
+                    .await
+                    .map_err(|e| transport_error(&unreachable_message, &e))?
                 else {
                     return Err(Error::unavailable(
                         ErrorCode::AgentReplyLost,
@@ -191,16 +189,17 @@ impl AgentClient {
                 };
                 match event.kind {
                     Some(CallEventKind::Chunk(bytes)) => {
-                        return Ok(Some((Bytes::from(bytes), (events, progress, silent))));
+                        return Ok(Some((
+                            Bytes::from(bytes),
+                            (events, progress, unreachable_message),
+                        )));
                     }
                     Some(CallEventKind::Error(json)) => return Err(parse_reply::<Error>(&json)?),
                     Some(CallEventKind::Reply(_)) => return Ok(None),
-                    Some(CallEventKind::Progress(p)) if !p.sentence.is_empty() || p.done > 0 => {
-                        progress.mirror(&ProgressSample {
-                            done: p.done,
-                            total: p.total,
-                            sentence: p.sentence,
-                        });
+                    Some(CallEventKind::Progress(update))
+                        if !update.sentence.is_empty() || update.done > 0 =>
+                    {
+                        progress.mirror(&to_sample(update));
                     }
                     Some(CallEventKind::Progress(_)) | None => {}
                 }
@@ -227,14 +226,14 @@ impl AgentClient {
         let input = ReceiverStream::new(input.unwrap_or_else(|| mpsc::channel(1).1))
             .map(with_input as fn(_) -> _);
         let requests = tonic::Request::new(stream::iter([request]).chain(input));
-        let answered = inner
+        let response = inner
             .streaming(
                 requests,
                 PathAndQuery::from_static(PERFORM_PATH),
                 ProstCodec::<CallRequest, CallEvent>::default(),
             )
             .await;
-        Ok(answered.map_err(|e| transport_error(&self.unreachable_message, &e))?.into_inner())
+        Ok(response.map_err(|e| transport_error(&self.unreachable_message, &e))?.into_inner())
     }
 }
 
@@ -242,13 +241,17 @@ impl AgentClient {
 /// the connection was lost.
 pub fn channel(dial: Dialer) -> Channel {
     let connect = tower::service_fn(move |_: Uri| {
-        let dialed = dial();
-        async move { dialed.await.map(TokioIo::new) }
+        let connection = dial();
+        async move { connection.await.map(TokioIo::new) }
     });
     let endpoint = Endpoint::from_static("http://agent.invalid")
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
     endpoint.initial_connection_window_size(CONNECTION_WINDOW).connect_with_connector_lazy(connect)
+}
+
+fn to_sample(update: ProgressEvent) -> ProgressSample {
+    ProgressSample { done: update.done, total: update.total, sentence: update.sentence }
 }
 
 fn with_input(input: Vec<u8>) -> CallRequest {
@@ -266,7 +269,11 @@ fn encode_request(operation: &str, generation: i64, verb: &dyn ErasedVerb) -> Re
 }
 
 /// The error for a transport failure, after which it is unknown whether the verb ran.
-fn transport_error(silent: &Message, why: &(dyn std::error::Error + 'static)) -> Error {
-    let first = std::iter::successors(Some(why), |e| e.source()).last().unwrap_or(why);
-    Error::unavailable(ErrorCode::AgentUnreachable, silent.clone()).with_internal_detail(first)
+fn transport_error(
+    unreachable_message: &Message,
+    error: &(dyn std::error::Error + 'static),
+) -> Error {
+    let root_cause = std::iter::successors(Some(error), |e| e.source()).last().unwrap_or(error);
+    Error::unavailable(ErrorCode::AgentUnreachable, unreachable_message.clone())
+        .with_internal_detail(root_cause)
 }

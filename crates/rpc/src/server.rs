@@ -140,27 +140,39 @@ struct AgentService {
 
 /// The running calls with their operations, so that they can be cancelled.
 #[derive(Default)]
-struct RunningCalls(Mutex<Vec<(String, Progress, watch::Receiver<bool>)>>);
+struct RunningCalls(Mutex<Vec<RunningCall>>);
+
+#[derive(Clone)]
+struct RunningCall {
+    operation: String,
+    progress: Progress,
+    has_ended: watch::Receiver<bool>,
+}
 
 impl RunningCalls {
+    /// Registers a call. Send `true` on the returned channel when the call has ended.
     fn begin(&self, operation: &str, progress: &Progress) -> watch::Sender<bool> {
         let (done, receiver) = watch::channel(false);
         let mut all = self.0.lock();
-        all.retain(|(_, _, r)| !*r.borrow() && r.has_changed().is_ok());
-        all.push((operation.into(), progress.clone(), receiver));
+        all.retain(|call| !*call.has_ended.borrow() && call.has_ended.has_changed().is_ok());
+        all.push(RunningCall {
+            operation: operation.into(),
+            progress: progress.clone(),
+            has_ended: receiver,
+        });
         done
     }
 
     /// Cancels all running calls of `operation`, and waits until they have ended, successfully or
     /// not.
     async fn cancel(&self, operation: &str) {
-        let mine: Vec<_> = {
+        let calls: Vec<_> = {
             let all = self.0.lock();
-            all.iter().filter(|(o, _, _)| o == operation).cloned().collect()
+            all.iter().filter(|call| call.operation == operation).cloned().collect()
         };
-        for (_, progress, mut done) in mine {
-            progress.cancel();
-            let _ = done.wait_for(|ended| *ended).await;
+        for mut call in calls {
+            call.progress.cancel();
+            let _ = call.has_ended.wait_for(|ended| *ended).await;
         }
     }
 }
@@ -172,25 +184,26 @@ impl AgentService {
         self,
         request: Request<Streaming<message::CallRequest>>,
     ) -> Result<Response<EventStream>, Status> {
-        let performer = request
+        let handler = request
             .extensions()
             .get::<Arc<dyn VerbHandler>>()
             .cloned()
             .ok_or_else(|| Status::internal("no performer"))?;
         let mut input = request.into_inner();
-        let r = input.message().await?.ok_or_else(|| Status::invalid_argument("no verb"))?;
-        let claim = LeadershipClaim::decode(&r.claim).unwrap_or_default();
+        let first_message =
+            input.message().await?.ok_or_else(|| Status::invalid_argument("no verb"))?;
+        let claim = LeadershipClaim::decode(&first_message.claim).unwrap_or_default();
         let call = IncomingCall {
-            verb: r.verb,
-            arguments: r.arguments,
-            operation: r.operation,
-            generation: r.generation,
+            verb: first_message.verb,
+            arguments: first_message.arguments,
+            operation: first_message.operation,
+            generation: first_message.generation,
             claim,
         };
         let (tx, rx) = mpsc::channel(8);
         // A separate task, so that the verb runs to its end even if the caller disconnects.
         tokio::spawn(run(
-            performer,
+            handler,
             self.running,
             call,
             CallStreams(tx, Arc::new(Some(input).into())),
@@ -227,8 +240,9 @@ impl tower::Service<http::Request<Body>> for AgentService {
     }
 }
 
+/// Runs one call to its end, and sends its progress and then its result to the caller.
 async fn run(
-    performer: Arc<dyn VerbHandler>,
+    handler: Arc<dyn VerbHandler>,
     running: Arc<RunningCalls>,
     call: IncomingCall,
     out: CallStreams,
@@ -238,7 +252,7 @@ async fn run(
     let work = tokio::spawn({
         let progress = progress.clone();
         async move {
-            if !performer.allows(&call.verb) {
+            if !handler.allows(&call.verb) {
                 return Err(Error::forbidden(
                     "this machine is not allowed to do that; if it was removed as a host, join it again",
                 ));
@@ -248,30 +262,34 @@ async fn run(
                 return Ok("{}".into());
             }
             let done = running.begin(&call.operation, &progress);
-            let end = performer.perform(call, progress, out).await;
+            let result = handler.perform(call, progress, out).await;
             let _ = done.send(true);
-            end
+            result
         }
     });
     tokio::pin!(work);
     let mut tick = tokio::time::interval(Duration::from_millis(200));
-    let mut said = None;
-    let end = loop {
+    let mut last_sent = None;
+    let result = loop {
         tokio::select! {
-            end = &mut work => break end,
+            result = &mut work => break result,
             _ = tick.tick() => {
-                let now = progress.sample();
-                if said.as_ref() != Some(&now) {
-                    let p = message::ProgressEvent { done: now.done, total: now.total, sentence: now.sentence.clone() };
-                    let _ = tx.try_send(Ok(CallEvent { kind: Some(CallEventKind::Progress(p)) }));
-                    said = Some(now);
+                let sample = progress.sample();
+                if last_sent.as_ref() != Some(&sample) {
+                    let update = message::ProgressEvent {
+                        done: sample.done,
+                        total: sample.total,
+                        sentence: sample.sentence.clone(),
+                    };
+                    let _ = tx.try_send(Ok(CallEvent { kind: Some(CallEventKind::Progress(update)) }));
+                    last_sent = Some(sample);
                 }
             }
         }
     };
-    let end = end
+    let result = result
         .unwrap_or_else(|panic| Err(Error::internal(format!("an agent verb panicked: {panic}"))));
-    let kind = match end {
+    let kind = match result {
         Ok(json) => CallEventKind::Reply(json),
         Err(e) => CallEventKind::Error(serde_json::to_string(&e).unwrap_or_default()),
     };
@@ -282,7 +300,7 @@ async fn run(
 /// continue in the background; the process decides how long it waits for them.
 pub async fn serve(
     socket: &Path,
-    performer: Arc<dyn VerbHandler>,
+    handler: Arc<dyn VerbHandler>,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     use std::os::unix::fs::PermissionsExt;
@@ -290,7 +308,7 @@ pub async fn serve(
     let listener = UnixListener::bind(socket)?;
     std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
     let connections = UnixListenerStream::new(listener)
-        .map(move |io| Ok::<_, std::io::Error>(CallerConnection(Box::new(io?), performer.clone())));
+        .map(move |io| Ok::<_, std::io::Error>(CallerConnection(Box::new(io?), handler.clone())));
     tokio::select! {
         served = Server::builder().add_service(AgentService::default()).serve_with_incoming(connections) => {
             served.map_err(|e| Error::failed(ErrorCode::AgentSocket, format!("the agent's socket {} failed: {e}", socket.display())))
@@ -305,7 +323,7 @@ pub async fn serve_connections(
     connections: mpsc::Receiver<(Box<dyn PeerStream>, Arc<dyn VerbHandler>)>,
 ) -> Result<()> {
     let connections = ReceiverStream::new(connections)
-        .map(|(io, performer)| Ok::<_, std::io::Error>(CallerConnection(io, performer)));
+        .map(|(io, handler)| Ok::<_, std::io::Error>(CallerConnection(io, handler)));
     let server = Server::builder()
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT));
