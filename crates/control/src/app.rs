@@ -445,8 +445,8 @@ impl App {
     /// Returns the version, resources and engines that the agent of the first (control-plane) host
     /// reports. Cached until `invalidate_description`.
     pub async fn first_host_description(&self) -> Result<AgentDescription> {
-        if let Some(d) = self.description.lock().clone() {
-            return Ok(d);
+        if let Some(description) = self.description.lock().clone() {
+            return Ok(description);
         }
         let fresh = self.agent.call(&mainstay_rpc::verbs::DescribeAgent {}).await?;
         *self.description.lock() = Some(fresh.clone());
@@ -455,15 +455,16 @@ impl App {
 
     /// Whether the engine has this capability, such as `pooling`, according to the first host.
     pub(crate) async fn engine_supports(&self, engine: &str, capability: &str) -> Result<bool> {
-        let can = |d: &AgentDescription| {
-            d.engines
+        let has_capability = |description: &AgentDescription| {
+            description
+                .engines
                 .iter()
                 .any(|e| e.name == engine && e.capabilities.iter().any(|c| c == capability))
         };
-        let known = self.description.lock().as_ref().map(can);
-        match known {
-            Some(known) => Ok(known),
-            None => Ok(can(&self.first_host_description().await?)),
+        let cached = self.description.lock().as_ref().map(has_capability);
+        match cached {
+            Some(cached) => Ok(cached),
+            None => Ok(has_capability(&self.first_host_description().await?)),
         }
     }
 

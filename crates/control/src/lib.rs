@@ -5,9 +5,9 @@
 //! 1. `plan`: pure decisions, in a crate of their own.
 //! 2. `app`: the store, the clients of agents, and what is kept in memory.
 //! 3. `services/`: what operations, requests and tasks share.
-//! 4. `ops/`: durable operations, one a file.
-//! 5. `requests/`: what the API calls, a file a noun.
-//! 6. `tasks/`: what is kept true in the background.
+//! 4. `ops/`: durable operations, one in each file.
+//! 5. `requests/`: what the API calls, with one file for each kind of object.
+//! 6. `tasks/`: the background tasks.
 //!
 //! No code here touches the files of a managed database. The agent does that, and is called over
 //! RPC.

@@ -124,17 +124,16 @@ impl AgentRouter {
         clock: Arc<dyn Clock>,
         leadership: Arc<Leadership>,
     ) -> AgentRouter {
-        let (network, hosts, tunnels, tunnel_inputs, unknown_nodes) = Default::default();
         AgentRouter {
             first,
             store,
             clock,
             leadership,
-            network,
-            hosts,
-            tunnels,
-            tunnel_inputs,
-            unknown_nodes,
+            network: OnceLock::new(),
+            hosts: Default::default(),
+            tunnels: Default::default(),
+            tunnel_inputs: Default::default(),
+            unknown_nodes: Default::default(),
         }
     }
 
@@ -154,14 +153,14 @@ impl AgentRouter {
     pub(crate) fn cache_host(&self, host: &Host) -> Result<()> {
         let Some(id) = host.id_unless_first() else { return Ok(()) };
         let network = self.network()?;
-        let mut known = self.hosts.lock();
-        match known.get_mut(&id) {
-            Some(same) if (same.host.address, &same.host.name) == (host.address, &host.name) => {
-                same.host = host.clone()
+        let mut hosts = self.hosts.lock();
+        match hosts.get_mut(&id) {
+            Some(entry) if (entry.host.address, &entry.host.name) == (host.address, &host.name) => {
+                entry.host = host.clone()
             }
             _ => {
                 let agent = network.agent_client(host).with_claim(&self.leadership.claim);
-                known.insert(
+                hosts.insert(
                     id,
                     HostEntry { host: host.clone(), agent, last_seen: HostObservation::default() },
                 );
@@ -181,8 +180,8 @@ impl AgentRouter {
         id: &HostId,
         change: impl FnOnce(&mut HostObservation),
     ) {
-        if let Some(known) = self.hosts.lock().get_mut(id) {
-            change(&mut known.last_seen);
+        if let Some(entry) = self.hosts.lock().get_mut(id) {
+            change(&mut entry.last_seen);
         }
     }
 
@@ -206,7 +205,7 @@ impl AgentRouter {
     /// first host.
     pub fn is_unreachable(&self, host: Option<&HostId>) -> bool {
         host.is_some_and(|id| {
-            self.hosts.lock().get(id).is_none_or(|known| known.last_seen.health_error.is_some())
+            self.hosts.lock().get(id).is_none_or(|entry| entry.last_seen.health_error.is_some())
         })
     }
 
@@ -218,8 +217,8 @@ impl AgentRouter {
                 self.hosts
                     .lock()
                     .values()
-                    .filter(|k| k.last_seen.health_error.is_none())
-                    .map(|k| k.host.id_unless_first()),
+                    .filter(|entry| entry.last_seen.health_error.is_none())
+                    .map(|entry| entry.host.id_unless_first()),
             )
             .collect()
     }
@@ -230,25 +229,25 @@ impl AgentRouter {
         let Some(id) = host else { return Ok(self.first.clone()) };
         // Hosts of earlier versions would obey a replaced control plane.
         self.leadership.require_active()?;
-        let all = self.hosts.lock();
-        let known = all.get(id).ok_or_else(|| {
+        let hosts = self.hosts.lock();
+        let entry = hosts.get(id).ok_or_else(|| {
             Error::conflict(ErrorCode::HostRemoved, format!("host {id} was removed"))
         })?;
-        match known.last_seen.health_error {
+        match entry.last_seen.health_error {
             Some(_) => Err(Error::unavailable(
                 ErrorCode::AgentUnreachable,
-                unreachable_message(&known.host),
+                unreachable_message(&entry.host),
             )),
-            None => Ok(known.agent.clone()),
+            None => Ok(entry.agent.clone()),
         }
     }
 
     /// An error if the host is known to speak an older protocol.
     pub(crate) fn require_protocol(&self, host: Option<&HostId>, protocol: u32) -> Result<()> {
-        let all = self.hosts.lock();
+        let hosts = self.hosts.lock();
         match host
-            .and_then(|id| all.get(id))
-            .filter(|known| known.last_seen.protocol().is_some_and(|theirs| theirs < protocol))
+            .and_then(|id| hosts.get(id))
+            .filter(|entry| entry.last_seen.protocol().is_some_and(|theirs| theirs < protocol))
         {
             Some(HostEntry { host, .. }) => {
                 let sentence = format!(

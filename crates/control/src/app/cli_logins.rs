@@ -55,18 +55,19 @@ impl CliLogins {
     /// Adds a login and drops the expired ones. An error if too many are pending, or if its code is
     /// in use.
     pub fn add(&self, login: PendingLogin) -> Result<()> {
-        let mut all = self.0.lock();
-        all.retain(|other| login.created_at < other.expires_at());
-        let of_network = all.iter().filter(|other| other.network == login.network).count();
-        if all.len() >= MAX_PENDING
-            || of_network >= MAX_PER_NETWORK
-            || all.iter().any(|other| other.code == login.code)
+        let mut logins = self.0.lock();
+        logins.retain(|other| login.created_at < other.expires_at());
+        let from_same_network =
+            logins.iter().filter(|other| other.network == login.network).count();
+        if logins.len() >= MAX_PENDING
+            || from_same_network >= MAX_PER_NETWORK
+            || logins.iter().any(|other| other.code == login.code)
         {
             let why = "too many command lines are waiting for approval; try again in 10 minutes";
             return Err(Error::new(ErrorKind::TooMany, ErrorCode::TooManyLogins, why)
                 .with_retry_after(LIFETIME_SECONDS.unsigned_abs()));
         }
-        all.push(login);
+        logins.push(login);
         Ok(())
     }
 

@@ -10,8 +10,8 @@ pub(crate) struct ClusterLocks(Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<(
 impl ClusterLocks {
     /// Waits for the cluster's lock, which is held until the guard is dropped.
     pub(crate) async fn acquire(&self, cluster: &ClusterId) -> tokio::sync::OwnedMutexGuard<()> {
-        let one = self.0.lock().entry(cluster.clone()).or_default().clone();
-        one.lock_owned().await
+        let lock = self.0.lock().entry(cluster.clone()).or_default().clone();
+        lock.lock_owned().await
     }
 
     /// Forgets the cluster's lock.

@@ -50,43 +50,45 @@ impl DiskHistories {
     }
 
     /// Records new measurements, and forgets disks that were not measured for `MAX_AGE_SECONDS`.
-    pub(crate) fn record(&self, mut found: Vec<DiskStatus>, now: Time) {
-        found.iter_mut().for_each(|disk| disk.nodes.sort());
-        let mut all = self.lock();
+    pub(crate) fn record(&self, mut measured: Vec<DiskStatus>, now: Time) {
+        measured.iter_mut().for_each(|disk| disk.nodes.sort());
+        let mut disks = self.lock();
         let seconds = now.micros() as f64 / 1e6;
-        for disk in found {
-            let before =
-                all.iter().position(|k| k.disk.path == disk.path).map(|at| all.swap_remove(at));
-            let mut history = before.map(|k| k.history).unwrap_or_default();
+        for disk in measured {
+            let before = disks
+                .iter()
+                .position(|entry| entry.disk.path == disk.path)
+                .map(|at| disks.swap_remove(at));
+            let mut history = before.map(|entry| entry.history).unwrap_or_default();
             // After the clock was set back, points in the future are removed.
             history.retain(|(at, _)| (0.0..=HISTORY_SECONDS).contains(&(seconds - at)));
             if history.last().is_none_or(|(last, _)| seconds - last >= STEP_SECONDS) {
                 history.push((seconds, disk_alerts::percent(&disk)));
             }
-            all.push(DiskHistory { disk, at: now, history });
+            disks.push(DiskHistory { disk, at: now, history });
         }
-        all.retain(|k| (0.0..=MAX_AGE_SECONDS).contains(&now.seconds_since(k.at)));
-        all.sort_by(|a, b| a.disk.path.cmp(&b.disk.path));
+        disks.retain(|entry| (0.0..=MAX_AGE_SECONDS).contains(&now.seconds_since(entry.at)));
+        disks.sort_by(|a, b| a.disk.path.cmp(&b.disk.path));
     }
 
     /// The usage and capacity of a node's disk at the latest measurement.
     pub(crate) fn node_limit(&self, node: &NodeId) -> Option<NodeLimit> {
-        let all = self.lock();
-        let known = all.iter().find(|known| {
-            known.disk.nodes.binary_search(node).is_ok() && known.disk.total_bytes > 0
+        let disks = self.lock();
+        let entry = disks.iter().find(|entry| {
+            entry.disk.nodes.binary_search(node).is_ok() && entry.disk.total_bytes > 0
         })?;
-        let max = known.disk.total_bytes;
-        let used = if disk_alerts::is_full(&known.disk) {
+        let max = entry.disk.total_bytes;
+        let used = if disk_alerts::is_full(&entry.disk) {
             max
         } else {
-            max.saturating_sub(known.disk.free_bytes)
+            max.saturating_sub(entry.disk.free_bytes)
         };
         let advice = "see what uses the space with `mainstay disk list`; free some of it, or enlarge the disk";
         let limit =
             NodeLimit::new(LimitName::Disk, used, max, LimitEffect::RefusesWrites, advice.into());
         Some(NodeLimit {
-            object: Some(known.disk.path.display().to_string()),
-            days_to_full: days_to_full(&known.history),
+            object: Some(entry.disk.path.display().to_string()),
+            days_to_full: days_to_full(&entry.history),
             ..limit
         })
     }
@@ -96,11 +98,12 @@ impl DiskHistories {
         &self,
         mut nodes: impl Iterator<Item = &'a NodeId>,
     ) -> Option<String> {
-        let all = self.lock();
+        let disks = self.lock();
         nodes.find_map(|node| {
-            all.iter()
-                .map(|k| &k.disk)
-                .find(|d| disk_alerts::is_full(d) && d.nodes.binary_search(node).is_ok())
+            disks
+                .iter()
+                .map(|entry| &entry.disk)
+                .find(|disk| disk_alerts::is_full(disk) && disk.nodes.binary_search(node).is_ok())
                 .map(disk_alerts::full)
         })
     }

@@ -118,9 +118,9 @@ impl LeaderRecords {
     /// afterwards.
     fn update(&mut self, cluster: ClusterId, mut value: VersionedRecord) -> bool {
         value.record.position = None;
-        let known = self.newest.get(&cluster);
-        let is_same = known.is_some_and(|known| known.record == value.record);
-        if known.is_some_and(|known| known.revision >= value.revision) {
+        let newest = self.newest.get(&cluster);
+        let is_same = newest.is_some_and(|newest| newest.record == value.record);
+        if newest.is_some_and(|newest| newest.revision >= value.revision) {
             return is_same;
         }
         if !is_same {
@@ -201,13 +201,13 @@ impl FailoverState {
     /// Stores the leader records polled from a host, and their digest if all of them are the newest
     /// ones.
     pub(crate) fn cache_polled(&self, host: &HostId, polled: Polled<VersionedRecord>) {
-        let mut keys = self.records.lock();
-        let mut agrees = true;
+        let mut records = self.records.lock();
+        let mut are_all_newest = true;
         for (cluster, value) in polled.clusters {
-            agrees &= keys.update(cluster, value);
+            are_all_newest &= records.update(cluster, value);
         }
-        if agrees {
-            keys.digests.insert(host.clone(), polled.digest);
+        if are_all_newest {
+            records.digests.insert(host.clone(), polled.digest);
         }
     }
 
@@ -228,7 +228,7 @@ impl FailoverState {
     /// Makes the task `leaders` send the cluster's route to all hosts again. Call it when an
     /// operation changes the route.
     pub(crate) fn invalidate_route(&self, cluster: &ClusterId) {
-        self.last_sent.lock().values_mut().for_each(|told| _ = told.routes.remove(cluster));
+        self.last_sent.lock().values_mut().for_each(|sent| _ = sent.routes.remove(cluster));
         self.synced.lock().clusters.remove(cluster);
     }
 

@@ -21,12 +21,12 @@ impl HostUsageHistory {
     /// Records a host's measurement, if there is one, and drops old ones.
     pub(crate) fn record(&self, key: Option<HostId>, now: Time, host: Option<HostResources>) {
         let mut hosts = self.0.lock();
-        let all = hosts.entry(key).or_default();
-        all.extend(host.map(|host| (now, host)));
-        while all.front().is_some_and(|(at, _)| {
+        let measurements = hosts.entry(key).or_default();
+        measurements.extend(host.map(|host| (now, host)));
+        while measurements.front().is_some_and(|(at, _)| {
             !(0.0..=WINDOW_SECONDS + MAX_AGE_SECONDS).contains(&now.seconds_since(*at))
         }) {
-            all.pop_front();
+            measurements.pop_front();
         }
     }
 
@@ -34,13 +34,13 @@ impl HostUsageHistory {
     /// unknown.
     pub(crate) fn current(&self, key: &Option<HostId>, now: Time) -> MachineUsage {
         let hosts = self.0.lock();
-        let Some(all) = hosts.get(key) else { return MachineUsage::default() };
+        let Some(measurements) = hosts.get(key) else { return MachineUsage::default() };
         let Some((_, last)) =
-            all.back().filter(|(at, _)| now.seconds_since(*at) <= MAX_AGE_SECONDS)
+            measurements.back().filter(|(at, _)| now.seconds_since(*at) <= MAX_AGE_SECONDS)
         else {
             return MachineUsage::default();
         };
-        let before = all
+        let before = measurements
             .iter()
             .rev()
             .find(|(at, _)| now.seconds_since(*at) >= WINDOW_SECONDS)

@@ -23,12 +23,13 @@ struct LastProbe {
 
 impl LastProbe {
     fn update_times(&mut self) {
-        let seen = &self.observed;
-        if seen.is_serving() && seen.link_up == Some(true) {
-            self.connected_at = Some(seen.at);
+        let observation = &self.observed;
+        if observation.is_serving() && observation.link_up == Some(true) {
+            self.connected_at = Some(observation.at);
         }
-        let is_well = seen.is_serving() && seen.link_up != Some(false);
-        self.unhealthy_since = self.unhealthy_since.or(Some(seen.at)).filter(|_| !is_well);
+        let is_healthy = observation.is_serving() && observation.link_up != Some(false);
+        self.unhealthy_since =
+            self.unhealthy_since.or(Some(observation.at)).filter(|_| !is_healthy);
     }
 }
 
@@ -45,9 +46,10 @@ impl ProbeResults {
     /// Stores the result of a probe, unless there is one that began later. Returns whether anything
     /// but its time changed.
     pub fn record(&self, node: NodeId, observed: NodeObservation, started_at: Instant) -> bool {
-        let mut all = self.0.lock();
-        let Some(probe) = all.get_mut(&node) else {
-            all.entry(node)
+        let mut probes = self.0.lock();
+        let Some(probe) = probes.get_mut(&node) else {
+            probes
+                .entry(node)
                 .or_insert(LastProbe {
                     observed,
                     started_at,

@@ -46,7 +46,12 @@ pub const SERIES: [&str; 17] = [
     "evictions_per_second",
     "data_bytes",
 ];
+
+// Positions in `SERIES`.
+const CPU: usize = 0;
 const DISK: usize = 3;
+const DISK_READ: usize = 5;
+const DISK_WRITTEN: usize = 6;
 const HOST_CPU: usize = 9;
 const NETWORK: usize = 11;
 
@@ -65,31 +70,30 @@ pub struct NodeSample {
 }
 
 impl NodeSample {
-    /// Builds a sample from the agent's resource measurement (`found`) and the node's latest health
-    /// probe (`seen`).
-    pub fn new(at: Time, found: &NodeMeasurement, seen: &NodeObservation) -> Self {
-        let usage = &found.usage;
-        let host = &found.host;
+    /// Builds a sample from the agent's resource measurement and the node's latest health probe.
+    pub fn new(at: Time, measurement: &NodeMeasurement, observation: &NodeObservation) -> Self {
+        let usage = &measurement.usage;
+        let host = &measurement.host;
         let used = host.disk_total_bytes.saturating_sub(host.disk_free_bytes);
-        let known = |n: Option<f64>| n.unwrap_or(f64::NAN) as f32;
+        let or_nan = |n: Option<f64>| n.unwrap_or(f64::NAN) as f32;
         let values = [
             f32::NAN,
             percent(usage.memory_bytes, host.memory_bytes),
             usage.memory_bytes as f32,
             percent(used, host.disk_total_bytes),
-            known(seen.connections.map(|n| n as f64)),
+            or_nan(observation.connections.map(|n| n as f64)),
             f32::NAN,
             f32::NAN,
-            known(seen.lag_bytes.map(|n| n as f64)),
-            known(seen.lag_seconds),
+            or_nan(observation.lag_bytes.map(|n| n as f64)),
+            or_nan(observation.lag_seconds),
             f32::NAN,
             host.memory_used_bytes.map_or(f32::NAN, |used| percent(used, host.memory_bytes)),
             f32::NAN,
             f32::NAN,
-            known(found.rates.operations_per_second),
-            known(found.rates.cache_hit_percent),
-            known(found.rates.evictions_per_second),
-            known(found.rates.data_bytes.map(|bytes| bytes as f64)),
+            or_nan(measurement.rates.operations_per_second),
+            or_nan(measurement.rates.cache_hit_percent),
+            or_nan(measurement.rates.evictions_per_second),
+            or_nan(measurement.rates.data_bytes.map(|bytes| bytes as f64)),
         ];
         NodeSample {
             at,
@@ -98,7 +102,7 @@ impl NodeSample {
             read: usage.disk_read_bytes,
             written: usage.disk_written_bytes,
             host: host.cpu_time,
-            counters: found.rates.counters,
+            counters: measurement.rates.counters,
             values,
         }
     }
@@ -121,11 +125,11 @@ impl NodeSample {
             now.zip(then).map_or(f32::NAN, |(now, then)| rate(now as f64 - then as f64))
         };
         if self.cpus > 0 {
-            self.values[0] =
+            self.values[CPU] =
                 rate((self.cpu_seconds - before.cpu_seconds) * 100.0 / f64::from(self.cpus));
         }
-        self.values[5] = bytes(self.read, before.read);
-        self.values[6] = bytes(self.written, before.written);
+        self.values[DISK_READ] = bytes(self.read, before.read);
+        self.values[DISK_WRITTEN] = bytes(self.written, before.written);
         self.values[HOST_CPU] = before
             .host
             .zip(self.host)
@@ -142,7 +146,7 @@ fn percent(part: u64, whole: u64) -> f32 {
 #[derive(Debug, Default)]
 struct NodeSamples {
     last: Option<NodeSample>,
-    kept: VecDeque<(i64, [f32; SERIES.len()])>,
+    history: VecDeque<(i64, [f32; SERIES.len()])>,
 }
 
 /// The samples of all nodes from the last hour.
@@ -157,6 +161,7 @@ pub struct RecentMetrics {
     measured_at: AtomicI64,
 }
 
+/// Returns how many steps are skipped after each measurement with this number of nodes.
 fn skipped(nodes: usize) -> i64 {
     (nodes.saturating_sub(1) / MAX_NODES_PER_STEP) as i64
 }
@@ -200,7 +205,7 @@ impl RecentMetrics {
                 let steps = (0..bucket.seconds / STEP_SECONDS)
                     .step_by(1 + skipped(bucket.nodes.len()) as usize);
                 let steps = steps.map(|i| (bucket.at + i * STEP_SECONDS, values));
-                nodes.entry(id.clone()).or_default().kept.extend(steps);
+                nodes.entry(id.clone()).or_default().history.extend(steps);
             }
             self.mark_stored(bucket.at + bucket.seconds);
         }
@@ -221,15 +226,15 @@ impl RecentMetrics {
             .unwrap_or(0);
         let first = stored.max(to - RECENT_SECONDS).div_euclid(BUCKET_SECONDS);
         let bucket = |at: i64| {
-            let lies_in = |(then, _): &&(i64, _)| (at..at + BUCKET_SECONDS).contains(then);
+            let is_in_bucket = |(then, _): &&(i64, _)| (at..at + BUCKET_SECONDS).contains(then);
             // The lock is taken for each node, as requests for charts wait for it.
-            let of = |id: NodeId| {
+            let node_usage = |id: NodeId| {
                 let rows: Vec<Vec<Option<f64>>> = self
                     .lock()
                     .get(&id)?
-                    .kept
+                    .history
                     .iter()
-                    .filter(lies_in)
+                    .filter(is_in_bucket)
                     .map(|(_, values)| nan_to_none(values))
                     .collect();
                 (!rows.is_empty())
@@ -239,7 +244,7 @@ impl RecentMetrics {
             MetricsBucket {
                 at,
                 seconds: BUCKET_SECONDS,
-                nodes: ids.into_iter().filter_map(of).collect(),
+                nodes: ids.into_iter().filter_map(node_usage).collect(),
             }
         };
         let starts = (first..).map(|n| n * BUCKET_SECONDS).take_while(|at| *at < to);
@@ -257,12 +262,12 @@ impl RecentMetrics {
         let at = sample.at.micros().div_euclid(1_000_000);
         // After the clock was set back, the history starts again: otherwise two curves would cover
         // the same time.
-        if node.kept.back().is_some_and(|(last, _)| *last > at) {
-            node.kept.clear();
+        if node.history.back().is_some_and(|(last, _)| *last > at) {
+            node.history.clear();
         }
-        node.kept.push_back((at, sample.values));
-        while node.kept.front().is_some_and(|(first, _)| *first < at - RECENT_SECONDS) {
-            node.kept.pop_front();
+        node.history.push_back((at, sample.values));
+        while node.history.front().is_some_and(|(first, _)| *first < at - RECENT_SECONDS) {
+            node.history.pop_front();
         }
         node.last = Some(sample);
     }
@@ -276,7 +281,7 @@ impl RecentMetrics {
     /// The node's metrics over the range that ends at `to`, from memory.
     pub(crate) fn series(&self, node: &NodeId, range: &Range, to: i64) -> SeriesMap {
         let nodes = self.lock();
-        let kept = || nodes.get(node).into_iter().flat_map(|n| &n.kept);
+        let history = || nodes.get(node).into_iter().flat_map(|n| &n.history);
         // A measurement also fills the steps that were skipped before it.
         let steps = |at: i64| {
             (0..=self.skipped.load(Ordering::Relaxed))
@@ -284,7 +289,7 @@ impl RecentMetrics {
                 .map(move |before| at - before * STEP_SECONDS)
         };
         let points = |i: usize| {
-            kept()
+            history()
                 .filter(move |(_, v)| !v[i].is_nan())
                 .flat_map(move |(at, v)| steps(*at).map(move |at| (at, f64::from(v[i]))))
         };
@@ -298,7 +303,9 @@ impl RecentMetrics {
     /// The node's latest value of each known metric, by name. Empty if its last sample is too old.
     pub fn current_values(&self, node: &NodeId, now: Time) -> Vec<(&'static str, f64)> {
         let nodes = self.lock();
-        let Some((at, values)) = nodes.get(node).and_then(|n| n.kept.back()) else { return vec![] };
+        let Some((at, values)) = nodes.get(node).and_then(|n| n.history.back()) else {
+            return vec![];
+        };
         if now.micros() as f64 / 1e6 - *at as f64 > self.max_gap() {
             return vec![];
         }
@@ -322,7 +329,7 @@ impl RecentMetrics {
         let points: Vec<(f64, f64)> = self
             .lock()
             .get(node)?
-            .kept
+            .history
             .iter()
             .filter(|(_, v)| !v[DISK].is_nan())
             .map(|(at, v)| (*at as f64, f64::from(v[DISK])))
@@ -497,9 +504,9 @@ mod tests {
         for i in 0..2000 {
             m.record(node.clone(), at(i * 5, 0.0, None));
         }
-        assert_eq!(m.lock()[&node].kept.len(), 721);
+        assert_eq!(m.lock()[&node].history.len(), 721);
         m.record(node.clone(), at(50, 0.0, None));
-        assert_eq!(m.lock()[&node].kept.len(), 1);
+        assert_eq!(m.lock()[&node].history.len(), 1);
         m.retain_nodes(&[]);
         assert!(curves(&m, &node, 60)["memory_bytes"].iter().all(Option::is_none));
     }

@@ -16,7 +16,7 @@ pub struct ObjectReading {
 }
 
 impl ObjectReading {
-    /// What was found, unless the attempt failed or is too old.
+    /// Returns the objects, unless the attempt failed or is too old.
     pub fn current(&self, now: Time) -> Option<&ClusterObjects> {
         let age = now.seconds_since(self.started_at);
         self.found.as_deref().filter(|_| age.abs() <= MAX_AGE_SECONDS)

@@ -32,6 +32,7 @@ impl TaskResults {
     pub(crate) fn record_panic(&self, task: &'static str, now: Time) {
         let mut all = self.0.lock();
         let result = all.entry(task).or_default();
-        (result.panics, result.last_panic) = (result.panics + 1, Some(now));
+        result.panics += 1;
+        result.last_panic = Some(now);
     }
 }

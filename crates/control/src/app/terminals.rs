@@ -37,27 +37,29 @@ impl Drop for TerminalSlot {
 }
 
 impl OpenTerminals {
-    /// Registers a terminal of the user or token `who` on the node. An error if a limit is reached.
-    pub(crate) fn register(&self, who: &str, node: &Node) -> Result<TerminalSlot> {
-        let mut all = self.all.lock();
-        let of_one = all.values().filter(|(w, _)| w == who).count();
-        let of_node = all.values().filter(|(_, n)| n == &node.id).count();
+    /// Registers a terminal of the user or token `user` on the node. Fails if a limit is reached.
+    pub(crate) fn register(&self, user: &str, node: &Node) -> Result<TerminalSlot> {
+        let mut terminals = self.all.lock();
+        let user_count = terminals.values().filter(|(owner, _)| owner == user).count();
+        let node_count = terminals.values().filter(|(_, n)| n == &node.id).count();
         let why = match () {
-            () if of_one >= MAX_PER_USER => {
-                format!("you have {of_one} terminals open, the maximum per user; close one first")
-            }
-            () if of_node >= MAX_PER_NODE => {
+            () if user_count >= MAX_PER_USER => {
                 format!(
-                    "{of_node} terminals are open on {}, the maximum per node; close one first",
+                    "you have {user_count} terminals open, the maximum per user; close one first"
+                )
+            }
+            () if node_count >= MAX_PER_NODE => {
+                format!(
+                    "{node_count} terminals are open on {}, the maximum per node; close one first",
                     node.name
                 )
             }
-            () if all.len() >= MAX_TERMINALS => {
+            () if terminals.len() >= MAX_TERMINALS => {
                 format!("{MAX_TERMINALS} terminals are open, the maximum; close one first")
             }
             () => {
                 let id = format!("{:032x}", rand::random::<u128>());
-                all.insert(id.clone(), (who.into(), node.id.clone()));
+                terminals.insert(id.clone(), (user.into(), node.id.clone()));
                 return Ok(TerminalSlot { all: self.all.clone(), id });
             }
         };

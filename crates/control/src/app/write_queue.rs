@@ -37,25 +37,26 @@ impl WriteQueueState {
         self.limits.get(storage).and_then(|(_, most)| *most)
     }
 
+    /// Admits the waiting operations that the limits now allow.
     fn advance(&mut self) {
-        let mut come = write_queue::next(&self.listed(), |s| self.limit(s));
+        let mut admitted = write_queue::next(&self.listed(), |s| self.limit(s));
         if self.is_serial {
             let is_free = self.tickets.values().all(|(ticket, _)| !ticket.taken);
-            come.truncate(usize::from(is_free));
+            admitted.truncate(usize::from(is_free));
         }
-        for (at, (ticket, _)) in self.tickets.values_mut().enumerate() {
-            ticket.taken |= come.contains(&at);
+        for (position, (ticket, _)) in self.tickets.values_mut().enumerate() {
+            ticket.taken |= admitted.contains(&position);
         }
     }
 
     /// The progress message for a waiting operation. `None` once it may write.
     pub(crate) fn waiting_message(&self, order: &QueueOrder) -> Option<String> {
-        let at = self.tickets.keys().position(|o| o == order)?;
+        let position = self.tickets.keys().position(|o| o == order)?;
         let listed = self.listed();
-        if listed[at].taken {
+        if listed[position].taken {
             return None;
         }
-        let waits = write_queue::waits(&listed, at, |s| self.limit(s));
+        let waits = write_queue::waits(&listed, position, |s| self.limit(s));
         let name = waits.storage.and_then(|s| self.limits.get(&s)).map(|(name, _)| name.as_str());
         Some(match name {
             Some(name) => {
@@ -72,9 +73,9 @@ impl WriteQueueState {
 /// How many operations may write to the storage at once. Borg's bandwidth limit applies to each
 /// process, so with that limit the default is one.
 fn max_writers(row: &StorageRow) -> Option<u32> {
-    let alone = row.limits.bandwidth.is_some()
+    let is_throttled_borg = row.limits.bandwidth.is_some()
         && matches!(location::place_of(row), Ok(StorageLocation::Borg(_)));
-    row.limits.parallel.or(alone.then_some(1))
+    row.limits.parallel.or(is_throttled_borg.then_some(1))
 }
 
 impl WriteQueue {
@@ -108,9 +109,9 @@ impl WriteQueue {
     /// Removes an operation from the queue, which may admit others.
     pub(crate) fn leave(&self, order: &QueueOrder) {
         let mut state = self.state();
-        if let Some((_, inside)) = state.tickets.get_mut(order) {
-            *inside -= 1;
-            if *inside == 0 {
+        if let Some((_, sharers)) = state.tickets.get_mut(order) {
+            *sharers -= 1;
+            if *sharers == 0 {
                 state.tickets.remove(order);
             }
         }

@@ -37,13 +37,13 @@ use mainstay_store::{Paging, restores::RestoreFilter};
 /// Default retention of manual backups in days.
 pub const DEFAULT_RETENTION_DAYS: i64 = 7;
 
-/// An error while a restore reads this backup.
+/// Fails while a restore reads this backup.
 pub(crate) async fn unread(tx: &mut Tx, backup: &BackupId) -> Result<()> {
     running_restores(tx)
         .await?
         .iter()
         .find(|restore| restore.backup == *backup)
-        .map_or(Ok(()), |restore| Err(being_read(restore)))
+        .map_or(Ok(()), |restore| Err(backup_in_use_error(restore)))
 }
 
 /// An error while a restore to another cluster reads a backup of this one.
@@ -54,7 +54,7 @@ pub(crate) async fn all_unread(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
             .optional()?
             .is_some_and(|backup| backup.cluster == *cluster)
         {
-            return Err(being_read(restore));
+            return Err(backup_in_use_error(restore));
         }
     }
     Ok(())
@@ -66,13 +66,14 @@ async fn running_restores(tx: &mut Tx) -> Result<Vec<Restore>> {
     Ok(store::restores::list(tx, &running, &Paging::new(Some(500), None)?).await?.items)
 }
 
-fn being_read(Restore { backup, target_name, .. }: &Restore) -> Error {
+fn backup_in_use_error(Restore { backup, target_name, .. }: &Restore) -> Error {
     let sentence = format!(
         "backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation"
     );
     Error::conflict(ErrorCode::BackupInUse, sentence)
 }
 
+/// Creates the record of a copy that is about to be written to this storage.
 pub(crate) fn copy(row: &store::storages::StorageRow) -> StoredCopy {
     StoredCopy {
         storage: row.id.clone(),
@@ -92,6 +93,7 @@ pub(crate) fn copy(row: &store::storages::StorageRow) -> StoredCopy {
     }
 }
 
+/// Creates the row of a backup that starts now. `days` is its retention.
 pub(crate) fn row(
     app: &App,
     cluster: &Cluster,
@@ -149,43 +151,44 @@ pub(crate) fn adopted(
     now: Time,
     source: &Cluster,
     kind: BackupKind,
-    found: &DiscoveredBackup,
+    discovered: &DiscoveredBackup,
     storage: &store::storages::StorageRow,
 ) -> Backup {
-    let verify = ActionKind::VerifyBackup.target(&found.backup).short();
-    let looked = format!(
+    let verify = ActionKind::VerifyBackup.target(&discovered.backup).short();
+    let detail = format!(
         "found in storage {}: all its files are there; {verify} reads and checks all its data",
         storage.name
     );
-    let looked = Message::new(looked, [verify]);
+    let detail = Message::new(detail, [verify]);
     let copy = StoredCopy {
         status: BackupStatus::Completed,
-        snapshot: Some(found.snapshot.clone()),
+        snapshot: Some(discovered.snapshot.clone()),
         verified_at: Some(now),
         ..copy(storage)
     };
     Backup {
-        id: found.backup.clone(),
+        id: discovered.backup.clone(),
         status: BackupStatus::Completed,
-        engine: found.facts.engine.clone(),
-        engine_version: found.facts.pinned_version(),
-        created_at: found.created_at,
-        finished_at: Some(found.created_at),
-        data_bytes: Some(found.data_bytes),
-        metadata: Some(found.facts.clone()),
-        checks: vec![mainstay_model::backup::Check::new(ADOPTED, true, looked)],
-        ..row_at(now, source, kind, found.description.clone(), None, vec![copy])
+        engine: discovered.facts.engine.clone(),
+        engine_version: discovered.facts.pinned_version(),
+        created_at: discovered.created_at,
+        finished_at: Some(discovered.created_at),
+        data_bytes: Some(discovered.data_bytes),
+        metadata: Some(discovered.facts.clone()),
+        checks: vec![mainstay_model::backup::Check::new(ADOPTED, true, detail)],
+        ..row_at(now, source, kind, discovered.description.clone(), None, vec![copy])
     }
 }
 
+/// Creates the record of a new copy for each storage, or for its successor.
 pub(crate) async fn copies_in(tx: &mut Tx, storages: &[StorageId]) -> Result<Vec<StoredCopy>> {
     let mut copies = Vec::new();
     for id in storages {
         let mut row = store::storages::get(tx, id).await?;
         // The storage's encryption key was changed since: its successor gets the copy.
         while let Some(next) = row.followed_by.clone() {
-            let Some(found) = store::storages::get(tx, &next).await.optional()? else { break };
-            row = found;
+            let Some(successor) = store::storages::get(tx, &next).await.optional()? else { break };
+            row = successor;
         }
         copies.push(copy(&row));
     }
@@ -196,9 +199,8 @@ pub async fn get(app: &App, id: &BackupId) -> Result<Backup> {
     app.backup(id).await
 }
 
-/// Saves a backup, and updates the group backup that it is part of.
-/// The backup that a new one is compared with: the last good one or, if a restore has replaced the
-/// data since, the one that was restored. That may be of another version.
+/// Returns the backup that a new one is compared with: the last good one or, if a restore has
+/// replaced the data since, the one that was restored. That may be of another version.
 pub(crate) async fn compared_with(
     tx: &mut Tx,
     last_good: Option<Backup>,
@@ -215,6 +217,7 @@ pub(crate) async fn compared_with(
     Ok(restored)
 }
 
+/// Saves a backup, and updates the group backup that it is part of.
 pub(crate) async fn update(tx: &mut Tx, backup: &Backup) -> Result<()> {
     store::backups::update(tx, backup).await?;
     group_backups::part_changed(tx, backup).await
@@ -229,13 +232,13 @@ pub(crate) fn settle(backup: &mut Backup) {
     if !backup.copies.iter().any(StoredCopy::is_good) {
         backup.undelete_copies();
     }
-    let good = backup.copies.iter().filter(|c| c.is_good()).count();
-    let counted = backup.copies.iter().filter(|c| !c.is_discarded()).count();
-    let condemned = backup.restore_test.as_ref().is_some_and(|d| !d.ok);
-    let status = match good {
-        _ if condemned => BackupStatus::Failed,
+    let good_copies = backup.copies.iter().filter(|c| c.is_good()).count();
+    let relevant_copies = backup.copies.iter().filter(|c| !c.is_discarded()).count();
+    let has_failed_test = backup.restore_test.as_ref().is_some_and(|d| !d.ok);
+    let status = match good_copies {
+        _ if has_failed_test => BackupStatus::Failed,
         0 => BackupStatus::Failed,
-        n if n == counted => BackupStatus::Completed,
+        n if n == relevant_copies => BackupStatus::Completed,
         _ => BackupStatus::Partial,
     };
     match (backup.status, &mut backup.deleting) {
@@ -243,16 +246,17 @@ pub(crate) fn settle(backup: &mut Backup) {
         (BackupStatus::Deleting, None) => {}
         _ => backup.status = status,
     }
-    if !condemned {
+    if !has_failed_test {
         let failed = backup.copies.iter().find_map(|c| Some((c, c.error.as_ref()?)));
         backup.error = failed.map(|(c, error)| format!("{}: {error}", c.storage_name));
         backup.error_actions = failed.map(|(c, _)| c.error_actions.clone()).unwrap_or_default();
     }
-    if good == 0 || condemned {
+    if good_copies == 0 || has_failed_test {
         backup.verification = Verification::None;
     }
 }
 
+/// Pins or unpins the backup. Pinning cancels the announced deletions of its copies.
 pub(crate) async fn pin_in(tx: &mut Tx, mut row: Backup, pinned: bool) -> Result<Backup> {
     staying(&row)?;
     row.pinned = pinned;
@@ -279,6 +283,7 @@ pub(crate) fn staying(backup: &Backup) -> Result<()> {
     Err(refusal.with_hint(format!("cancel the deletion with {undelete}")).with_action(undelete))
 }
 
+/// Fails unless a copy of the backup has a snapshot, whether it is good or has failed.
 pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
     if backup.copies.iter().any(|c| c.snapshot.is_some()) {
         return Ok(());
@@ -286,8 +291,9 @@ pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
     Err(not_restorable(backup))
 }
 
-/// Known damage has a code of its own, by which clients tell it from a wrong request. The kind is
-/// not `Integrity`: an operation would take that for damage that it has just found.
+/// Returns the error for a backup that cannot be restored. Known damage has its own code, so that
+/// clients can tell it from a wrong request. The kind is not `Integrity`, as an operation would
+/// take that for damage that it has just found.
 pub(crate) fn not_restorable(backup: &Backup) -> Error {
     let why =
         backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
@@ -337,6 +343,7 @@ pub(crate) async fn storages_used(app: &App, cluster: &ClusterId) -> Result<Vec<
     Ok(used)
 }
 
+/// Returns the label that is stored with the backup's snapshots.
 pub(crate) fn label(backup: &Backup) -> SnapshotLabel {
     let kind = serde_json::to_value(backup.kind)
         .ok()

@@ -36,13 +36,13 @@ pub const MAX_REPLICAS: u32 = 7;
 /// The cluster to create, as `--dry-run` shows it.
 #[derive(Debug, Clone)]
 pub struct Deployment {
-    /// Of its nodes, where that was planned already.
+    /// The hosts of its nodes, if they are already chosen.
     pub hosts: Vec<Option<mainstay_model::HostId>>,
     pub name: ClusterName,
     pub engine: String,
     pub version: String,
     pub mode: ClusterMode,
-    /// Of each shard, if there are any.
+    /// The number of replicas. In a sharded cluster, each shard has this many.
     pub replicas: u32,
     pub shards: Option<u32>,
     pub port: u16,
@@ -51,7 +51,7 @@ pub struct Deployment {
     pub warnings: Vec<Message>,
 }
 
-/// Also used by a restore to a new cluster.
+/// Stores a new cluster with its nodes and accounts. A restore to a new cluster uses it too.
 pub(crate) async fn insert_rows(
     app: &App,
     tx: &mut mainstay_operations::Tx,
@@ -66,14 +66,14 @@ pub(crate) async fn insert_rows(
     store::accounts::put(tx, app.store.sealer(), &cluster.id, accounts).await
 }
 
-pub(crate) fn cluster_row(app: &App, project: &Project, d: &Deployment) -> Cluster {
+pub(crate) fn cluster_row(app: &App, project: &Project, deployment: &Deployment) -> Cluster {
     Cluster {
         id: ClusterId::new(),
         project: project.id.clone(),
-        name: d.name.clone(),
-        engine: d.engine.clone(),
-        version: d.version.clone(),
-        mode: d.mode,
+        name: deployment.name.clone(),
+        engine: deployment.engine.clone(),
+        version: deployment.version.clone(),
+        mode: deployment.mode,
         desired_state: DesiredState::Running,
         phase: Some(ClusterStatus::Creating),
         phase_reason: Some("being created".into()),
@@ -82,7 +82,7 @@ pub(crate) fn cluster_row(app: &App, project: &Project, d: &Deployment) -> Clust
         auto_failover: true,
         settings: BTreeMap::new(),
         allow_list: vec![],
-        read_write: nowhere(d.port),
+        read_write: unassigned_address(deployment.port),
         read_only: None,
         next_node: 1,
         generation: 0,
@@ -91,7 +91,7 @@ pub(crate) fn cluster_row(app: &App, project: &Project, d: &Deployment) -> Clust
         bin: None,
         setup: ClusterSetup {
             server_defaults: true,
-            plan: d.plan.clone(),
+            plan: deployment.plan.clone(),
             ..ClusterSetup::default()
         },
         failover: None,
@@ -99,12 +99,12 @@ pub(crate) fn cluster_row(app: &App, project: &Project, d: &Deployment) -> Clust
     }
 }
 
-fn nowhere(port: u16) -> SocketAddress {
+fn unassigned_address(port: u16) -> SocketAddress {
     SocketAddress { host: String::new(), port }
 }
 
-/// Where the nodes of a new cluster would be: `count` of them, or so many for each of `shards`.
-/// `hosts` are names, or none to have them chosen.
+/// Chooses the hosts for the nodes of a new cluster: `count` nodes, or that many for each of
+/// `shards`. `hosts` are the names that the user gave, if any.
 pub(crate) async fn place(
     app: &App,
     cluster: &Cluster,
@@ -132,7 +132,8 @@ pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
     super::nodes::shards::check_endpoint_address(app.options.endpoint_address)
 }
 
-/// As [`place`] has them. The first node of the cluster, and of each shard, is the primary.
+/// Creates the rows of new nodes on the hosts that [`place`] chooses. The first node of the
+/// cluster, and of each shard, is the primary.
 pub(crate) async fn node_rows(
     app: &App,
     cluster: &mut Cluster,
@@ -161,7 +162,7 @@ pub(crate) fn node_rows_on(
             cluster: cluster.id.clone(),
             name: format!("{}-{}", cluster.name, first + i),
             number: first + i,
-            address: nowhere(cluster.read_write.port),
+            address: unassigned_address(cluster.read_write.port),
             phase: Some(NodeStatus::Creating),
             unverified: None,
             created_at: app.now(),
@@ -197,9 +198,9 @@ pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Account
 
 /// An error if the cluster was changed since it was read.
 pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluster) -> Result<()> {
-    let now = store::clusters::get(tx, &cluster.id).await?;
+    let current = store::clusters::get(tx, &cluster.id).await?;
     let decisive = |c: &Cluster| (c.desired_state, c.primary.clone(), c.protected, c.expires_at());
-    if decisive(&now) == decisive(cluster) {
+    if decisive(&current) == decisive(cluster) {
         return Ok(());
     }
     Err(Error::conflict(
@@ -246,7 +247,7 @@ pub fn running(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The nodes of a cluster whose servers can be asked.
+/// Loads the topology of a cluster whose servers can be queried. Fails for any other cluster.
 pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::Topology> {
     running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
@@ -260,11 +261,11 @@ pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::To
 }
 
 /// An error if the cluster has termination protection.
-pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
+pub fn unprotected(cluster: &Cluster, action: &str) -> Result<()> {
     if cluster.protected {
         let disable = ActionKind::DisableProtection.on(&cluster.name).without_program();
         let why = format!(
-            "cluster {} has termination protection and cannot be {what}; turn it off with \
+            "cluster {} has termination protection and cannot be {action}; turn it off with \
              {disable}",
             cluster.name
         );
@@ -299,15 +300,16 @@ pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
     Err(Error::invalid("to", why).with_action(keep))
 }
 
-/// An error unless the cluster is a copy of another one.
+/// Returns the settings of a cluster that is a copy of another one, and fails for any other
+/// cluster.
 pub(crate) fn copy_of(cluster: &Cluster) -> Result<&CopyConfig> {
     let name = &cluster.name;
-    let none = || {
+    let not_a_copy = || {
         let copy = ActionKind::CreateCopy.on(name).without_names();
         let why = format!("cluster {name} is not a copy; {copy} makes one");
         Error::conflict(ErrorCode::NoCopy, why).with_action(copy)
     };
-    cluster.setup.copy.as_ref().ok_or_else(none)
+    cluster.setup.copy.as_ref().ok_or_else(not_a_copy)
 }
 
 pub(crate) async fn change_copy(

@@ -31,12 +31,13 @@ use mainstay_store as store;
 use std::{collections::BTreeMap, time::Duration};
 
 /// How long a host may take to show that it is there.
-const ANSWERS: Duration = Duration::from_secs(10);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one gateway has counted, by the address of the node.
+/// The traffic that one gateway has counted, by the address of the node.
 pub(crate) type Counted = BTreeMap<String, NodeTraffic>;
 
-/// The first host comes first. It has a name.
+/// Returns all hosts, beginning with the first (control-plane) host. If that has no name, it gets
+/// the name of its machine.
 pub async fn all(app: &App) -> Result<Vec<Host>> {
     let mut all = app.all_hosts().await?;
     all.sort_by_key(|host| host.member.is_some());
@@ -65,19 +66,18 @@ pub(crate) fn row(app: &App, name: String) -> Host {
 }
 
 pub(crate) fn row_at(joined_at: mainstay_model::Time, name: String) -> Host {
-    let (id, address, listen_address, ssh, region, labels, to_fence) = Default::default();
     Host {
-        id,
+        id: Default::default(),
         name,
-        address,
-        listen_address,
-        ssh,
-        region,
-        labels,
+        address: None,
+        listen_address: None,
+        ssh: Default::default(),
+        region: None,
+        labels: Default::default(),
         drained: false,
         standby: false,
         member: None,
-        to_fence,
+        to_fence: Default::default(),
         joined_at,
     }
 }
@@ -99,7 +99,8 @@ pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<
     }
 }
 
-/// Makes `node` a replica of the primary. The copy of an unverified primary is marked too.
+/// Builds the request that makes `node` a replica of its primary. If the primary is unverified, the
+/// node is marked as unverified too.
 pub(crate) async fn joining(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
     let primary = topology.primary_of(&node.id)?;
     if !primary.is_verified() {
@@ -122,25 +123,25 @@ pub(crate) fn by_host<'a>(
 }
 
 /// Calls a host that joined, also one that did not answer before, and remembers the result.
-pub(crate) async fn check_health(app: &App, known: &HostEntry) {
+pub(crate) async fn check_health(app: &App, entry: &HostEntry) {
     if app.leadership.replaced().is_some() {
         return;
     }
-    let ask = async {
-        let HostMeasurement { host: facts, protocol, .. } =
-            known.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await?;
+    let measure_host = async {
+        let HostMeasurement { host: resources, protocol, .. } =
+            entry.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await?;
         let is_back =
-            known.last_seen.protocol() != Some(protocol) || known.last_seen.health_error.is_some();
-        app.host_usage.record(known.host.id_unless_first(), app.now(), facts.clone());
+            entry.last_seen.protocol() != Some(protocol) || entry.last_seen.health_error.is_some();
+        app.host_usage.record(entry.host.id_unless_first(), app.now(), resources.clone());
         Ok::<_, Error>((
-            facts,
-            if is_back { Some(known.agent.call(&DescribeAgent {}).await?) } else { None },
+            resources,
+            if is_back { Some(entry.agent.call(&DescribeAgent {}).await?) } else { None },
         ))
     };
-    let answer = tokio::time::timeout(ANSWERS, ask).await;
+    let answer = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, measure_host).await;
     if matches!(&answer, Ok(Err(e)) if e.code == ErrorCode::ControlPlaneReplaced)
         && let Ok(Some((claim, source))) =
-            tokio::time::timeout(ANSWERS, claims::ask_host(known)).await
+            tokio::time::timeout(HEALTH_CHECK_TIMEOUT, claims::ask_host(entry)).await
     {
         return app.leadership.step_down(ReplacementCause::By { claim, source });
     }
@@ -148,23 +149,29 @@ pub(crate) async fn check_health(app: &App, known: &HostEntry) {
         Ok(answer) => {
             answer.map_err(|e| e.internal_detail.as_deref().map_or(e.message.clone(), Into::into))
         }
-        Err(_) => Err(format!("no answer within {} s", ANSWERS.as_secs())),
+        Err(_) => Err(format!("no answer within {} s", HEALTH_CHECK_TIMEOUT.as_secs())),
     };
-    app.agent.update_observation(&known.host.id, |seen| match answer {
-        Ok((facts, description)) => {
-            seen.reachable_since =
-                seen.reachable_since.filter(|_| seen.health_error.is_none()).or(Some(app.now()));
-            (seen.answered_at, seen.health_error, seen.resources) = (Some(app.now()), None, facts);
-            seen.description = description.or(seen.description.take());
+    app.agent.update_observation(&entry.host.id, |observation| match answer {
+        Ok((resources, description)) => {
+            observation.reachable_since = observation
+                .reachable_since
+                .filter(|_| observation.health_error.is_none())
+                .or(Some(app.now()));
+            observation.answered_at = Some(app.now());
+            observation.health_error = None;
+            observation.resources = resources;
+            observation.description = description.or(observation.description.take());
         }
         Err(why) => {
-            (seen.health_error, seen.resources, seen.standby, seen.watch) =
-                (Some(why), None, None, None)
+            observation.health_error = Some(why);
+            observation.resources = None;
+            observation.standby = None;
+            observation.watch = None;
         }
     });
 }
 
-/// Of these hosts, the one with the least memory. Those that do not answer are left out.
+/// Returns the host with the least memory among these. Unreachable hosts are left out.
 pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Option<HostId>> {
     let first = app.first_host_description().await?.host.memory_bytes;
     let memory = |host: &Option<HostId>| {
@@ -179,31 +186,32 @@ pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Opti
         .and_then(|(_, host)| host.clone()))
 }
 
-/// What these nodes use, and the first host. Nodes on other hosts that do not answer are left out.
+/// Measures the resource usage of these nodes and of the first host, and the traffic of each
+/// gateway. Nodes on other hosts that do not answer are left out.
 pub(crate) async fn measure(
     app: &App,
     nodes: Vec<&Node>,
 ) -> Result<(HostMeasurement, Vec<(Option<HostId>, Counted)>)> {
-    let mut each = by_host(nodes);
+    let mut nodes_by_host = by_host(nodes);
     // Clients may come through a host that has no node.
     for host in app.agent.reachable_hosts().into_iter().chain([None]) {
-        each.entry(host).or_default();
+        nodes_by_host.entry(host).or_default();
     }
-    let mut asked = vec![];
-    for (host, nodes) in each {
+    let mut calls = vec![];
+    for (host, nodes) in nodes_by_host {
         let verb = MeasureNodes {
             nodes: nodes.iter().map(|n| n.id.clone()).collect(),
             with_traffic: true,
         };
-        asked.push(async move { (app.agent.on(host.as_ref()).call(&verb).await, host) });
+        calls.push(async move { (app.agent.on(host.as_ref()).call(&verb).await, host) });
     }
-    let mut all = HostMeasurement::default();
+    let mut combined = HostMeasurement::default();
     let mut traffic = vec![];
-    for (measured, host) in join_all(asked).await {
+    for (measured, host) in join_all(calls).await {
         let measured = if host.is_none() { measured? } else { measured.unwrap_or_default() };
-        all.nodes.extend(measured.nodes);
-        all.host = all.host.or(measured.host.filter(|_| host.is_none()));
+        combined.nodes.extend(measured.nodes);
+        combined.host = combined.host.or(measured.host.filter(|_| host.is_none()));
         traffic.push((host, measured.traffic));
     }
-    Ok((all, traffic))
+    Ok((combined, traffic))
 }

@@ -46,7 +46,8 @@ pub(crate) fn row(
     })
 }
 
-/// With decrypted credentials: for the agent, never to be stored.
+/// Returns the storage with its decrypted credentials. The result is for the agent, and must never
+/// be stored.
 pub async fn spec(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
     let place = location::place_of(row)?;
     let mut conn = store.read().await?;

@@ -31,34 +31,36 @@ pub(crate) async fn adopt(
     cluster: &Cluster,
     row: &StorageRow,
     kind: BackupKind,
-    found: &DiscoveredBackup,
+    discovered: &DiscoveredBackup,
     now: Time,
 ) -> Result<Adoption> {
-    if !histories::lineage(tx, &cluster.id).await?.descends_from(lineage_of(found)) {
+    if !histories::lineage(tx, &cluster.id).await?.descends_from(lineage_of(discovered)) {
         let why = "it belongs to another history, such as that of a trial recovery";
         return Ok(Adoption::Declined(why.into()));
     }
-    let fresh = backups::adopted(found.created_at, cluster, kind, found, row);
-    let (mut backup, known) = match store::backups::get(tx, &found.backup).await.optional()? {
-        Some(known) => (known, true),
-        None => (fresh.clone(), false),
-    };
+    let fresh = backups::adopted(discovered.created_at, cluster, kind, discovered, row);
+    let (mut backup, is_recorded) =
+        match store::backups::get(tx, &discovered.backup).await.optional()? {
+            Some(recorded) => (recorded, true),
+            None => (fresh.clone(), false),
+        };
     if backup.cluster != cluster.id {
         return Ok(Adoption::Declined("a backup of another cluster has its ID".into()));
     }
-    // Unless a copy in another storage has already completed it.
-    let is_new = !backup.is_restorable() || !known;
-    let was_good = known && backup.is_good();
+    // A backup is not new if a copy in another storage has already made it restorable.
+    let is_new = !backup.is_restorable() || !is_recorded;
+    let was_good = is_recorded && backup.is_good();
     backup.copies.retain(|c: &StoredCopy| c.storage != row.id);
     backup.copies.extend(fresh.copies);
     if !was_good {
-        (backup.data_bytes, backup.metadata, backup.engine_version) =
-            (fresh.data_bytes, fresh.metadata, fresh.engine_version);
+        backup.data_bytes = fresh.data_bytes;
+        backup.metadata = fresh.metadata;
+        backup.engine_version = fresh.engine_version;
         backup.finished_at = Some(now);
         let why = "found in its storage, although Mainstay had no record of it there; it had been verified when it was made";
         backup.checks.retain(Check::failed);
         if backup.checks.is_empty() {
-            let doubt = doubt(tx, cluster, &backup, found.tested.as_ref()).await?;
+            let doubt = doubt(tx, cluster, &backup, discovered.tested.as_ref()).await?;
             backup.checks.extend(doubt);
         }
         backup.verification = if backup.checks.is_empty() {
@@ -69,7 +71,7 @@ pub(crate) async fn adopt(
         backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
     }
     backups::settle(&mut backup);
-    if known {
+    if is_recorded {
         store::backups::update(tx, &backup).await?
     } else {
         store::backups::insert(tx, &backup).await?
@@ -77,8 +79,8 @@ pub(crate) async fn adopt(
     Ok(if is_new { Adoption::NewBackup } else { Adoption::NewCopy })
 }
 
-/// Why the backup is suspicious: as its storage remembers it, else by comparing it with the
-/// previous one, as when it was made.
+/// Returns a failed check if the backup is suspicious. A test result in its storage decides that.
+/// Without one, the backup is compared with the previous one, as when it was made.
 async fn doubt(
     tx: &mut Tx,
     cluster: &Cluster,
@@ -100,10 +102,10 @@ async fn doubt(
         .await?
         .into_iter()
         .filter(|b| b.created_at < backup.created_at);
-    let measure = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
+    let baseline = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
     let facts = backup.metadata.clone().unwrap_or_default();
     let doubt =
-        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
+        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, baseline.as_ref());
     Ok(doubt.map(check))
 }
 

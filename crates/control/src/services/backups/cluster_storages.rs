@@ -11,12 +11,16 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 
 /// The cluster's storages among those of its project. A cluster without a list uses `local`.
-pub fn select<'a>(cluster: &Cluster, of_project: &'a [StorageRow]) -> Vec<&'a StorageRow> {
-    let find = |id: &StorageId| of_project.iter().find(|row| row.id == *id);
+pub fn select<'a>(cluster: &Cluster, project_storages: &'a [StorageRow]) -> Vec<&'a StorageRow> {
+    let find = |id: &StorageId| project_storages.iter().find(|row| row.id == *id);
     // The encryption key of a storage may have been changed since the cluster was read.
     let latest = |id| std::iter::successors(find(id), |row| find(row.followed_by.as_ref()?)).last();
     let listed: Vec<&StorageRow> = cluster.setup.storages.iter().filter_map(latest).collect();
-    if listed.is_empty() { of_project.iter().filter(|row| is_local(row)).collect() } else { listed }
+    if listed.is_empty() {
+        project_storages.iter().filter(|row| is_local(row)).collect()
+    } else {
+        listed
+    }
 }
 
 fn is_local(row: &StorageRow) -> bool {
@@ -48,13 +52,13 @@ pub(crate) async fn offsite(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<Stor
 pub(crate) async fn for_new(
     conn: &mut Tx,
     project: &ProjectId,
-    of_schedule: Option<&[String]>,
+    schedule_storages: Option<&[String]>,
 ) -> Result<Vec<StorageId>> {
     let all = store::storages::list(conn, project).await?;
     let offsite = all
         .iter()
         .filter(|row| !is_local(row) && location::takes_backups(row) && location::is_offsite(row));
-    let offsite: Vec<&StorageRow> = match of_schedule {
+    let offsite: Vec<&StorageRow> = match schedule_storages {
         Some(names) => offsite
             .filter(|row| {
                 names.iter().any(|name| name == row.name.as_str() || name == row.id.as_str())
@@ -95,11 +99,11 @@ pub(crate) async fn resolve(
     }
     let mut ids = Vec::new();
     for name in named {
-        let found = match StorageId::parse(name) {
+        let lookup = match StorageId::parse(name) {
             Some(id) => store::storages::get(conn, &id).await,
             None => store::storages::by_name(conn, project, name).await,
         };
-        let storage = found.map_err(|e| e.with_field("storages"))?;
+        let storage = lookup.map_err(|e| e.with_field("storages"))?;
         if &storage.project != project {
             return Err(Error::not_found("storage", name).with_field("storages"));
         }
@@ -139,7 +143,8 @@ pub(crate) async fn replace(
     Ok(())
 }
 
-/// Changes the storages of a schedule. One of them must keep its copies as long as the backup.
+/// Sets the storages of a schedule and saves it. One of them must keep its copies as long as the
+/// backup.
 pub(crate) async fn store_in(
     tx: &mut Tx,
     mut schedule: Schedule,

@@ -43,7 +43,7 @@ pub struct ColdCapture {
 pub struct ExpectedStop {
     /// How long clients cannot connect.
     pub seconds: u64,
-    /// The same for people, with the size of the data.
+    /// The same estimate as a sentence for users, with the size of the data.
     pub sentence: String,
 }
 
@@ -108,9 +108,10 @@ pub(crate) fn require_host_for(app: &App, topology: &Topology, backup: &Backup) 
         return Ok(());
     }
     let host = topology.primary()?.host.as_ref();
-    let known = host.and_then(|id| app.agent.joined_host(id));
-    if let Some(silent) = known.filter(|known| known.last_seen.protocol().is_none()) {
-        let sentence = format!("host {} has not reported its version yet", silent.host.name);
+    let entry = host.and_then(|id| app.agent.joined_host(id));
+    if let Some(without_version) = entry.filter(|entry| entry.last_seen.protocol().is_none()) {
+        let sentence =
+            format!("host {} has not reported its version yet", without_version.host.name);
         return Err(Error::unavailable(ErrorCode::AgentUnreachable, sentence));
     }
     app.agent.require_protocol(host, min_protocol(CheckColdBackup::NAME))

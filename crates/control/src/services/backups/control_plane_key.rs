@@ -1,9 +1,9 @@
 //! The keys of Mainstay's own backups, and whether an administrator has saved the control-plane
 //! key.
 //!
-//! They are not stored with the keys of clusters. A recovery adds those to any repository that has
-//! the cluster's ID, and the owner of a project could offer it a repository whose master key is
-//! known.
+//! These keys are not stored with the keys of clusters. A recovery adds those to any repository
+//! that has the cluster's ID, and the owner of a project could offer it a repository whose master
+//! key is known.
 
 use crate::{App, app};
 use mainstay_drivers::storage::RepositoryKeys;
@@ -24,7 +24,7 @@ pub(crate) const ALERT_OBJECT: &str = "control_plane_key";
 pub(crate) struct Keys {
     /// The backups are in repositories like those of clusters, under this ID.
     pub(crate) repository: ClusterId,
-    /// It never leaves Mainstay.
+    /// Mainstay's own key for the repositories. It never leaves Mainstay.
     own: Secret,
     pub(crate) key: Secret,
 }
@@ -35,10 +35,10 @@ impl Keys {
     }
 }
 
-/// They are generated when they are first needed.
+/// Returns the keys, and generates them when they are first needed.
 pub(crate) async fn keys(app: &App) -> Result<Keys> {
-    let kept = read(app, &mut *app.store.read().await?).await?;
-    if let Some(keys) = kept {
+    let stored = read(app, &mut *app.store.read().await?).await?;
+    if let Some(keys) = stored {
         return Ok(keys);
     }
     let mut tx = app.store.begin_write().await?;
@@ -75,7 +75,7 @@ fn new_key() -> Secret {
     control_plane_key::new_key(&Secret::generate(48, rand::random::<u8>))
 }
 
-/// The repositories do not have the new key yet, and nobody has saved it.
+/// Generates a new control-plane key. The repositories do not have it yet, and nobody has saved it.
 pub(crate) async fn replace(app: &App, tx: &mut Tx) -> Result<()> {
     keys_in(app, tx).await?;
     store::secrets::put(tx, app.store.sealer(), OWNER, KEY, &new_key()).await?;
@@ -83,8 +83,8 @@ pub(crate) async fn replace(app: &App, tx: &mut Tx) -> Result<()> {
 }
 
 pub async fn saved_at(app: &App) -> Result<Option<Time>> {
-    let kept = app.stored_value(SAVED_AT).await?;
-    Ok(kept.as_deref().and_then(Time::parse))
+    let stored = app.stored_value(SAVED_AT).await?;
+    Ok(stored.as_deref().and_then(Time::parse))
 }
 
 pub(crate) async fn note_saved(tx: &mut Tx, now: Time) -> Result<()> {
@@ -100,8 +100,8 @@ pub struct UsedKey<'a> {
     pub is_refused_elsewhere: bool,
 }
 
-/// The key that opened the backup goes on, as the administrator has it, unless it was replaced
-/// since. Returns a warning if it was.
+/// Makes the key that opened the backup the current one, as the administrator has it, unless it was
+/// replaced since. Returns a warning if it was.
 pub async fn keep_after_recovery(
     recovered: &Store,
     used: &UsedKey<'_>,

@@ -63,8 +63,8 @@ pub async fn in_two_regions(
             })
         })
         .collect::<Result<_>>()?;
-    let (one, other) = regions::two(&regions)?;
-    Ok(if named.is_empty() { vec![one.into(), other.into()] } else { named.to_vec() })
+    let (first, second) = regions::two(&regions)?;
+    Ok(if named.is_empty() { vec![first.into(), second.into()] } else { named.to_vec() })
 }
 
 /// The storages of the schedules of a cluster or group, enabled ones first. Without snapshots on
@@ -86,7 +86,7 @@ pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<Sto
 
 /// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as
 /// they are slow and may be down.
-async fn usual_places(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
+async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
     let mut rows = scheduled_places(conn, cluster.id.as_str()).await?;
     if cluster.setup.storages.is_empty() {
         return Ok(rows);
@@ -108,7 +108,7 @@ async fn usual_places(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow
 pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;
-    let mut rows = usual_places(&mut conn, &cluster).await?;
+    let mut rows = usual_storages(&mut conn, &cluster).await?;
     let local = store::storages::by_name(&mut conn, &cluster.project, storages::DEFAULT).await?;
     if rows.iter().all(|row| row.id != local.id) {
         rows.push(local);
@@ -119,7 +119,7 @@ pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<S
 /// All usual storages of the cluster, or `local` if it has none.
 pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
     let row = app.cluster(cluster).await?;
-    let mut rows = usual_places(&mut *app.store.read().await?, &row).await?;
+    let mut rows = usual_storages(&mut *app.store.read().await?, &row).await?;
     if rows.is_empty() {
         rows = first_places(app, cluster).await?;
     }
@@ -128,22 +128,25 @@ pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<Sto
 
 /// The upper limit in days for a retention per storage; `None` if the backup's retention is not
 /// only in days.
-pub(crate) fn at_most(of: &Retention) -> Option<i64> {
-    (*of == Retention { days: of.days, ..Retention::default() }).then_some(of.days).flatten()
+pub(crate) fn at_most(retention: &Retention) -> Option<i64> {
+    (*retention == Retention { days: retention.days, ..Retention::default() })
+        .then_some(retention.days)
+        .flatten()
 }
 
-/// The retention of copies in days, by storage, where it is shorter than the retention `of` the
-/// backup. An error if it is longer.
+/// Returns the retention of copies in days, by storage, where it is shorter than the backup's
+/// `retention`. Fails if it is longer.
 pub(crate) fn shorter(
-    places: &[&StorageRow],
+    storage_rows: &[&StorageRow],
     named: &BTreeMap<String, i64>,
-    of: Option<&Retention>,
+    retention: Option<&Retention>,
 ) -> Result<BTreeMap<StorageId, i64>> {
     let refuse = |why: String| Err(Error::invalid("copy_retention", why));
-    let most = of.and_then(at_most);
-    let mut days_of: BTreeMap<StorageId, i64> = BTreeMap::new();
+    let max_days = retention.and_then(at_most);
+    let mut days_by_storage: BTreeMap<StorageId, i64> = BTreeMap::new();
     for (name, days) in named {
-        let Some(row) = places.iter().find(|r| r.name.as_str() == name || r.id.as_str() == name)
+        let Some(row) =
+            storage_rows.iter().find(|r| r.name.as_str() == name || r.id.as_str() == name)
         else {
             return refuse(format!(
                 "storage {} is not one of the storages of this backup",
@@ -153,37 +156,39 @@ pub(crate) fn shorter(
         if !(1..=36_500).contains(days) {
             return refuse(format!("storage {}: must be 1 to 36500 days", row.name));
         }
-        if most.is_some_and(|most| *days > most) {
-            let kept = most.unwrap_or_default();
+        if max_days.is_some_and(|max_days| *days > max_days) {
+            let backup_days = max_days.unwrap_or_default();
             return refuse(format!(
                 "storage {}: a copy cannot be kept longer than its backup, which is kept {}",
                 row.name,
-                pluralize(kept, "day")
+                pluralize(backup_days, "day")
             ));
         }
-        if days_of.insert(row.id.clone(), *days).is_some() {
+        if days_by_storage.insert(row.id.clone(), *days).is_some() {
             return refuse(format!("storage {} is listed twice", row.name));
         }
     }
-    days_of.retain(|_, days| most != Some(*days));
-    let stays = |r: &&&StorageRow| r.kind != REFLINK_KIND && !days_of.contains_key(&r.id);
-    if !days_of.is_empty() && !places.iter().any(|r| stays(&r)) {
+    days_by_storage.retain(|_, days| max_days != Some(*days));
+    let keeps_full_retention =
+        |r: &&&StorageRow| r.kind != REFLINK_KIND && !days_by_storage.contains_key(&r.id);
+    if !days_by_storage.is_empty() && !storage_rows.iter().any(|r| keeps_full_retention(&r)) {
         return refuse(
             "at least one storage (other than snapshot storages) must keep its copies as long as the backup; set no days for it".into(),
         );
     }
-    Ok(days_of)
+    Ok(days_by_storage)
 }
 
 /// Sets when the copies in storages with a retention of their own expire.
-pub(crate) fn lapse(backup: &mut Backup, days_of: &BTreeMap<StorageId, i64>) {
-    let made = backup.created_at;
+pub(crate) fn lapse(backup: &mut Backup, days_by_storage: &BTreeMap<StorageId, i64>) {
+    let created_at = backup.created_at;
     for copy in &mut backup.copies {
-        copy.expires_at = days_of.get(&copy.storage).map(|days| made.plus_days(*days));
+        copy.expires_at =
+            days_by_storage.get(&copy.storage).map(|days| created_at.plus_days(*days));
     }
 }
 
-/// The storage, if the backup can be copied to it.
+/// Finds the storage, and checks that the backup can be copied to it.
 pub async fn wanted(app: &App, backup: &Backup, storage: &str) -> Result<StorageRow> {
     let row = storages::resolve(app, &backup.project, storage)
         .await

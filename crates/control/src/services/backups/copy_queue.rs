@@ -19,24 +19,24 @@ pub(crate) async fn push(tx: &mut Tx, backup: &BackupId, storages: &[StorageId])
     if storages.is_empty() {
         return Ok(());
     }
-    let mut all = entries(tx).await?;
+    let mut queue = entries(tx).await?;
     for entry in storages.iter().map(|storage| (backup.clone(), storage.clone())) {
-        if !all.contains(&entry) {
-            all.push(entry);
+        if !queue.contains(&entry) {
+            queue.push(entry);
         }
     }
-    write(tx, &all).await
+    write(tx, &queue).await
 }
 
 pub(crate) async fn remove(tx: &mut Tx, entry: &Entry) -> Result<()> {
-    let mut all = entries(tx).await?;
-    all.retain(|other| other != entry);
-    write(tx, &all).await
+    let mut queue = entries(tx).await?;
+    queue.retain(|other| other != entry);
+    write(tx, &queue).await
 }
 
-async fn write(tx: &mut Tx, all: &[Entry]) -> Result<()> {
-    if all.is_empty() {
+async fn write(tx: &mut Tx, queue: &[Entry]) -> Result<()> {
+    if queue.is_empty() {
         return store::kv::delete(tx, KEY).await;
     }
-    store::kv::put(tx, KEY, &serde_json::to_string(all).map_err(Error::internal)?).await
+    store::kv::put(tx, KEY, &serde_json::to_string(queue).map_err(Error::internal)?).await
 }

@@ -48,7 +48,7 @@ pub enum SnapshotFilter {
 /// A check that is ready to run.
 pub struct Scrub {
     pub verb: ScrubRepository,
-    /// What the catalogue says now.
+    /// The recorded state of the snapshots before the check.
     pub before: Vec<SnapshotHealth>,
 }
 
@@ -57,10 +57,10 @@ pub async fn in_storage(
     app: &App,
     cluster: &ClusterId,
     storage: &StorageId,
-    which: SnapshotFilter,
+    filter: SnapshotFilter,
 ) -> Result<Vec<SnapshotHealth>> {
     let mut conn = app.store.read().await?;
-    let found = |backup, snapshot, damage, part_of| SnapshotHealth {
+    let to_health = |backup, snapshot, damage, part_of| SnapshotHealth {
         backup,
         storage: storage.clone(),
         snapshot,
@@ -68,7 +68,7 @@ pub async fn in_storage(
         damage,
         part_of,
     };
-    let mut all = vec![];
+    let mut snapshots = vec![];
     for backup in store::backups::of_cluster(&mut conn, cluster).await? {
         let Some(copy) =
             backup.copies.iter().find(|c| &c.storage == storage && (c.is_good() || c.is_damaged()))
@@ -76,35 +76,40 @@ pub async fn in_storage(
             continue;
         };
         let damage = copy.is_damaged().then(|| copy.error.clone().unwrap_or_default());
-        all.extend(
-            copy.snapshot.clone().map(|snapshot| found(backup.id.clone(), snapshot, damage, None)),
+        snapshots.extend(
+            copy.snapshot
+                .clone()
+                .map(|snapshot| to_health(backup.id.clone(), snapshot, damage, None)),
         );
     }
     let parts = store::wal::parts(&mut conn, cluster)
         .await?
         .into_iter()
         .filter(|part| &part.storage == storage);
-    all.extend(parts.map(|part| found(part.id, part.snapshot, part.damage, Some(part.cluster))));
-    all.retain(|one| {
-        which == SnapshotFilter::All || one.damage.is_some() == (which == SnapshotFilter::Damaged)
+    snapshots.extend(
+        parts.map(|part| to_health(part.id, part.snapshot, part.damage, Some(part.cluster))),
+    );
+    snapshots.retain(|health| {
+        filter == SnapshotFilter::All
+            || health.damage.is_some() == (filter == SnapshotFilter::Damaged)
     });
-    Ok(all)
+    Ok(snapshots)
 }
 
 impl Scrub {
-    /// A snapshot is good again only if its data was read, so `ScrubDepth::Structure` is for
-    /// [`SnapshotFilter::Good`].
+    /// Prepares a check. A damaged snapshot becomes good again only if its data was read, so
+    /// `ScrubDepth::Structure` is allowed only with [`SnapshotFilter::Good`].
     pub async fn new(
         app: &App,
         cluster: &ClusterId,
         storage: &StorageId,
-        which: SnapshotFilter,
+        filter: SnapshotFilter,
         depth: ScrubDepth,
     ) -> Result<Scrub> {
-        debug_assert!(depth != ScrubDepth::Structure || which == SnapshotFilter::Good);
+        debug_assert!(depth != ScrubDepth::Structure || filter == SnapshotFilter::Good);
         let row = app.cluster(cluster).await?;
-        let before = in_storage(app, cluster, storage, which).await?;
-        let snapshots = before.iter().map(|one| one.snapshot.clone()).collect();
+        let before = in_storage(app, cluster, storage, filter).await?;
+        let snapshots = before.iter().map(|health| health.snapshot.clone()).collect();
         Ok(Scrub {
             verb: ScrubRepository {
                 repository: repositories::repository(app, &row, storage).await?,
@@ -117,15 +122,17 @@ impl Scrub {
 
     /// The snapshots whose state is different now.
     pub fn changes(&self, scrubbed: &ScrubReport, at: Time) -> Vec<SnapshotHealth> {
-        let now = |one: &SnapshotHealth| SnapshotHealth {
-            damage: scrubbed.damaged.get(&one.snapshot).cloned(),
+        let updated = |health: &SnapshotHealth| SnapshotHealth {
+            damage: scrubbed.damaged.get(&health.snapshot).cloned(),
             at,
-            ..one.clone()
+            ..health.clone()
         };
         self.before
             .iter()
-            .filter(|one| one.damage.is_some() != scrubbed.damaged.contains_key(&one.snapshot))
-            .map(now)
+            .filter(|health| {
+                health.damage.is_some() != scrubbed.damaged.contains_key(&health.snapshot)
+            })
+            .map(updated)
             .collect()
     }
 
@@ -143,15 +150,16 @@ impl Scrub {
     }
 }
 
-/// Copies and parts that were deleted or made again in the meantime are left alone.
-pub async fn record(tx: &mut Tx, found: &[SnapshotHealth]) -> Result<()> {
-    for one in found {
-        match &one.part_of {
-            Some(cluster) => record_part(tx, cluster, one).await?,
-            None => record_copy(tx, one).await?,
+/// Records the state of these snapshots. Copies and parts that were deleted or made again in the
+/// meantime are left alone.
+pub async fn record(tx: &mut Tx, results: &[SnapshotHealth]) -> Result<()> {
+    for health in results {
+        match &health.part_of {
+            Some(cluster) => record_part(tx, cluster, health).await?,
+            None => record_copy(tx, health).await?,
         }
     }
-    let mut storages: Vec<&StorageId> = found.iter().map(|one| &one.storage).collect();
+    let mut storages: Vec<&StorageId> = results.iter().map(|health| &health.storage).collect();
     storages.dedup();
     for storage in storages {
         update_health(tx, storage).await?;
@@ -159,27 +167,28 @@ pub async fn record(tx: &mut Tx, found: &[SnapshotHealth]) -> Result<()> {
     Ok(())
 }
 
-async fn record_part(tx: &mut Tx, cluster: &ClusterId, found: &SnapshotHealth) -> Result<()> {
+async fn record_part(tx: &mut Tx, cluster: &ClusterId, result: &SnapshotHealth) -> Result<()> {
     let mut parts = store::wal::parts(tx, cluster).await?.into_iter();
-    let Some(part) = parts.find(|part| part.id == found.backup && part.snapshot == found.snapshot)
+    let Some(part) =
+        parts.find(|part| part.id == result.backup && part.snapshot == result.snapshot)
     else {
         return Ok(());
     };
-    store::wal::put_part(tx, &WalPart { damage: found.damage.clone(), ..part }).await
+    store::wal::put_part(tx, &WalPart { damage: result.damage.clone(), ..part }).await
 }
 
-async fn record_copy(tx: &mut Tx, found: &SnapshotHealth) -> Result<()> {
-    let Some(mut backup) = store::backups::get(tx, &found.backup).await.optional()? else {
+async fn record_copy(tx: &mut Tx, result: &SnapshotHealth) -> Result<()> {
+    let Some(mut backup) = store::backups::get(tx, &result.backup).await.optional()? else {
         return Ok(());
     };
     let is_same = |c: &&mut StoredCopy| {
-        c.storage == found.storage
-            && c.snapshot.as_ref() == Some(&found.snapshot)
+        c.storage == result.storage
+            && c.snapshot.as_ref() == Some(&result.snapshot)
             && !c.is_discarded()
     };
     let Some(copy) = backup.copies.iter_mut().find(is_same) else { return Ok(()) };
     let name = copy.storage_name.clone();
-    let (status, detail) = match &found.damage {
+    let (status, detail) = match &result.damage {
         Some(why) => (
             BackupStatus::Failed,
             format!("{name}: it uses data that is damaged in this storage: {why}"),
@@ -189,23 +198,24 @@ async fn record_copy(tx: &mut Tx, found: &SnapshotHealth) -> Result<()> {
             format!("{name}: the data it uses was damaged and is good again"),
         ),
     };
-    (copy.status, copy.verified_at, copy.error) =
-        (status, found.damage.is_none().then_some(found.at), found.damage.clone());
+    copy.status = status;
+    copy.verified_at = result.damage.is_none().then_some(result.at);
+    copy.error = result.damage.clone();
     backup.checks.retain(|c| c.name != "verify" || c.storage_name() != Some(&name));
-    backup.checks.push(Check::new("verify", found.damage.is_none(), detail).with_storage(&name));
+    backup.checks.push(Check::new("verify", result.damage.is_none(), detail).with_storage(&name));
     backups::settle(&mut backup);
-    if found.damage.is_none() {
-        restore_proof(&mut backup);
+    if result.damage.is_none() {
+        restore_verification(&mut backup);
     } else if backup.copies.iter().any(StoredCopy::is_good) {
-        acquit(tx, &mut backup, &found.storage).await?;
+        acquit(tx, &mut backup, &result.storage).await?;
     }
     backups::update(tx, &backup).await
 }
 
-/// Restores and tests that failed on the damaged copy in this storage say nothing against the
-/// backup itself.
+/// Clears the backup's failed restore test if all failed tests read the damaged copy in this
+/// storage. They say nothing about the backup's other copies.
 pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Result<()> {
-    if backup.restore_test.as_ref().is_none_or(|drill| drill.ok) {
+    if backup.restore_test.as_ref().is_none_or(|test| test.ok) {
         return Ok(());
     }
     let mut tests =
@@ -213,20 +223,23 @@ pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Re
             .await?
             .items;
     tests.retain(|test| test.backup == backup.id && test.result == RestoreTestOutcome::Failed);
-    let read_it =
+    let read_damaged_copy =
         |test: &RestoreTestRecord| test.storage.as_ref().is_some_and(|(id, _)| id == damaged);
     if !tests.is_empty()
-        && tests.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed))
+        && tests
+            .iter()
+            .all(|test| read_damaged_copy(test) && !test.checks.iter().any(Check::failed))
     {
         backup.restore_test = None;
         backups::settle(backup);
-        restore_proof(backup);
+        restore_verification(backup);
     }
     Ok(())
 }
 
-/// Gives a backup whose data was read and is good the proof that it had after it was made.
-fn restore_proof(backup: &mut Backup) {
+/// Sets the verification level of a backup whose data is good again back to what it was after the
+/// backup was made.
+fn restore_verification(backup: &mut Backup) {
     if backup.verification == Verification::None && backup.is_restorable() {
         let is_doubted = backup
             .checks
@@ -259,15 +272,15 @@ pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
         (backups > 0).then(|| pluralize(backups, "backup")),
         (parts > 0).then(|| format!("{} of WAL archives", pluralize(parts, "part"))),
     ];
-    let what = counts.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    let affected = counts.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     let repair = ActionKind::RepairStorage.target(&storage.name);
     let detail =
-        format!("damaged or missing data affects {what}; check the storage, then run {repair}");
+        format!("damaged or missing data affects {affected}; check the storage, then run {repair}");
     let detail = Message::new(detail, [repair]);
-    Ok((!what.is_empty()).then(|| Check::new(ROW, false, detail)))
+    Ok((!affected.is_empty()).then(|| Check::new(ROW, false, detail)))
 }
 
-/// Updates that row in the storage's last check.
+/// Updates the row about damage in the storage's last check.
 pub async fn update_health(tx: &mut Tx, storage: &StorageId) -> Result<()> {
     let Some(before) = store::storages::get(tx, storage).await.optional()? else { return Ok(()) };
     let Some(mut check) = before.last_check.clone() else { return Ok(()) };

@@ -12,7 +12,7 @@ use mainstay_store as store;
 /// A group backup with the current backups of its members.
 #[derive(Debug, Clone)]
 pub struct GroupBackupView {
-    /// With the status and the errors of its members' backups.
+    /// The group backup, with the status and the errors of its members' backups.
     pub whole: GroupBackup,
     /// `None` if the member's backup was deleted.
     pub parts: Vec<(MemberBackup, Option<Backup>)>,
@@ -87,7 +87,7 @@ pub(crate) async fn find_backup(
 /// complete after a failed copy was retried.
 pub(crate) async fn part_changed(tx: &mut Tx, part: &Backup) -> Result<()> {
     let Some(id) = &part.part_of else { return Ok(()) };
-    let Some(was) = store::groups::backup(tx, id).await.optional()? else { return Ok(()) };
-    let now = with_status(tx, was.clone()).await?.whole;
-    if now != was { store::groups::update_backup(tx, &now).await } else { Ok(()) }
+    let Some(before) = store::groups::backup(tx, id).await.optional()? else { return Ok(()) };
+    let after = with_status(tx, before.clone()).await?.whole;
+    if after != before { store::groups::update_backup(tx, &after).await } else { Ok(()) }
 }

@@ -26,23 +26,23 @@ pub(crate) const HOLD_MS: u64 = 10_000;
 pub(crate) async fn rows(
     app: &App,
     group: &Group,
-    whole: &GroupBackup,
+    group_backup: &GroupBackup,
 ) -> Result<Vec<(Cluster, Backup)>> {
     let mut new = NewBackup {
-        description: whole.description.clone(),
-        retention_days: whole.retention_days,
+        description: group_backup.description.clone(),
+        retention_days: group_backup.retention_days,
         ..NewBackup::default()
     };
     // For a schedule, this was checked when the schedule was saved.
-    if whole.schedule.is_none() {
-        new.copy_retention.clone_from(&whole.copy_retention);
+    if group_backup.schedule.is_none() {
+        new.copy_retention.clone_from(&group_backup.copy_retention);
     }
     let members = members(&mut *app.store.read().await?, group).await?;
     let mut rows = vec![];
     for cluster in members {
-        new.storages = match whole.storages.is_empty() {
-            true => places(app, group, &cluster).await?,
-            false => whole.storages.clone(),
+        new.storages = match group_backup.storages.is_empty() {
+            true => default_storages(app, group, &cluster).await?,
+            false => group_backup.storages.clone(),
         };
         let backup = new_backup::wanted(app, &cluster, &new).await?;
         rows.push((cluster, backup));
@@ -50,9 +50,9 @@ pub(crate) async fn rows(
     Ok(rows)
 }
 
-/// Where a member's backup goes if no storage is named: where the group's schedules say, else where
-/// its own do.
-async fn places(app: &App, group: &Group, member: &Cluster) -> Result<Vec<String>> {
+/// Returns the storages for a member's backup if none is named: those of the group's schedules, or
+/// else the member's own.
+async fn default_storages(app: &App, group: &Group, member: &Cluster) -> Result<Vec<String>> {
     let of_group =
         copies::scheduled_places(&mut *app.store.read().await?, group.id.as_str()).await?;
     let ids = match of_group.is_empty() {
@@ -62,7 +62,7 @@ async fn places(app: &App, group: &Group, member: &Cluster) -> Result<Vec<String
     Ok(ids.iter().map(ToString::to_string).collect())
 }
 
-/// An error unless all members run.
+/// Returns the group's members. Fails unless all of them run.
 pub(crate) async fn members(conn: &mut Tx, group: &Group) -> Result<Vec<Cluster>> {
     let mut members = vec![];
     for id in &group.members {

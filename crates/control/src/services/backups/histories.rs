@@ -1,4 +1,6 @@
-//! Stores the lineage of each cluster, and which clusters need the first backup of a history.
+//! Stores the lineage of each cluster, and which clusters need the first backup of a history. A
+//! *history* is a period in which a cluster's data was not replaced, and a *lineage* is the list of
+//! a cluster's histories.
 
 use crate::{plan::backups::histories, services::backups::own_history};
 use mainstay_model::{
@@ -33,7 +35,7 @@ pub(crate) async fn lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<Lineag
     Ok(read(conn, cluster).await?.lineage)
 }
 
-/// What a backup of the cluster records if it is made now.
+/// Returns the provenance that a backup of the cluster records if it is made now.
 pub(crate) async fn provenance(conn: &mut Tx, cluster: &ClusterId) -> Result<Provenance> {
     let lineage = lineage(conn, cluster).await?;
     Ok(Provenance { lineage, ..own_history::provenance(conn).await? })

@@ -55,14 +55,14 @@ impl NewBackup {
     }
 }
 
-/// The row of the requested backup, with a copy for each storage.
-pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<Backup> {
-    new.check()?;
+/// Validates the request, and returns the row of the backup with a copy for each storage.
+pub(crate) async fn wanted(app: &App, cluster: &Cluster, request: &NewBackup) -> Result<Backup> {
+    request.check()?;
     let mut copies = Vec::new();
     let mut rows = Vec::new();
-    let names = match new.dual_region {
-        true => copies::in_two_regions(app, &cluster.project, &new.storages).await?,
-        false => copies::named_or_usual(app, cluster, &new.storages).await?,
+    let names = match request.dual_region {
+        true => copies::in_two_regions(app, &cluster.project, &request.storages).await?,
+        false => copies::named_or_usual(app, cluster, &request.storages).await?,
     };
     for name in &names {
         let row = storages::resolve(app, &cluster.project, name)
@@ -79,15 +79,15 @@ pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Res
         app,
         cluster,
         BackupKind::Manual,
-        new.description.clone(),
-        new.retention_days,
+        request.description.clone(),
+        request.retention_days,
         copies,
     );
-    backup.retention =
-        (!new.by_policy).then(|| Retention { days: new.retention_days, ..Retention::default() });
+    backup.retention = (!request.by_policy)
+        .then(|| Retention { days: request.retention_days, ..Retention::default() });
     let shorter = copies::shorter(
         &rows.iter().collect::<Vec<_>>(),
-        &new.copy_retention,
+        &request.copy_retention,
         backup.retention.as_ref(),
     )?;
     copies::lapse(&mut backup, &shorter);
@@ -96,23 +96,28 @@ pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Res
 
 /// An error if the cluster's policy allows no second manual backup within an hour.
 pub(crate) async fn within_limit(app: &App, tx: &mut Tx, cluster: &Cluster) -> Result<()> {
-    const HOUR: i64 = 3600;
+    const HOUR_SECONDS: i64 = 3600;
     if !store::retention::policy(tx, &cluster.id).await?.manual_limit {
         return Ok(());
     }
     let now = app.now();
-    let Some(last) = store::backups::manual_since(tx, &cluster.id, now.plus_seconds(-HOUR)).await?
+    let Some(last) =
+        store::backups::manual_since(tx, &cluster.id, now.plus_seconds(-HOUR_SECONDS)).await?
     else {
         return Ok(());
     };
-    let wait =
-        last.created_at.plus_seconds(HOUR).seconds_since(now).ceil().clamp(1.0, HOUR as f64) as u64;
+    let wait_seconds = last
+        .created_at
+        .plus_seconds(HOUR_SECONDS)
+        .seconds_since(now)
+        .ceil()
+        .clamp(1.0, HOUR_SECONDS as f64) as u64;
     let why = format!(
         "cluster {} allows one manual backup an hour, and {} was made at {}; try again in {}, or delete that backup first",
         cluster.name,
         last.id,
         last.created_at,
-        pluralize(wait.div_ceil(60), "minute")
+        pluralize(wait_seconds.div_ceil(60), "minute")
     );
-    Err(Error::new(ErrorKind::TooMany, ErrorCode::ManualLimit, why).with_retry_after(wait))
+    Err(Error::new(ErrorKind::TooMany, ErrorCode::ManualLimit, why).with_retry_after(wait_seconds))
 }

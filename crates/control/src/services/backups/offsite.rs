@@ -32,13 +32,14 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, storages::StorageRow};
 use std::collections::{BTreeMap, HashMap};
 
-/// What a recovery can read of one project.
+/// The storages and records of one project that a recovery could read after the loss of this
+/// machine.
 pub struct RecoveryScope {
     offsite: Vec<StorageRow>,
-    /// Those of `offsite` that a recovery finds and can log in to.
+    /// The off-site storages that a recovery finds and can log in to.
     reachable: Vec<StorageId>,
-    /// Those that a recovery finds, but that Mainstay could not reach or log in to at their last
-    /// check.
+    /// The off-site storages that a recovery finds, but that Mainstay could not reach or log in to
+    /// at their last check.
     unreachable: Vec<StorageId>,
     kit: Kit,
     groups: Vec<Group>,
@@ -103,27 +104,28 @@ impl RecoveryScope {
         }
         let conn = &mut *app.store.read().await?;
         let lineage = histories::lineage(conn, &cluster.id).await?;
-        let own = newest(conn, cluster, last_good, &self.reachable).await?;
+        let own = newest_restore_point(conn, cluster, last_good, &self.reachable).await?;
         let own = own.filter(|point| self.finds_history(&lineage, point));
-        if let Some(own) = own.filter(|_| self.knows(cluster.created_at)) {
+        if let Some(own) = own.filter(|_| self.recovery_knows_of(cluster.created_at)) {
             let group = self.groups.iter().find(|group| group.members.contains(&cluster.id));
             if let Some(group) = group.filter(|group| {
-                matches!(self.kit, Kit::ControlPlane { .. }) && self.knows(group.created_at)
-            }) && let Some(point) = self.of_member(conn, group, &cluster.id).await?
+                matches!(self.kit, Kit::ControlPlane { .. })
+                    && self.recovery_knows_of(group.created_at)
+            }) && let Some(point) = self.group_restore_point(conn, group, &cluster.id).await?
             {
-                return Ok(Ok(self.shown(point, Some(group))));
+                return Ok(Ok(self.to_offsite_point(point, Some(group))));
             }
-            return Ok(Ok(self.shown(own, None)));
+            return Ok(Ok(self.to_offsite_point(own, None)));
         }
         let is_own_backup_unreachable =
             matches!(self.kit, Kit::ControlPlane { is_unreachable: true, .. });
         if is_own_backup_unreachable
-            || newest(conn, cluster, last_good, &self.unreachable).await?.is_some()
+            || newest_restore_point(conn, cluster, last_good, &self.unreachable).await?.is_some()
         {
             return Ok(Err(Obstacle::StorageUnreachable));
         }
         let all: Vec<StorageId> = self.offsite.iter().map(|row| row.id.clone()).collect();
-        Ok(Err(match (newest(conn, cluster, last_good, &all).await?, self.kit) {
+        Ok(Err(match (newest_restore_point(conn, cluster, last_good, &all).await?, self.kit) {
             (None, _) => Obstacle::NoBackup,
             (Some(_), Kit::ControlPlane { .. }) => Obstacle::OwnBackupMissing,
             (Some(point), Kit::Project) if !self.finds_history(&lineage, &point) => {
@@ -135,7 +137,7 @@ impl RecoveryScope {
 
     /// Whether a recovery knows of something that was created then. A project's kit finds every
     /// cluster by its repository.
-    fn knows(&self, created_at: Time) -> bool {
+    fn recovery_knows_of(&self, created_at: Time) -> bool {
         match self.kit {
             Kit::ControlPlane { own_backup_at, .. } => {
                 own_backup_at.is_some_and(|at| at > created_at)
@@ -149,11 +151,13 @@ impl RecoveryScope {
     fn finds_history(&self, lineage: &Lineage, point: &RestorePoint) -> bool {
         lineage.live().is_none_or(|live| {
             point.history == live.number
-                || matches!(self.kit, Kit::ControlPlane { .. }) && self.knows(live.began_at)
+                || matches!(self.kit, Kit::ControlPlane { .. })
+                    && self.recovery_knows_of(live.began_at)
         })
     }
 
-    async fn of_member(
+    /// Returns the cluster's restore point that is consistent with the other members of its group.
+    async fn group_restore_point(
         &self,
         conn: &mut Tx,
         group: &Group,
@@ -167,13 +171,13 @@ impl RecoveryScope {
             );
         }
         let mut backups = group_backups(conn, group).await?;
-        backups.retain(|whole| whole.finished_at.is_some_and(|at| self.knows(at)));
+        backups.retain(|whole| whole.finished_at.is_some_and(|at| self.recovery_knows_of(at)));
         let points = restore_points::consistent(&members, &backups, None)
             .and_then(|mut all| all.remove(cluster));
         Ok(points.and_then(|points| points.into_iter().next()))
     }
 
-    fn shown(&self, point: RestorePoint, group: Option<&Group>) -> OffsitePoint {
+    fn to_offsite_point(&self, point: RestorePoint, group: Option<&Group>) -> OffsitePoint {
         let storage = self
             .offsite
             .iter()
@@ -189,7 +193,8 @@ impl RecoveryScope {
     }
 }
 
-/// The control-plane kit, if it is saved and reaches an off-site storage.
+/// Returns the control-plane kit if it is saved and reaches an off-site storage, and otherwise the
+/// project's kit.
 async fn kit(app: &App) -> Result<Kit> {
     let saved_at = control_plane_key::saved_at(app).await?;
     let mut rows = self_backup::all_storages(app).await?;
@@ -252,13 +257,13 @@ pub(crate) async fn inventory(conn: &mut Tx, cluster: &ClusterId) -> Result<Inve
 }
 
 pub(crate) async fn group_backups(conn: &mut Tx, group: &Group) -> Result<Vec<GroupBackup>> {
-    let newest = Paging { limit: LOOKS_BACK, ..Paging::default() };
-    Ok(store::groups::backups(conn, &group.project, Some(&group.id), &newest).await?.items)
+    let first_page = Paging { limit: LOOKS_BACK, ..Paging::default() };
+    Ok(store::groups::backups(conn, &group.project, Some(&group.id), &first_page).await?.items)
 }
 
-/// Without a WAL archive, the newest backup in each storage is enough, so that lists of clusters do
-/// not read all backups.
-async fn newest(
+/// Returns the cluster's newest restore point in these storages. Without a WAL archive it reads
+/// only the newest backup in each storage, so that lists of clusters do not read all backups.
+async fn newest_restore_point(
     conn: &mut Tx,
     cluster: &Cluster,
     last_good: Option<&Backup>,
@@ -296,20 +301,20 @@ pub(crate) async fn assess(
         by_project.entry(&cluster.project).or_default().push(cluster);
     }
     let mut intervals = Intervals::default();
-    let mut all = HashMap::new();
+    let mut assessments = HashMap::new();
     for (project, clusters) in by_project {
-        let reach = RecoveryScope::load(app, project).await?;
+        let scope = RecoveryScope::load(app, project).await?;
         let writable: Vec<&StorageRow> =
-            reach.offsite.iter().filter(|row| location::takes_backups(row)).collect();
+            scope.offsite.iter().filter(|row| location::takes_backups(row)).collect();
         let Some(first) = writable.first() else { continue };
         let mut schedules: Vec<Schedule> = vec![];
         for row in &writable {
-            let found =
+            let of_storage =
                 store::schedules::of_storage(&mut *app.store.read().await?, project, &row.id)
                     .await?;
-            schedules.extend(found.into_iter().filter(|schedule| schedule.enabled));
+            schedules.extend(of_storage.into_iter().filter(|schedule| schedule.enabled));
         }
-        let timings = timings_by_cluster(&schedules, &reach.groups);
+        let timings = timings_by_cluster(&schedules, &scope.groups);
         for cluster in clusters {
             let storage = writable
                 .iter()
@@ -319,7 +324,7 @@ pub(crate) async fn assess(
             let unsaved_stop = last_writes::unsaved(&mut *app.store.read().await?, cluster).await?;
             let assessment = Assessment {
                 unsaved_stop,
-                offsite: reach.restore_point(app, cluster, None).await?,
+                offsite: scope.restore_point(app, cluster, None).await?,
                 storage: storage.name.to_string(),
                 storage_added_at: storage.created_at,
                 // A schedule with an invalid time zone has an alert of its own.
@@ -329,10 +334,10 @@ pub(crate) async fn assess(
                     .iter()
                     .any(|pitr| writable.iter().any(|row| pitr.storages.contains(&row.id))),
             };
-            all.insert(cluster.id.clone(), assessment);
+            assessments.insert(cluster.id.clone(), assessment);
         }
     }
-    Ok(all)
+    Ok(assessments)
 }
 
 fn timings_by_cluster<'a>(

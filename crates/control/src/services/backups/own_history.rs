@@ -53,7 +53,7 @@ async fn change(tx: &mut Tx, change: impl FnOnce(&mut OwnHistory)) -> Result<()>
     store::kv::put_json(tx, KEY, &own).await
 }
 
-/// What a backup of Mainstay's own database records if it is made now.
+/// Returns the provenance that a backup of Mainstay's own database records if it is made now.
 pub(crate) async fn provenance(conn: &mut Tx) -> Result<Provenance> {
     let OwnHistory { lineage, overruled, is_attempt, .. } = OwnHistory::load(conn).await?;
     let claim = claims::read(conn).await?.unwrap_or_default().claim;
@@ -92,7 +92,11 @@ pub async fn note_started(app: &App) -> Result<()> {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    change(&mut tx, |own| (own.is_attempt, own.valid_since) = (false, Some(app.now()))).await?;
+    change(&mut tx, |own| {
+        own.is_attempt = false;
+        own.valid_since = Some(app.now());
+    })
+    .await?;
     store::commit(tx).await?;
     app.signals.control_plane_changed.notify_one();
     Ok(())
@@ -107,7 +111,8 @@ pub(crate) async fn note_take_over(tx: &mut Tx, former: i64, new: i64, now: Time
     .await
 }
 
-/// For a storage that was rekeyed or forgotten. Off-site restore points wait for the next own backup.
+/// Call it when a storage was rekeyed or forgotten. Off-site restore points then wait for the next
+/// backup of Mainstay's own database.
 pub(crate) async fn note_storage_changed(app: &App, tx: &mut Tx, row: &StorageRow) -> Result<()> {
     if !location::is_offsite(row) {
         return Ok(());

@@ -14,6 +14,7 @@ use mainstay_model::{
 use mainstay_rpc::verbs::WalReplay;
 use mainstay_store as store;
 
+/// Creates the record of a restore test of this backup.
 pub(crate) fn record(
     app: &App,
     backup: &Backup,
@@ -50,6 +51,7 @@ pub(crate) async fn allowed_wal(
     Ok(parts)
 }
 
+/// Returns the WAL that a test replays to reach `until`, if that is set.
 pub(crate) async fn replay(
     app: &App,
     backup: &Backup,

@@ -10,9 +10,9 @@ use mainstay_store as store;
 pub(crate) async fn release_next_run(
     app: &App,
     tx: &mut Tx,
-    of: Option<&ScheduleId>,
+    schedule_id: Option<&ScheduleId>,
 ) -> Result<()> {
-    let Some(id) = of else { return Ok(()) };
+    let Some(id) = schedule_id else { return Ok(()) };
     let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else { return Ok(()) };
     if schedule.overlap == OverlapPolicy::Queue
         && schedule.waiting.is_some()

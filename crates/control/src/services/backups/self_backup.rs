@@ -49,6 +49,7 @@ pub struct LastSelfBackup {
     pub(crate) repository: Option<ClusterId>,
 }
 
+/// Returns the storages that get backups of Mainstay's own database.
 pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
     let project = projects::resolve(app, projects::DEFAULT).await?;
     let mut rows = storages::list(app, &project.id).await?;
@@ -57,7 +58,8 @@ pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
     Ok(rows)
 }
 
-/// The off-site storages among them. One that has several editions is named once.
+/// Returns the off-site storages for Mainstay's own backups. A storage with several editions is
+/// listed once.
 pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
     let mut specs = vec![];
     for row in all_storages(app)
@@ -74,9 +76,10 @@ pub(crate) fn standing_key(row: &StorageRow) -> String {
     format!("control_plane_backup/{}", row.id)
 }
 
+/// Returns the status of Mainstay's own backups in this storage.
 pub(crate) async fn standing(app: &App, row: &StorageRow) -> Result<SelfBackupStatus> {
-    let kept = app.stored_value(&standing_key(row)).await?;
-    Ok(kept.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+    let stored = app.stored_value(&standing_key(row)).await?;
+    Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
 /// Call it before a storage is forgotten. A kit that names only this storage finds the later ones
@@ -88,8 +91,8 @@ pub(crate) async fn record_successors(app: &App, row: &StorageRow) -> Result<()>
     }
     let mut rows = all_storages(app).await?;
     rows.retain(|other| location::is_offsite(other) && location::takes_backups(other));
-    let Some(at) = rows.iter().position(|other| other.id == row.id) else { return Ok(()) };
-    rows.remove(at);
+    let Some(position) = rows.iter().position(|other| other.id == row.id) else { return Ok(()) };
+    rows.remove(position);
     let added_at = rows.iter().map(|other| other.created_at).max();
     let asked_at = app.now();
     let is_outdated = |status: SelfBackupStatus| {
@@ -111,7 +114,7 @@ pub(crate) async fn stays(app: &App, row: &StorageRow) -> Result<Option<String>>
     Ok(standing(app, row).await?.stays)
 }
 
-/// Where new copies go. No key of a project opens it.
+/// Returns the repository for new copies. No key of a project opens it.
 pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<RepositoryRef> {
     let keys = control_plane_key::keys(app).await?;
     reference(app, row, keys.repository.clone(), keys.of_repository()).await
@@ -123,8 +126,8 @@ pub(crate) async fn earlier_repository(
     app: &App,
     row: &StorageRow,
 ) -> Result<Option<RepositoryRef>> {
-    let kept = app.stored_value(EARLIER_REPOSITORY).await?;
-    let Some(cluster) = kept.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
+    let stored = app.stored_value(EARLIER_REPOSITORY).await?;
+    let Some(cluster) = stored.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &cluster).await?,
         recovery: recovery_keys::recovery_keys(app, &row.project).await?,

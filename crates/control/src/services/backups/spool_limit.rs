@@ -15,7 +15,7 @@ const GRACE_SECONDS: f64 = 20.0;
 
 /// Deletes WAL from a spool that is too large, but none that a working storage lacks.
 pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
-    let _turn = app.archive_locks.acquire(cluster).await;
+    let _lock = app.archive_locks.acquire(cluster).await;
     let topology = topology::load(app, cluster).await?;
     let Some(pitr) = &topology.cluster.pitr else { return Ok(()) };
     let archive = app.wal_archive_state(cluster).await?;
@@ -31,14 +31,14 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
     }
     let parts = app.wal_parts(cluster).await?;
     let now = app.now();
-    let works = |storage: &&StorageId| {
-        let failure = archive.storages.get(*storage).and_then(|place| place.last_error.as_ref());
+    let is_working = |storage: &&StorageId| {
+        let failure = archive.storages.get(*storage).and_then(|state| state.last_error.as_ref());
         failure.is_none_or(|failure| now.seconds_since(failure.since) < GRACE_SECONDS)
     };
     let needed_from = pitr
         .storages
         .iter()
-        .filter(works)
+        .filter(is_working)
         .map(|storage| wal_archiver::next_part(&parts, storage, chain, now).0)
         .min();
     let verb = SpoolWal {

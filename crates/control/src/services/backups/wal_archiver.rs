@@ -1,4 +1,6 @@
-//! Tells the agent which WAL to archive, and where the next part of the archive begins.
+//! Tells the agent which WAL to archive, and where the next part of the archive begins. The *spool*
+//! is the directory in which a host collects WAL for upload, and a *chain* is a sequence of parts
+//! without a gap.
 
 use crate::{
     App,
@@ -34,29 +36,29 @@ const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// Starts or continues archiving the WAL of the cluster's primary.
 pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain, SpoolStatus)> {
-    let _turn = app.archive_locks.acquire(&cluster.id).await;
+    let _lock = app.archive_locks.acquire(&cluster.id).await;
     let topology = topology::load(app, &cluster.id).await?;
     follow_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
-    let (kept, ()) =
+    let (spool, ()) =
         tokio::join!(ensure_receiver(app, cluster, &topology), hold_on_replicas(app, &topology));
-    let (line, kept) = kept?;
+    let (chain, spool) = spool?;
     let primary = &topology.primary()?.id;
-    let before = load_state(app, &cluster.id).await?.node;
-    if before.as_ref() == Some(primary) {
-        return Ok((line, kept));
+    let previous_primary = load_state(app, &cluster.id).await?.node;
+    if previous_primary.as_ref() == Some(primary) {
+        return Ok((chain, spool));
     }
     // The spool may have WAL of the old primary that the new one never got, and that was not
     // archived either.
-    if let Some(why) = kept.broken.as_ref().filter(|_| before.is_some()) {
+    if let Some(why) = spool.broken.as_ref().filter(|_| previous_primary.is_some()) {
         update_state(app, &cluster.id, |archive| archive.resuming = Some(why.clone())).await?;
         resume_if_due(app, &topology).await?;
         return ensure_receiver(app, cluster, &topology).await;
     }
-    if kept.at.is_some() {
+    if spool.at.is_some() {
         update_state(app, &cluster.id, |archive| archive.node = Some(primary.clone())).await?;
     }
-    Ok((line, kept))
+    Ok((chain, spool))
 }
 
 async fn load_state(app: &App, cluster: &ClusterId) -> Result<WalArchiveState> {
@@ -75,49 +77,50 @@ async fn update_state(
     store::commit(tx).await
 }
 
-/// Replicas on other hosts hold what is not stored yet. Not for a storage that fails, as that could
-/// fill their disks.
+/// Makes replicas on other hosts retain the WAL that is not archived yet. Failing storages are
+/// ignored, as waiting for them could fill the replicas' disks.
 async fn hold_on_replicas(app: &App, topology: &Topology) {
     let cluster = &topology.cluster;
     let hold = async {
         let primary = topology.primary()?;
-        let elsewhere = hosts::by_host(
+        let remote_replicas = hosts::by_host(
             topology.replicas().filter(|node| node.host != primary.host && node.phase.is_none()),
         );
-        if elsewhere.is_empty() {
+        if remote_replicas.is_empty() {
             return Ok(());
         }
         let archive = load_state(app, &cluster.id).await?;
         let parts = app.wal_parts(&cluster.id).await?;
-        let works = |storage: &&StorageId| {
-            archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
+        let is_working = |storage: &&StorageId| {
+            archive.storages.get(*storage).is_none_or(|state| state.last_error.is_none())
         };
-        let stored = |storage: &StorageId| {
+        let archived_up_to = |storage: &StorageId| {
             parts_of_chain(&parts, archive.chain.as_ref())
                 .filter(|p| p.storage == *storage)
                 .map(|p| p.to)
                 .max()
         };
-        let least = cluster
+        let oldest_needed = cluster
             .pitr
             .iter()
-            .flat_map(|keeping| &keeping.storages)
-            .filter(works)
-            .map(|s| stored(s).unwrap_or(0))
+            .flat_map(|pitr| &pitr.storages)
+            .filter(is_working)
+            .map(|s| archived_up_to(s).unwrap_or(0))
             .min();
-        let from = least.or(archive.received.as_ref().map(|reached| reached.bytes)).unwrap_or(0);
-        let mut asked = vec![];
+        let from =
+            oldest_needed.or(archive.received.as_ref().map(|reached| reached.bytes)).unwrap_or(0);
+        let mut calls = vec![];
         for (host, nodes) in
-            elsewhere.into_iter().filter(|(host, _)| !app.agent.is_unreachable(host.as_ref()))
+            remote_replicas.into_iter().filter(|(host, _)| !app.agent.is_unreachable(host.as_ref()))
         {
             let verb = RetainWal {
                 cluster: cluster.id.clone(),
                 replicas: nodes.iter().map(|n| topology.plan(n)).collect::<Result<_>>()?,
                 from,
             };
-            asked.push(async move { app.agent.on(host.as_ref()).call(&verb).await.map(drop) });
+            calls.push(async move { app.agent.on(host.as_ref()).call(&verb).await.map(drop) });
         }
-        futures::future::join_all(asked).await.into_iter().collect::<Result<()>>()
+        futures::future::join_all(calls).await.into_iter().collect::<Result<()>>()
     };
     if let Ok(Err(e)) = tokio::time::timeout(HOLD_TIMEOUT, hold).await {
         tracing::debug!(
@@ -130,26 +133,27 @@ async fn hold_on_replicas(app: &App, topology: &Topology) {
 
 fn parts_of_chain<'a>(
     parts: &'a [WalPart],
-    line: Option<&'a WalChain>,
+    chain: Option<&'a WalChain>,
 ) -> impl Iterator<Item = &'a WalPart> {
-    parts.iter().filter(move |part| line.is_some_and(|line| line.id == part.chain_id))
+    parts.iter().filter(move |part| chain.is_some_and(|chain| chain.id == part.chain_id))
 }
 
-/// Ends the line if the primary cannot continue it. After an error it is still due, as the spool
-/// may be half replaced.
+/// Resumes archiving after a change of primary, and ends the chain if the new primary cannot
+/// continue it. After an error the resumption stays due, as the spool may be half replaced.
 async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
-    let WalArchiveState { chain: Some(line), resuming: Some(cause), .. } =
+    let WalArchiveState { chain: Some(chain), resuming: Some(cause), .. } =
         load_state(app, &topology.cluster.id).await?
     else {
         return Ok(());
     };
-    let refusal = resume(app, topology, &line).await?;
+    let refusal = resume(app, topology, &chain).await?;
     let primary = topology.primary()?.id.clone();
     let note = |archive: &mut WalArchiveState| {
-        (archive.node, archive.resuming) = (Some(primary), None);
+        archive.node = Some(primary);
+        archive.resuming = None;
         // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked
         // for again.
-        archive.storages.values_mut().for_each(|place| place.pending = None);
+        archive.storages.values_mut().for_each(|state| state.pending = None);
         if let Some(why) = refusal {
             tracing::warn!(
                 "the WAL archive of cluster {} has a gap: {cause}, and {why}",
@@ -161,9 +165,9 @@ async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
     update_state(app, &topology.cluster.id, note).await
 }
 
-/// Begins the spool anew with the log of the new primary, after the last part that is stored. Says
-/// why if that is not possible.
-async fn resume(app: &App, topology: &Topology, line: &WalChain) -> Result<Option<String>> {
+/// Refills the spool with the new primary's WAL after the last archived part. Returns the reason if
+/// that is not possible.
+async fn resume(app: &App, topology: &Topology, chain: &WalChain) -> Result<Option<String>> {
     let cluster = &topology.cluster.id;
     if app.wal_uploads.is_uploading(cluster) {
         return Err(Error::unavailable(
@@ -172,7 +176,7 @@ async fn resume(app: &App, topology: &Topology, line: &WalChain) -> Result<Optio
         ));
     }
     let parts = app.wal_parts(cluster).await?;
-    let Some(last) = parts_of_chain(&parts, Some(line)).max_by_key(|part| (part.to, &part.last))
+    let Some(last) = parts_of_chain(&parts, Some(chain)).max_by_key(|part| (part.to, &part.last))
     else {
         return Ok(Some("nothing was archived yet".into()));
     };
@@ -181,7 +185,7 @@ async fn resume(app: &App, topology: &Topology, line: &WalChain) -> Result<Optio
         .unwrap_or_else(|| WalPosition::from_bytes(last.history.clone(), String::new(), last.to));
     let verb = ResumeWalArchiving {
         plan: topology.primary_plan()?,
-        chain: line.id.clone(),
+        chain: chain.id.clone(),
         after: WalArchiveEnd { position, last: last.last.clone() },
     };
     match app.agent.call(&verb).await {
@@ -197,22 +201,22 @@ async fn ensure_receiver(
 ) -> Result<(WalChain, SpoolStatus)> {
     let primary = topology.primary()?.id.clone();
     let others = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
-    let line = ensure_chain(app, &cluster.id).await?;
+    let chain = ensure_chain(app, &cluster.id).await?;
     let mut trim_before = u64::MAX;
     let parts = app.wal_parts(&cluster.id).await?;
     for storage in cluster.pitr.iter().flat_map(|k| &k.storages) {
-        trim_before = trim_before.min(next_part(&parts, storage, &line, app.now()).0);
+        trim_before = trim_before.min(next_part(&parts, storage, &chain, app.now()).0);
     }
     let plan = topology.plan_of(&primary)?;
     let verb = SpoolWal {
         plan,
         others,
-        chain: line.id.clone(),
+        chain: chain.id.clone(),
         trim_before,
         // The limit applies only while a storage fails; see `spool_limit`.
         limit_bytes: u64::MAX,
     };
-    Ok((line, app.agent.call(&verb).await?))
+    Ok((chain, app.agent.call(&verb).await?))
 }
 
 /// Brings the spool to the host of the primary. If the host that has it does not answer, the new
@@ -224,19 +228,20 @@ async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
     if before.host == *to {
         return Ok(());
     }
-    // A line that has not reached anything has no spool worth moving.
+    // A chain that has received nothing has no spool worth moving.
     let moved = match before.chain.as_ref().filter(|_| before.received.is_some()) {
-        Some(line) => {
-            move_spool(app, before.host.as_ref(), to.as_ref(), topology.primary_plan()?, line)
+        Some(chain) => {
+            move_spool(app, before.host.as_ref(), to.as_ref(), topology.primary_plan()?, chain)
                 .await?
         }
         None => Ok(()),
     };
-    let lost = moved.err().map(|e| {
+    let loss_reason = moved.err().map(|e| {
         format!("the primary is on another host now, the latest WAL could not be fetched ({e})")
     });
     update_state(app, cluster, |archive| {
-        (archive.host, archive.resuming) = (to.clone(), lost.or(archive.resuming.take()))
+        archive.host = to.clone();
+        archive.resuming = loss_reason.or(archive.resuming.take());
     })
     .await?;
     let nodes = topology.replicas().map(|n| topology.plan(n)).collect::<Result<_>>()?;
@@ -255,18 +260,18 @@ async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
-/// The inner error is that of the host that has the spool; after the outer one it can be tried
-/// again.
+/// Moves the spool between hosts. The inner error comes from the host that has the spool. After the
+/// outer error, the move can be retried.
 async fn move_spool(
     app: &App,
     from: Option<&HostId>,
     to: Option<&HostId>,
     plan: NodePlan,
-    line: &WalChain,
+    chain: &WalChain,
 ) -> Result<Result<()>> {
-    let send = SendSpool { cluster: plan.cluster.clone(), chain: line.id.clone() };
+    let send = SendSpool { cluster: plan.cluster.clone(), chain: chain.id.clone() };
     let (frames, input) = tokio::sync::mpsc::channel(4);
-    let receive = ReceiveSpool { plan, chain: line.id.clone() };
+    let receive = ReceiveSpool { plan, chain: chain.id.clone() };
     let mut received =
         app.agent.client(to)?.call_with_input(&receive, Some(input), &Progress::default()).await?;
     let sent = async move {
@@ -284,47 +289,47 @@ async fn move_spool(
     }
 }
 
-/// No host that answers takes over the cluster's WAL any more. Nothing is released if the one with
-/// the spool does not answer.
+/// Stops collecting the cluster's WAL on all reachable hosts. Fails without releasing anything if
+/// the host with the spool is unreachable.
 pub(crate) async fn stop_archiving(
     app: &App,
     cluster: &ClusterId,
     nodes: Vec<NodePlan>,
 ) -> Result<()> {
-    let silent = load_state(app, cluster).await?.host.filter(|host| {
+    let unreachable_spool_host = load_state(app, cluster).await?.host.filter(|host| {
         app.agent.joined_host(host).is_some() && app.agent.is_unreachable(Some(host))
     });
     let verb = ReleaseWal { cluster: cluster.clone(), nodes };
-    for host in silent.map(Some).into_iter().chain(app.agent.reachable_hosts()) {
+    for host in unreachable_spool_host.map(Some).into_iter().chain(app.agent.reachable_hosts()) {
         app.agent.on(host.as_ref()).call(&verb).await?;
     }
     app.archive_locks.remove(cluster);
     Ok(())
 }
 
-/// The current line of the archive; a new one if the previous one has ended.
+/// Returns the archive's current chain, and begins a new one if the previous one has ended.
 async fn ensure_chain(app: &App, cluster: &ClusterId) -> Result<WalChain> {
     let mut tx = app.store.begin_write().await?;
     let mut archive = store::wal::archive_state(&mut tx, cluster).await?.unwrap_or_default();
-    if let Some(line) = archive.chain {
-        return Ok(line);
+    if let Some(chain) = archive.chain {
+        return Ok(chain);
     }
-    let line = new_chain(app.now());
-    archive.chain = Some(line.clone());
+    let chain = new_chain(app.now());
+    archive.chain = Some(chain.clone());
     store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
     store::commit(tx).await?;
-    Ok(line)
+    Ok(chain)
 }
 
 /// Where the next part begins, and which existing part it replaces.
 pub(crate) fn next_part<'a>(
     parts: &'a [WalPart],
     storage: &StorageId,
-    line: &WalChain,
+    chain: &WalChain,
     now: Time,
 ) -> (u64, Option<&'a WalPart>) {
-    let ours = |p: &&WalPart| &p.storage == storage && p.chain_id == line.id;
-    let Some(last) = parts.iter().filter(ours).max_by_key(|p| (p.to, p.until)) else {
+    let is_in_chain = |p: &&WalPart| &p.storage == storage && p.chain_id == chain.id;
+    let Some(last) = parts.iter().filter(is_in_chain).max_by_key(|p| (p.to, p.until)) else {
         return (0, None);
     };
     match is_final(last, now) {
@@ -346,7 +351,7 @@ pub(crate) fn is_final(part: &WalPart, now: Time) -> bool {
 pub(crate) fn new_part(
     app: &App,
     cluster: &Cluster,
-    line: &WalChain,
+    chain: &WalChain,
     storage: &StorageId,
     id: &BackupId,
     stored: StoredWalPart,
@@ -356,8 +361,8 @@ pub(crate) fn new_part(
         cluster: cluster.id.clone(),
         storage: storage.clone(),
         snapshot: stored.stored.snapshot,
-        chain_id: line.id.clone(),
-        chain_started_at: line.started_at,
+        chain_id: chain.id.clone(),
+        chain_started_at: chain.started_at,
         history: stored.to.history,
         from: stored.from,
         to: stored.to.bytes,
@@ -381,7 +386,7 @@ mod tests {
     /// Archives a day of WAL in files of this size. Returns the most that an upload read again, and
     /// the number of parts.
     fn archive_a_day(bytes_per_second: u64, file: u64) -> (u64, usize) {
-        let line = new_chain(Time(0));
+        let chain = new_chain(Time(0));
         let storage = StorageId::new();
         let mut parts: Vec<WalPart> = vec![];
         let mut most = 0;
@@ -389,7 +394,7 @@ mod tests {
             let now = Time(0).plus_seconds(second);
             let to = second.unsigned_abs() * bytes_per_second;
             let (from, replaced) =
-                next_part(&parts[parts.len().saturating_sub(1)..], &storage, &line, now);
+                next_part(&parts[parts.len().saturating_sub(1)..], &storage, &chain, now);
             let from = from - from % file;
             let stored_at = replaced.map(|part| part.stored_at);
             parts.truncate(parts.len() - usize::from(stored_at.is_some()));
@@ -400,8 +405,8 @@ mod tests {
                 cluster: ClusterId::new(),
                 storage: storage.clone(),
                 snapshot: String::new(),
-                chain_id: line.id.clone(),
-                chain_started_at: line.started_at,
+                chain_id: chain.id.clone(),
+                chain_started_at: chain.started_at,
                 history: String::new(),
                 from,
                 to,

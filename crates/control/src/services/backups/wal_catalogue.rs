@@ -1,6 +1,6 @@
 //! Rows of WAL archives.
 //!
-//! An archive consists of lines: each is an uninterrupted sequence of parts.
+//! An archive consists of chains: each is an uninterrupted sequence of parts.
 
 use crate::{
     App,
@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 /// How many interruptions are remembered for the user.
 const MAX_BREAKS: usize = 10;
-/// A restore to the end of a line replays all of it. Otherwise an engine that logs whole seconds
+/// A restore to the end of a chain replays all of it. Otherwise an engine that logs whole seconds
 /// would leave out the last writes.
 const PAST_THE_END_SECONDS: i64 = 10;
 
@@ -39,8 +39,9 @@ impl WalCatalogue {
         let parts = store::wal::parts(conn, cluster).await?;
         let archive = store::wal::archive_state(conn, cluster).await?;
         // Without WAL, no backup can be a base.
-        let none = parts.is_empty() && archive.is_none();
-        let bases = if none { vec![] } else { store::backups::of_cluster(conn, cluster).await? };
+        let has_no_wal = parts.is_empty() && archive.is_none();
+        let bases =
+            if has_no_wal { vec![] } else { store::backups::of_cluster(conn, cluster).await? };
         Ok(WalCatalogue { archive, parts, bases })
     }
 }
@@ -59,13 +60,14 @@ pub(crate) async fn require_pitr(app: &App, engine: &str) -> Result<()> {
     }
 }
 
-// ---- lines ----
+// ---- chains ----
 
 pub(crate) fn new_chain(now: Time) -> WalChain {
     WalChain { id: mainstay_model::BackupId::at(now).to_string(), started_at: now }
 }
 
-/// Ends the current line, because the data has a new history. Archiving continues with a new line.
+/// Ends the current chain, because the data has a new history. Archiving continues with a new
+/// chain.
 pub(crate) async fn end_chain(
     tx: &mut Tx,
     cluster: &ClusterId,
@@ -78,14 +80,17 @@ pub(crate) async fn end_chain(
 }
 
 pub(crate) fn close_chain(archive: &mut WalArchiveState, now: Time, why: &str) {
-    (archive.chain, archive.received, archive.stored, archive.resuming) = (None, None, None, None);
+    archive.chain = None;
+    archive.received = None;
+    archive.stored = None;
+    archive.resuming = None;
     archive.base_asked_at = None;
-    for place in archive.storages.values_mut() {
-        place.pending = None;
+    for state in archive.storages.values_mut() {
+        state.pending = None;
     }
     archive.breaks.push(WalChainBreak { at: now, sentence: why.into() });
-    let spare = archive.breaks.len().saturating_sub(MAX_BREAKS);
-    archive.breaks.drain(..spare);
+    let excess = archive.breaks.len().saturating_sub(MAX_BREAKS);
+    archive.breaks.drain(..excess);
 }
 
 /// Records the part's lock, if the part still exists.
@@ -111,27 +116,28 @@ pub async fn choose_for_restore(
     until: Time,
 ) -> Result<Chosen> {
     let mut conn = app.store.read().await?;
-    let mut all = WalCatalogue::load(&mut conn, cluster).await?;
+    let mut catalogue = WalCatalogue::load(&mut conn, cluster).await?;
     if let Some(named) = named {
-        all.bases
+        catalogue
+            .bases
             .iter_mut()
             .filter(|base| base.id == named.id)
             .for_each(|base| base.verification = named.verification);
     }
     // A recovered backup may be of a cluster that is not here.
-    let is_kept = store::clusters::get(&mut conn, cluster)
+    let is_archiving = store::clusters::get(&mut conn, cluster)
         .await
         .optional()?
         .is_some_and(|c| c.pitr.is_some() && c.deleted_at.is_none());
     drop(conn);
-    let line = all.archive.as_ref().and_then(|a| a.chain.as_ref()).filter(|_| is_kept);
-    let chosen = pitr::choose(&all.bases, &all.parts, named, line, until, app.now());
-    if all.parts.is_empty() && chosen.is_err() {
+    let chain = catalogue.archive.as_ref().and_then(|a| a.chain.as_ref()).filter(|_| is_archiving);
+    let chosen = pitr::choose(&catalogue.bases, &catalogue.parts, named, chain, until, app.now());
+    if catalogue.parts.is_empty() && chosen.is_err() {
         let engine = app.cluster(cluster).await?.engine;
         require_pitr(app, &engine).await?;
     }
-    if is_kept && chosen.as_ref().is_err_and(|e| e.code == ErrorCode::NoWindow) {
-        let next = pitr::awaited(&all.bases, &all.parts, line);
+    if is_archiving && chosen.as_ref().is_err_and(|e| e.code == ErrorCode::NoWindow) {
+        let next = pitr::awaited(&catalogue.bases, &catalogue.parts, chain);
         let next = next.map(|next| format!("; {next}")).unwrap_or_default();
         let why = format!(
             "{until} cannot be restored: point-in-time recovery is on, but no good backup from \
@@ -141,10 +147,12 @@ pub async fn choose_for_restore(
     }
     chosen?;
     let mut failure = None;
-    for storage in nearest_first(app, &all.parts).await? {
-        let there: Vec<WalPart> =
-            all.parts.iter().filter(|part| part.storage == storage).cloned().collect();
-        let Ok(chosen) = pitr::choose(&all.bases, &there, named, line, until, app.now()) else {
+    for storage in nearest_first(app, &catalogue.parts).await? {
+        let parts_in_storage: Vec<WalPart> =
+            catalogue.parts.iter().filter(|part| part.storage == storage).cloned().collect();
+        let Ok(chosen) =
+            pitr::choose(&catalogue.bases, &parts_in_storage, named, chain, until, app.now())
+        else {
             continue;
         };
         match require_parts(app, &chosen).await {
@@ -164,6 +172,7 @@ async fn nearest_first(app: &App, parts: &[WalPart]) -> Result<Vec<StorageId>> {
     Ok(rows.into_iter().map(|row| row.id).collect())
 }
 
+/// Fails unless the storage still has all chosen parts.
 pub(crate) async fn require_parts(app: &App, chosen: &Chosen) -> Result<()> {
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let name = repository.storage.name.clone();
@@ -172,11 +181,11 @@ pub(crate) async fn require_parts(app: &App, chosen: &Chosen) -> Result<()> {
         .call(&ListSnapshots { repository })
         .await
         .map_err(|e| e.context(format!("reading storage {name}")))?;
-    let there: BTreeSet<String> = listed.into_iter().map(|s| s.id).collect();
+    let existing: BTreeSet<String> = listed.into_iter().map(|s| s.id).collect();
     let missing: Vec<String> = chosen
         .parts
         .iter()
-        .filter(|p| !there.contains(&p.snapshot))
+        .filter(|p| !existing.contains(&p.snapshot))
         .map(|p| format!("{} to {} ({})", p.first, p.last, p.id))
         .collect();
     if missing.is_empty() {
@@ -190,8 +199,8 @@ pub(crate) async fn require_parts(app: &App, chosen: &Chosen) -> Result<()> {
     Err(Error::invalid("until", why).with_code(ErrorCode::LogMissing))
 }
 
-/// What the agent replays. Chosen again at the time of the restore, as a part may have been
-/// replaced by a longer one.
+/// Returns the WAL that the agent replays. It is chosen again at the time of the restore, as a part
+/// may have been replaced by a longer one.
 pub(crate) async fn resolve_replay(
     app: &App,
     base: &Backup,
@@ -217,9 +226,9 @@ pub(crate) async fn build_replay(app: &App, chosen: &Chosen, until: Time) -> Res
     let base = &chosen.base;
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
-    let line = app.wal_archive_state(&base.cluster).await?.and_then(|archive| archive.chain);
+    let chain = app.wal_archive_state(&base.cluster).await?.and_then(|archive| archive.chain);
     let is_end = chosen.parts.last().is_some_and(|last| {
-        last.until == until && line.is_none_or(|line| line.id != last.chain_id)
+        last.until == until && chain.is_none_or(|chain| chain.id != last.chain_id)
     });
     let until = if is_end { until.plus_seconds(PAST_THE_END_SECONDS) } else { until };
     Ok(WalReplay {
@@ -231,28 +240,30 @@ pub(crate) async fn build_replay(app: &App, chosen: &Chosen, until: Time) -> Res
     })
 }
 
-// ---- found again ----
+// ---- listings of storages ----
 
-/// Updates the known parts in a storage after its content was listed. Known parts keep their other
-/// fields.
+/// Updates the recorded parts in a storage after its content was listed, and returns how many were
+/// added. Parts that are already recorded keep their other fields.
 pub(crate) async fn sync_parts(
     tx: &mut Tx,
     cluster: &ClusterId,
     storage: &StorageId,
-    found: Vec<DiscoveredWalPart>,
+    discovered: Vec<DiscoveredWalPart>,
 ) -> Result<u64> {
     let known: Vec<WalPart> = store::wal::parts(tx, cluster)
         .await?
         .into_iter()
         .filter(|p| &p.storage == storage)
         .collect();
-    for gone in known.iter().filter(|k| !found.iter().any(|f| f.snapshot == k.snapshot)) {
+    for gone in known.iter().filter(|k| !discovered.iter().any(|f| f.snapshot == k.snapshot)) {
         store::wal::remove_part(tx, &gone.id).await?;
     }
-    let mut news = 0;
-    for found in found.into_iter().filter(|f| !known.iter().any(|k| k.snapshot == f.snapshot)) {
-        store::wal::put_part(tx, &part_from_listing(cluster, storage, found)).await?;
-        news += 1;
+    let mut added = 0;
+    for discovered in
+        discovered.into_iter().filter(|f| !known.iter().any(|k| k.snapshot == f.snapshot))
+    {
+        store::wal::put_part(tx, &part_from_listing(cluster, storage, discovered)).await?;
+        added += 1;
     }
     let backups = store::backups::of_cluster(tx, cluster).await?;
     for part in store::wal::parts(tx, cluster).await? {
@@ -260,41 +271,41 @@ pub(crate) async fn sync_parts(
             store::wal::put_part(tx, &WalPart { until, ..part }).await?;
         }
     }
-    Ok(news)
+    Ok(added)
 }
 
 pub(crate) fn part_from_listing(
     cluster: &ClusterId,
     storage: &StorageId,
-    f: DiscoveredWalPart,
+    listed: DiscoveredWalPart,
 ) -> WalPart {
     WalPart {
-        id: f.part,
+        id: listed.part,
         cluster: cluster.clone(),
         storage: storage.clone(),
-        snapshot: f.snapshot,
-        // A line's ID contains the time when it was started.
-        chain_started_at: f.chain.made_at(),
-        chain_id: f.chain.to_string(),
-        history: f.history,
-        from: f.from,
-        to: f.to,
-        until: f.until,
-        stored_at: f.stored_at,
-        first: f.first,
-        last: f.last,
-        segments: f.segments,
-        bytes: f.bytes,
+        snapshot: listed.snapshot,
+        // A chain's ID contains the time when it was started.
+        chain_started_at: listed.chain.made_at(),
+        chain_id: listed.chain.to_string(),
+        history: listed.history,
+        from: listed.from,
+        to: listed.to,
+        until: listed.until,
+        stored_at: listed.stored_at,
+        first: listed.first,
+        last: listed.last,
+        segments: listed.segments,
+        bytes: listed.bytes,
         lock: None,
         damage: None,
     }
 }
 
-// ---- what can go ----
+// ---- retention ----
 
 /// Whether a restore is reading, or about to read, from the cluster's storages.
 pub(crate) async fn is_in_use(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
-    let held = store::restores::in_use(conn).await?;
+    let backups_in_use = store::restores::in_use(conn).await?;
     let backups = store::backups::of_cluster(conn, cluster).await?;
-    Ok(backups.iter().any(|b| held.contains(&b.id)))
+    Ok(backups.iter().any(|b| backups_in_use.contains(&b.id)))
 }

@@ -10,8 +10,8 @@ use futures::future::join_all;
 use mainstay_model::{NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
 use mainstay_rpc::verbs::SetNodeCertificate;
 
-/// For an operation. A node that takes no certificate serves all the same: [`problem`] names it,
-/// and a task tries again.
+/// Installs certificates on these nodes during an operation. A node that takes no certificate still
+/// serves: [`problem`] reports it, and a task tries again.
 pub(crate) async fn install(app: &App, cluster: &Cluster, nodes: &[Node]) -> Result<()> {
     if app
         .first_host_description()
@@ -26,18 +26,19 @@ pub(crate) async fn install(app: &App, cluster: &Cluster, nodes: &[Node]) -> Res
     Ok(())
 }
 
-/// A node that has the right certificate keeps it. Nodes of hosts that do not answer are left out.
+/// Installs certificates on the nodes of reachable hosts. A node that has the right certificate
+/// keeps it.
 pub(crate) async fn install_on(app: &App, cluster: &Cluster, nodes: &[&Node], hosts: &[Host]) {
     let endpoints: Vec<_> =
         std::iter::once(&cluster.read_write).chain(&cluster.read_only).collect();
     let names = names(&endpoints, hosts, &app.options.shared_address);
-    let mut all = vec![];
+    let mut installs = vec![];
     for node in nodes {
         if !app.agent.is_unreachable(node.host.as_ref()) {
-            all.push(install_and_note(app, node, &names));
+            installs.push(install_and_note(app, node, &names));
         }
     }
-    join_all(all).await;
+    join_all(installs).await;
 }
 
 async fn install_and_note(app: &App, node: &Node, names: &[String]) {
@@ -54,7 +55,8 @@ async fn install_and_note(app: &App, node: &Node, names: &[String]) {
     app.node_certificates.set(node.id.clone(), sent);
 }
 
-/// A current certificate is sent again, as the node's directory may have been created anew.
+/// Sends the node its current certificate, or a new one. A current one is sent again, as the node's
+/// directory may have been recreated.
 async fn send(
     app: &App,
     node: &NodeId,

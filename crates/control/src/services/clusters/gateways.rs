@@ -8,8 +8,8 @@ use mainstay_rpc::{
     verbs::{ListConnections, ListRouteStatuses},
 };
 
-/// The reply of each host, with its name.
-async fn ask_all<V: Verb>(app: &App, verb: &V) -> Result<Vec<(String, Result<V::Reply>)>> {
+/// Sends the verb to all hosts, and returns each host's name with its reply.
+async fn call_all_hosts<V: Verb>(app: &App, verb: &V) -> Result<Vec<(String, Result<V::Reply>)>> {
     let hosts = hosts::all(app).await?;
     let keys: Vec<_> = hosts.iter().map(|host| host.id_unless_first()).collect();
     let replies = join_all(keys.iter().map(|key| app.agent.on(key.as_ref()).call(verb))).await;
@@ -23,7 +23,7 @@ pub async fn connections(
 ) -> Result<(Vec<HostConnections>, Vec<String>)> {
     let mut reports = vec![];
     let mut warnings = vec![];
-    for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
+    for (host, reply) in call_all_hosts(app, &ListConnections { cluster: cluster.clone() }).await? {
         match reply {
             Ok(report) => reports.push((host, report)),
             Err(e) => warnings.push(format!(
@@ -38,7 +38,7 @@ pub async fn connections(
 /// An error if a host could not require TLS, or would then let nobody in. A host that does not
 /// answer is told when it is back.
 pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()> {
-    for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
+    for (host, reply) in call_all_hosts(app, &ListConnections { cluster: cluster.clone() }).await? {
         let problem = match reply {
             Ok(report) if report.has_certificate => continue,
             Ok(_) => Error::conflict(
@@ -87,7 +87,7 @@ pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
 /// An error if a host that answers accepts plain text. An agent or a gateway of an older version
 /// takes the route and ignores that part.
 pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> {
-    for (host, reply) in ask_all(app, &ListRouteStatuses {}).await? {
+    for (host, reply) in call_all_hosts(app, &ListRouteStatuses {}).await? {
         match reply {
             Ok(statuses)
                 if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) =>
@@ -108,7 +108,7 @@ pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> 
 /// An error unless every host that answers listens at this port for the cluster. An agent or a
 /// gateway of an older version takes the route and ignores its extra endpoint.
 pub async fn confirm_listening(app: &App, cluster: &ClusterId, port: u16) -> Result<()> {
-    for (host, reply) in ask_all(app, &ListRouteStatuses {}).await? {
+    for (host, reply) in call_all_hosts(app, &ListRouteStatuses {}).await? {
         let status = match reply {
             Ok(mut statuses) => statuses.remove(cluster.as_str()).unwrap_or_default(),
             Err(e) if e.code == ErrorCode::AgentUnreachable => continue,

@@ -9,14 +9,15 @@ use mainstay_rpc::verbs::FindPort;
 use std::{net::IpAddr, time::Duration};
 use tokio::time::timeout;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An error if the first host could not be asked.
+/// Returns the problem if no host has the address of the cluster's endpoint. Fails if the first
+/// host cannot be asked.
 pub async fn find(app: &App, cluster: &Cluster, project: &str) -> Result<Option<LostEndpoint>> {
     let Some(address) = doubtful_address(app, cluster) else { return Ok(None) };
     // The port 0 is any free port, so only the address can be refused.
     let verb = FindPort { address, port: 0, node: None, cluster: None };
-    let reply = Box::pin(timeout(ANSWER_WITHIN, app.agent.call(&verb))).await;
+    let reply = Box::pin(timeout(REPLY_TIMEOUT, app.agent.call(&verb))).await;
     match reply.map_err(|_| Error::timed_out("the first host did not answer in time"))? {
         Ok(_) => Ok(None),
         Err(e) if e.kind == ErrorKind::Invalid => {

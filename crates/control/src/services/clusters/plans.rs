@@ -1,4 +1,4 @@
-//! The plans that new clusters can have.
+//! The size plans that new clusters can have.
 
 use crate::{
     App,
@@ -8,7 +8,7 @@ use mainstay_model::{Error, Result, size_plan::SizePlan, text};
 use mainstay_store as store;
 use std::io::ErrorKind;
 
-/// Where the plans are kept that were in use last.
+/// The key under which the last valid plans are stored.
 const IN_USE: &str = "plans";
 
 pub struct OfferedPlans {
@@ -18,13 +18,14 @@ pub struct OfferedPlans {
     pub warning: Option<String>,
 }
 
-/// The file is read each time: it is small, and a change of it applies at once.
+/// Returns the plans on offer. The file is read each time: it is small, and so a change applies at
+/// once.
 pub async fn offered(app: &App) -> Result<OfferedPlans> {
     let host = app.first_host_description().await?.host;
     let last = app.stored_value(IN_USE).await?;
     let (plans, warning) = match read(app).await {
         Ok(plans) => {
-            keep(app, last, &plans).await?;
+            save_if_changed(app, last, &plans).await?;
             (plans, None)
         }
         Err(why) => {
@@ -61,7 +62,7 @@ pub async fn choose(app: &App, name: Option<&str>) -> Result<Option<SizePlan>> {
     let Some(name) = name else { return Ok(None) };
     let OfferedPlans { plans, warning } = offered(app).await?;
     let chosen = sizes::choose(plans, name).map_err(|e| match warning {
-        // It may be in the file that is not used.
+        // The plan may be in the file that could not be used.
         Some(why) => e.with_hint(why),
         None => e,
     })?;
@@ -79,8 +80,8 @@ async fn read(app: &App) -> Result<Vec<SizePlan>, String> {
     }
 }
 
-/// So that they stay in use when the file gets a mistake, also after a restart.
-async fn keep(app: &App, last: Option<String>, plans: &[SizePlan]) -> Result<()> {
+/// Stores the plans, so that they stay in use if the file becomes invalid, also after a restart.
+async fn save_if_changed(app: &App, last: Option<String>, plans: &[SizePlan]) -> Result<()> {
     let text = serde_json::to_string(plans).map_err(Error::internal)?;
     if last.as_ref() == Some(&text) {
         return Ok(());

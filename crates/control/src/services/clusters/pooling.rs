@@ -5,6 +5,7 @@ use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, HostId, Result};
 use mainstay_rpc::verbs::{EnsurePooler, GetPoolerUsers};
 
+/// Starts or updates the cluster's pooler on every reachable host, and records any problem.
 pub(crate) async fn keep(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let Some(pooling) = cluster.setup.pooling.clone() else { return Ok(()) };
@@ -20,15 +21,15 @@ pub(crate) async fn keep(app: &App, topology: &Topology) -> Result<()> {
     };
     let hosts = app.agent.reachable_hosts();
     let verb = &verb;
-    let keep = |host: Option<HostId>| async move {
+    let ensure_on = |host: Option<HostId>| async move {
         app.agent.on(host.as_ref()).call(verb).await.map(drop).map_err(|e| on_host(app, &host, e))
     };
-    let kept: Result<()> = join_all(hosts.into_iter().map(keep)).await.into_iter().collect();
-    app.pooler_problems.set(cluster.id.clone(), kept.clone().err().map(|e| e.message));
-    kept
+    let result: Result<()> = join_all(hosts.into_iter().map(ensure_on)).await.into_iter().collect();
+    app.pooler_problems.set(cluster.id.clone(), result.clone().err().map(|e| e.message));
+    result
 }
 
-/// Names the host, if there are several.
+/// Adds the host's name to the error, if there are several hosts.
 pub(crate) fn on_host(app: &App, host: &Option<HostId>, e: Error) -> Error {
     match host.as_ref().and_then(|host| app.agent.joined_host(host)) {
         Some(known) => e.context(format!("host {}", known.host.name)),

@@ -40,9 +40,10 @@ pub enum RoutingMode {
     Closed,
 }
 
+/// Builds the cluster's route for the gateways.
 pub fn route(
     topology: &Topology,
-    lead: &RoutingMode,
+    routing_mode: &RoutingMode,
     generation: i64,
     hold_ms: u64,
 ) -> ClusterRoute {
@@ -56,7 +57,7 @@ pub fn route(
             .map(|n| n.address.clone())
             .collect()
     };
-    let any_of = |nodes: &mut dyn Iterator<Item = &Node>, without: &[NodeId]| {
+    let serving_nodes = |nodes: &mut dyn Iterator<Item = &Node>, without: &[NodeId]| {
         to_or_hold(
             nodes
                 .filter(|n| serves(n) && !without.contains(&n.id))
@@ -65,12 +66,12 @@ pub fn route(
         )
     };
     let writers = |without: &[NodeId]| match cluster.mode {
-        ClusterMode::MultiPrimary => any_of(&mut topology.writable(), without),
+        ClusterMode::MultiPrimary => serving_nodes(&mut topology.writable(), without),
         // Every node tells clients where a key is.
-        ClusterMode::Sharded => any_of(&mut topology.nodes.iter(), without),
+        ClusterMode::Sharded => serving_nodes(&mut topology.nodes.iter(), without),
         ClusterMode::Single | ClusterMode::PrimaryReplica => RouteTarget::To(primary.clone()),
     };
-    let (read_write, read_only) = match lead {
+    let (read_write, read_only) = match routing_mode {
         RoutingMode::ByRole { without } => (writers(without), to_or_hold(replicas(without))),
         RoutingMode::Hold => (RouteTarget::Hold, to_or_hold(replicas(&[]))),
         RoutingMode::HoldAndCutWriters => (RouteTarget::HoldAndCut, to_or_hold(replicas(&[]))),
@@ -78,8 +79,8 @@ pub fn route(
         RoutingMode::PrimaryOnly => (RouteTarget::To(primary.clone()), RouteTarget::HoldAndCut),
         RoutingMode::Closed => (RouteTarget::Closed, RouteTarget::Closed),
     };
-    let own = |node: &Node| {
-        let target = match lead {
+    let node_route = |node: &Node| {
+        let target = match routing_mode {
             RoutingMode::HoldAndCut => RouteTarget::HoldAndCut,
             RoutingMode::Closed => RouteTarget::Closed,
             _ => RouteTarget::To(vec![node.address.clone()]),
@@ -87,7 +88,7 @@ pub fn route(
         Some(Route { listen: cluster.setup.node_endpoints.get(&node.name)?.clone(), target })
     };
     ClusterRoute {
-        nodes: topology.nodes.iter().filter_map(own).collect(),
+        nodes: topology.nodes.iter().filter_map(node_route).collect(),
         cluster: cluster.id.clone(),
         generation,
         allow_list: cluster.allow_list.clone(),
@@ -113,6 +114,7 @@ fn to_or_hold(targets: Vec<SocketAddress>) -> RouteTarget {
     if targets.is_empty() { RouteTarget::HoldAndCut } else { RouteTarget::To(targets) }
 }
 
+/// Adapts the route's listen addresses to this host.
 pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     std::iter::once(&mut route.read_write)
         .chain(&mut route.read_only)
@@ -123,52 +125,58 @@ pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     route
 }
 
-/// On all hosts. Whatever keeps clients from a node that serves takes the decision about roles from
-/// the agents first.
+/// Sets the cluster's route on all hosts. If the route keeps clients from a serving node, automatic
+/// failover is paused first.
 pub(crate) async fn set_mode(
     cx: &StepContext<App>,
     topology: &Topology,
-    lead: &RoutingMode,
+    routing_mode: &RoutingMode,
 ) -> Result<()> {
     if topology.cluster.setup.attached {
         return Ok(());
     }
     let is_closed = topology.cluster.setup.interrupted_by.is_some()
-        && matches!(lead, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly);
-    let lead = if is_closed { &RoutingMode::Closed } else { lead };
-    if !matches!(lead, RoutingMode::ByRole { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves)))
-    {
+        && matches!(routing_mode, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly);
+    let routing_mode = if is_closed { &RoutingMode::Closed } else { routing_mode };
+    let excludes_serving_node = match routing_mode {
+        RoutingMode::ByRole { without } => {
+            without.iter().any(|node| topology.node(node).is_ok_and(serves))
+        }
+        _ => true,
+    };
+    if excludes_serving_node {
         leaders::pause(&cx.app, topology, false).await?;
     }
-    if matches!(lead, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly) {
+    if matches!(routing_mode, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly) {
         replication::apply(&cx.app, topology, true).await.or_else(ignore_unreachable)?;
     }
-    let route = route(topology, lead, cx.generation, cx.app.options.hold_ms);
+    let route = route(topology, routing_mode, cx.generation, cx.app.options.hold_ms);
     let engine = &topology.cluster.engine;
     let others = cx.app.agent.joined_hosts();
-    let there = |host: &Host| {
+    let verb_for = |host: &Host| {
         (
             host.id_unless_first(),
             SetRoute { route: on_host(route.clone(), host), engine: engine.clone() },
         )
     };
-    let mut all = vec![];
-    for (host, verb) in others.iter().map(|known| there(&known.host)) {
-        all.push(async move {
+    let mut calls = vec![];
+    for (host, verb) in others.iter().map(|entry| verb_for(&entry.host)) {
+        calls.push(async move {
             call_agent_on(cx, host.as_ref(), verb).await.map(drop).or_else(ignore_unreachable)
         });
     }
-    let here = call_agent(cx, SetRoute { route: route.clone(), engine: engine.clone() });
-    let (here, there) = tokio::join!(here, futures::future::try_join_all(all));
+    let on_first_host = call_agent(cx, SetRoute { route: route.clone(), engine: engine.clone() });
+    let (on_first_host, on_other_hosts) =
+        tokio::join!(on_first_host, futures::future::try_join_all(calls));
     cx.app.failover.invalidate_route(&topology.cluster.id);
-    here.and(there)?;
-    if matches!(lead, RoutingMode::HoldAndCut | RoutingMode::Closed) {
+    on_first_host.and(on_other_hosts)?;
+    if matches!(routing_mode, RoutingMode::HoldAndCut | RoutingMode::Closed) {
         replication::apply(&cx.app, topology, false).await.or_else(ignore_unreachable)?;
     }
     Ok(())
 }
 
-/// A host that does not answer is told when it is back.
+/// Ignores an unreachable host, which gets the route when it is back.
 fn ignore_unreachable(e: Error) -> Result<()> {
     if e.code == ErrorCode::AgentUnreachable { Ok(()) } else { Err(e) }
 }
@@ -184,11 +192,11 @@ pub(crate) async fn route_by_role(
 
 /// As [`route_by_role`] if the cluster should run, else both endpoints are closed.
 pub(crate) async fn route_as_desired(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
-    let way = match topology.cluster.desired_state {
+    let routing_mode = match topology.cluster.desired_state {
         DesiredState::Running => RoutingMode::ByRole { without: vec![] },
         DesiredState::Stopped | DesiredState::Deleted => RoutingMode::Closed,
     };
-    set_mode(cx, topology, &way).await
+    set_mode(cx, topology, &routing_mode).await
 }
 
 /// An error if another process has the address of an endpoint: clients reach that process, not this
@@ -207,6 +215,7 @@ pub(crate) async fn check_address(
     }
 }
 
+/// Removes the cluster's route from all hosts.
 pub(crate) async fn close(
     cx: &StepContext<App>,
     cluster: &mainstay_model::ClusterId,
@@ -214,13 +223,13 @@ pub(crate) async fn close(
     if leaders::stored(&cx.app).await?.agent_managed.contains(cluster) {
         leaders::pause(&cx.app, &topology::load(&cx.app, cluster).await?, false).await?;
     }
-    for known in cx.app.agent.joined_hosts() {
-        call_agent_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() })
+    for entry in cx.app.agent.joined_hosts() {
+        call_agent_on(cx, Some(&entry.host.id), RemoveRoute { cluster: cluster.clone() })
             .await
             .map(drop)
             .or_else(ignore_unreachable)?;
     }
-    cx.app.failover.last_sent.lock().values_mut().for_each(|told| _ = told.members.remove(cluster));
+    cx.app.failover.last_sent.lock().values_mut().for_each(|sent| _ = sent.members.remove(cluster));
     cx.app.failover.invalidate_route(cluster);
     call_agent(cx, RemoveRoute { cluster: cluster.clone() }).await.map(drop)
 }

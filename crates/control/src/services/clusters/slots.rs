@@ -22,7 +22,7 @@ const SEEN: &str = "slots/";
 /// 10 s.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Only a replication user can create one.
+/// Returns whether the cluster can have slots. Only a replication user can create one.
 pub(crate) async fn may_have(app: &App, topology: &Topology) -> Result<bool> {
     Ok(topology.accounts.has_replication_user()
         && app.engine_supports(&topology.cluster.engine, "slots").await?)
@@ -40,7 +40,8 @@ pub(crate) async fn remember(app: &App, cluster: &ClusterId, seen: &SeenSlots) -
     store::commit(tx).await
 }
 
-/// A slot that was deleted on purpose raises no alert, even if a promotion follows at once.
+/// Forgets a slot that was deleted on purpose, so that it raises no alert, even if a promotion
+/// follows at once.
 pub(crate) async fn forget(app: &App, cluster: &ClusterId, name: &str) -> Result<()> {
     let Some(mut seen) = last_seen(app, cluster).await? else { return Ok(()) };
     seen.names.retain(|other| other != name);

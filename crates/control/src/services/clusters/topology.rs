@@ -34,32 +34,33 @@ pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
 
 /// All clusters as they are now. Only those that have changed since the last call are read.
 pub async fn cached_clusters(app: &App) -> Result<Arc<ClusterCache>> {
-    let mut known = app.cluster_cache.lock().await;
-    let (head, changed) = changed_since(app, known.as_ref().map(|(seq, _)| *seq)).await?;
-    let mut cache = known.as_ref().map(|(_, cache)| cache.clone()).unwrap_or_default();
+    let mut cached = app.cluster_cache.lock().await;
+    let (head, changed) = changed_since(app, cached.as_ref().map(|(seq, _)| *seq)).await?;
+    let mut cache = cached.as_ref().map(|(_, cache)| cache.clone()).unwrap_or_default();
     for id in changed {
-        let now = match load(app, &id).await {
+        let current = match load(app, &id).await {
             Ok(topology) => Some(topology).filter(|topology| topology.cluster.deleted_at.is_none()),
             Err(e) if e.kind == ErrorKind::NotFound => None,
-            // The others are still looked after.
+            // One unreadable cluster must not stop the checks of the others.
             Err(e) if e.kind == ErrorKind::Integrity => {
                 tracing::error!("cluster {id} is not checked any more: {e}");
                 None
             }
             Err(e) => return Err(e),
         };
-        match now {
+        match current {
             Some(_) => app.last_changes.set(id.clone(), head),
             None => app.last_changes.remove(&id),
         }
-        if cache.get(&id) != now.as_ref() {
-            Arc::make_mut(&mut cache).replace(id, now);
+        if cache.get(&id) != current.as_ref() {
+            Arc::make_mut(&mut cache).replace(id, current);
         }
     }
-    Ok(known.insert((head, cache)).1.clone())
+    Ok(cached.insert((head, cache)).1.clone())
 }
 
-/// With the number of the last change. That is read first, so a later one is found again next time.
+/// Returns the number of the last change, and the clusters that changed after `seq`. The number is
+/// read first, so a later change is found by the next call.
 async fn changed_since(app: &App, seq: Option<i64>) -> Result<(i64, Vec<ClusterId>)> {
     let mut conn = app.store.read().await?;
     let head = store::changes::head(&mut conn).await?;
@@ -75,10 +76,11 @@ async fn changed_since(app: &App, seq: Option<i64>) -> Result<(i64, Vec<ClusterI
     };
     let mut changed = vec![];
     while seq < head {
-        let some = store::changes::since(&mut conn, seq, CHANGES_AT_ONCE).await?;
-        seq = some.last().map_or(head, |last| last.seq);
+        let batch = store::changes::since(&mut conn, seq, CHANGES_AT_ONCE).await?;
+        seq = batch.last().map_or(head, |last| last.seq);
         changed.extend(
-            some.iter()
+            batch
+                .iter()
                 .filter(|change| change.noun == "cluster")
                 .filter_map(|change| ClusterId::parse(&change.id)),
         );

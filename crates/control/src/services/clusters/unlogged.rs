@@ -9,14 +9,14 @@ use mainstay_model::{Error, Result, backup::UnloggedTable};
 use mainstay_rpc::verbs::ListUnloggedTables;
 use std::time::Duration;
 
-/// A server that hangs accepts a login and then does not answer.
+/// How long to wait for the primary. A server that hangs accepts a login and then does not answer.
 pub const ANSWERS: Duration = Duration::from_secs(5);
 
 /// The unlogged tables with rows on the primary.
 pub async fn find(app: &App, topology: &Topology) -> Result<Vec<UnloggedTable>> {
     let verb = ListUnloggedTables { plan: topology.primary_plan()? };
-    let late = |_| Err(Error::timed_out("the primary does not answer"));
-    tokio::time::timeout(ANSWERS, app.agent.call(&verb)).await.unwrap_or_else(late)
+    let timed_out = |_| Err(Error::timed_out("the primary does not answer"));
+    tokio::time::timeout(ANSWERS, app.agent.call(&verb)).await.unwrap_or_else(timed_out)
 }
 
 /// A sentence about the tables that are empty after a promotion, or may be.

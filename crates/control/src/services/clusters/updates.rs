@@ -12,8 +12,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::AgentDescription;
 
-/// Asks no host. `description` is that of [`App::description`]; [`AwaitingUpdates::sentences`] puts
-/// the result in words.
+/// Returns the cluster's pending updates without calling any host. `description` is that of
+/// [`App::first_host_description`]; [`AwaitingUpdates::sentences`] puts the result in words.
 pub fn pending<'a>(
     app: &App,
     description: &AgentDescription,

@@ -10,7 +10,7 @@ use mainstay_model::{
 use mainstay_rpc::verbs::ListBuilds;
 use mainstay_store as store;
 
-/// What the first host knows.
+/// Returns the builds that the first host knows.
 pub async fn known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.call(&ListBuilds {}).await
 }
@@ -28,12 +28,16 @@ pub async fn newest(app: &App, cluster: &Cluster) -> Result<Option<String>> {
 pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
     let mut conn = app.store.read().await?;
     let uses = |version: &String| build::build_ids(version).contains(&id);
-    let user = |Cluster { name, version, setup, .. }: &Cluster| match () {
+    let describe_use = |Cluster { name, version, setup, .. }: &Cluster| match () {
         () if uses(version) => Some(format!("cluster {name}")),
         () if setup.rolling_update.as_ref().is_some_and(|update| uses(&update.from.version)) => {
             Some(format!("the running update of {name}"))
         }
-        () if setup.pending_upgrade.as_ref().is_some_and(|it| it.needs_old() && uses(&it.from)) => {
+        () if setup
+            .pending_upgrade
+            .as_ref()
+            .is_some_and(|upgrade| upgrade.needs_old() && uses(&upgrade.from)) =>
+        {
             Some(format!("the pending upgrade of {name}"))
         }
         () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
@@ -46,7 +50,7 @@ pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
             .map(|_| format!("the planned upgrade of {name}")),
     };
     let mut users: Vec<String> =
-        store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
+        store::clusters::all_alive(&mut conn).await?.iter().filter_map(describe_use).collect();
     let backups = store::backups::made_with(&mut conn, id, 100).await?;
     users.extend(
         backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)),
@@ -54,7 +58,7 @@ pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
     Ok(users)
 }
 
-/// The refusal, with what to install.
+/// Adds to the refusal an offer to install these builds on these hosts.
 pub fn offer(refusal: Error, builds: Vec<EngineBuild>, hosts: Vec<String>) -> Error {
     let offer = InstallOffer { builds, hosts };
     let download = Some(offer.download_bytes())
@@ -79,10 +83,10 @@ pub async fn require(app: &App, version: &str, on: &[Option<HostId>]) -> Result<
         .into_iter()
         .filter(|host| host.id_unless_first().is_some() && on.contains(&host.id_unless_first()))
     {
-        let there = app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await?;
+        let on_host = app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await?;
         if !needed
             .iter()
-            .all(|build| there.iter().any(|found| found.id == build.id && found.installed))
+            .all(|build| on_host.iter().any(|other| other.id == build.id && other.installed))
         {
             lacking.push(host.name);
         }
@@ -90,11 +94,11 @@ pub async fn require(app: &App, version: &str, on: &[Option<HostId>]) -> Result<
     match needed.iter().find(|build| !build.installed || !lacking.is_empty()) {
         None => Ok(()),
         Some(build) => {
-            let there =
+            let location =
                 if build.installed { format!(" on {}", lacking.join(", ")) } else { String::new() };
             let refusal = Error::conflict(
                 ErrorCode::EngineNotInstalled,
-                format!("{} is not installed{there}", build.label()),
+                format!("{} is not installed{location}", build.label()),
             );
             Err(offer(refusal, needed, lacking))
         }

@@ -29,7 +29,7 @@ pub(crate) struct Record {
     pub replaced: Option<ReplacementCause>,
 }
 
-/// `None` in a database that only earlier versions have used.
+/// Reads the stored claim. It is `None` in a database that only earlier versions have used.
 pub(crate) async fn read(conn: &mut AnyConnection) -> Result<Option<Record>> {
     store::kv::get(conn, RECORD)
         .await?
@@ -41,10 +41,11 @@ pub(crate) async fn write(conn: &mut AnyConnection, record: &Record) -> Result<(
     store::kv::put(conn, RECORD, &serde_json::to_string(record).map_err(Error::internal)?).await
 }
 
-/// Calls of hosts and the use of storages go by this claim from now on.
+/// Makes all later calls of hosts and uses of storages carry this claim.
 pub(crate) fn enforce(app: &App, claim: &LeadershipClaim) {
     app.leadership.claim.set(claim.clone());
-    // Every recovery has the key of the secrets, and no project's owner has.
+    // The key is derived from the key of the secrets, which every recovery has and no project's
+    // owner has.
     let key = Sha256::new()
         .chain_update("claims")
         .chain_update(app.store.sealer().reveal_key())
@@ -65,9 +66,10 @@ async fn all_storages(app: &App) -> Result<Vec<StorageSpec>> {
     Ok(specs)
 }
 
-/// `None` if the host does not answer, or is too old to know claims.
-pub(crate) async fn ask_host(known: &HostEntry) -> Option<(LeadershipClaim, String)> {
-    Some((known.agent.call(&ShowClaim {}).await.ok()?, format!("host {}", known.host.name)))
+/// Returns the host's claim and the host's name for messages. `None` if the host does not answer,
+/// or is too old to know claims.
+pub(crate) async fn ask_host(entry: &HostEntry) -> Option<(LeadershipClaim, String)> {
+    Some((entry.agent.call(&ShowClaim {}).await.ok()?, format!("host {}", entry.host.name)))
 }
 
 /// The highest claim of the hosts and storages that answer within `limit`, and its source.
@@ -77,22 +79,22 @@ pub(crate) async fn find_highest(
 ) -> Result<Option<(LeadershipClaim, String)>> {
     let hosts = app.agent.joined_hosts();
     let specs = all_storages(app).await?;
-    let mut asked: Vec<_> = hosts.iter().map(|known| ask_host(known).boxed()).collect();
+    let mut calls: Vec<_> = hosts.iter().map(|entry| ask_host(entry).boxed()).collect();
     for spec in &specs {
-        let ask = async move {
+        let call = async move {
             Some((
                 app.leadership.storage_claims.get()?.highest(spec).await.ok()??,
                 format!("storage {}", spec.name),
             ))
         };
-        asked.push(ask.boxed());
+        calls.push(call.boxed());
     }
-    let answers = join_all(asked.into_iter().map(|ask| timeout(limit, ask))).await;
+    let answers = join_all(calls.into_iter().map(|call| timeout(limit, call))).await;
     Ok(answers.into_iter().flatten().flatten().max())
 }
 
-/// Checks each storage that was not checked within `max_age`, and gives it the own claim. One that
-/// is slow goes on after `wait`.
+/// Checks each storage that was not checked within `max_age`, and writes this control plane's claim
+/// to it. After `wait`, slow checks continue in the background.
 pub(crate) async fn refresh_storages(app: &App, max_age: Duration, wait: Duration) -> Result<()> {
     let Some(storages) = app.leadership.storage_claims.get() else { return Ok(()) };
     let refresh = |spec: StorageSpec| {

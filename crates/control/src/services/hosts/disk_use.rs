@@ -7,10 +7,10 @@ use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_rpc::verbs::NodeWalConsumers;
 use std::collections::HashSet;
 
-const MOST_OPERATIONS: usize = 1000;
+const MAX_OPERATIONS: usize = 1000;
 
-/// For the nodes of these clusters that are on this host, except those that are being created or
-/// replaced.
+/// Returns who still needs the log of each node of these clusters on this host. Nodes that are
+/// being created or replaced are left out.
 pub(crate) async fn readers(
     app: &App,
     clusters: &[&Topology],
@@ -18,26 +18,27 @@ pub(crate) async fn readers(
 ) -> Result<Vec<NodeWalConsumers>> {
     let running =
         OperationFilter { status: Some(ExecutionStatus::Running), ..OperationFilter::default() };
-    let operations = app.runner.list(running, None, MOST_OPERATIONS).await?.items;
-    let busy: HashSet<String> =
+    let operations = app.runner.list(running, None, MAX_OPERATIONS).await?.items;
+    let busy_clusters: HashSet<String> =
         operations.into_iter().filter_map(|operation| operation.cluster_key).collect();
-    let mut all = vec![];
+    let mut consumers = vec![];
     for topology in clusters {
-        let here: Vec<&Node> = topology
+        let nodes_on_host: Vec<&Node> = topology
             .nodes
             .iter()
             .filter(|node| node.host.as_ref() == host && node.phase.is_none())
             .collect();
-        if !here.is_empty() {
+        if !nodes_on_host.is_empty() {
             let readers =
-                of_cluster(app, topology, busy.contains(topology.cluster.id.as_str())).await?;
-            all.extend(here.into_iter().map(|node| NodeWalConsumers {
+                of_cluster(app, topology, busy_clusters.contains(topology.cluster.id.as_str()))
+                    .await?;
+            consumers.extend(nodes_on_host.into_iter().map(|node| NodeWalConsumers {
                 node: node.id.clone(),
                 readers: readers.of_node(&node.id),
             }));
         }
     }
-    Ok(all)
+    Ok(consumers)
 }
 
 async fn of_cluster(app: &App, topology: &Topology, has_operation: bool) -> Result<ClusterReaders> {

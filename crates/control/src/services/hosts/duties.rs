@@ -24,7 +24,7 @@ pub enum Votes {
     MayGo,
 }
 
-/// As they are once the nodes in `leaving` are gone.
+/// Returns the duties that the host would still have once the nodes in `leaving` are gone.
 pub(crate) async fn duties(
     app: &App,
     host: &Host,
@@ -62,13 +62,13 @@ pub(crate) async fn storages_at(app: &App, addresses: &[Option<IpAddr>]) -> Resu
     let storages = app.all_storages().await?;
     for storage in storages {
         let Some(server) = address(&place_of(&storage)?) else { continue };
-        let Ok(Ok(mut found)) =
+        let Ok(Ok(mut resolved)) =
             tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(server)).await
         else {
             duties.unresolved_storage = Some(storage.name.as_str().to_string());
             continue;
         };
-        if found.any(|at| addresses.contains(&Some(at.ip()))) {
+        if resolved.any(|socket| addresses.contains(&Some(socket.ip()))) {
             duties.storage = Some(storage.name.as_str().to_string());
             break;
         }

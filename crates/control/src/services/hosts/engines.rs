@@ -35,8 +35,8 @@ pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
     all.iter().find(is_named).cloned().ok_or(missing)
 }
 
-/// The engine, and its latest installed version that matches the request. With `install`, else a
-/// build that its nodes will install.
+/// Returns the engine, and its latest installed version that matches the request. With `install`,
+/// it may also choose a build that the nodes have yet to install.
 pub async fn choose(
     app: &App,
     name: &str,
@@ -66,8 +66,8 @@ pub async fn choose(
     Ok((entry, version))
 }
 
-/// The same for a new cluster that gets data of the version `made_by`. It needs the same builds, if
-/// they can be had at all, unless the user wants to `use_installed` ones.
+/// Like [`choose`], for a new cluster that gets data of the version `made_by`. The cluster needs
+/// the same builds if they are available, unless the user asks to `use_installed` ones.
 pub async fn choose_for_data(
     app: &App,
     name: &str,
@@ -104,15 +104,16 @@ pub async fn choose_for_data(
     Ok((entry, version))
 }
 
+/// Finds the engine, and checks that it supports this mode.
 pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Result<EngineEntry> {
     let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e))?;
-    let can = |what: &str| entry.capabilities.iter().any(|capability| capability == what);
-    if mode == ClusterMode::Sharded && !can("shards") {
+    let supports = |wanted: &str| entry.capabilities.iter().any(|capability| capability == wanted);
+    if mode == ClusterMode::Sharded && !supports("shards") {
         return Err(Error::invalid("shards", format!("{} has no shards in Mainstay", entry.title)));
     }
     if mode != ClusterMode::Sharded && !entry.modes.contains(&mode) {
-        let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(can("quorum"))).collect();
-        let shards = if can("shards") { "; for its cluster mode, use --shards" } else { "" };
+        let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(supports("quorum"))).collect();
+        let shards = if supports("shards") { "; for its cluster mode, use --shards" } else { "" };
         return Err(Error::invalid(
             "mode",
             format!("{} supports the modes {}{shards}", entry.title, modes.join(", ")),
@@ -121,7 +122,8 @@ pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Resul
     Ok(entry)
 }
 
-/// The chosen version, or what to do about the `wanted` one.
+/// Returns the chosen version if it is installed. Otherwise the error says how to get the `wanted`
+/// one.
 fn installed(
     entry: &EngineEntry,
     wanted: Option<&str>,
@@ -132,11 +134,11 @@ fn installed(
         true => {
             let title = &entry.title;
             let wanted = sanitize(wanted.unwrap_or_default());
-            let there = entry.plain_versions().join(", ");
+            let versions = entry.plain_versions().join(", ");
             Error::invalid(
                 "version",
                 format!(
-                    "{title} \"{wanted}\" is not installed on this host; installed versions: {there}"
+                    "{title} \"{wanted}\" is not installed on this host; installed versions: {versions}"
                 ),
             )
         }
@@ -156,7 +158,8 @@ fn installed(
     }
 }
 
-/// Whether no node of such a cluster serves before a majority runs. These engines have no replicas.
+/// Returns whether the engine needs a quorum: no node serves before a majority runs. Such engines
+/// have no replicas.
 pub async fn votes(app: &App, engine: &str) -> Result<bool> {
     Ok(app
         .first_host_description()
@@ -213,7 +216,7 @@ pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
     }
 }
 
-/// What backups of this engine lack, if anything.
+/// Returns a note about what the backups of this engine lack, if anything.
 pub async fn backup_note(app: &App, engine: &str) -> Result<Option<String>> {
     Ok(app
         .first_host_description()

@@ -13,20 +13,21 @@ use mainstay_drivers::provider::FirewallRule;
 use mainstay_model::{ProviderId, Result};
 use std::collections::BTreeSet;
 
-/// Rules that were changed at the provider are replaced after that.
+/// The rules are sent again after this time, which undoes changes that were made at the provider.
 const REFRESH_SECONDS: f64 = 3600.0;
 const RETRY_SECONDS: f64 = 60.0;
 
+/// When the rules are sent to the provider.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Send {
     Always,
-    /// Unless the provider has these rules.
+    /// Send the rules unless the provider already has them.
     IfNeeded,
-    /// The same, and not right after a failure.
+    /// Like `IfNeeded`, but not right after a failure.
     IfDue,
 }
 
-/// What the firewalls should let in now.
+/// Returns the rules that the firewalls should have now.
 pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
     let hosts = hosts::all(app).await?;
     let machines = providers::machines(app).await?;
@@ -34,14 +35,14 @@ pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
     Ok(plan::hosts::machines::firewall(&hosts, &machines, cache.clusters()))
 }
 
-/// Returns the ID of the firewall.
+/// Updates the firewall of one provider region, and returns its ID.
 pub(crate) async fn update(
     app: &App,
     provider: &ProviderId,
     region: &str,
     send: Send,
 ) -> Result<String> {
-    let mut all = app.firewalls.lock().await;
+    let mut last_updates = app.firewalls.lock().await;
     let key = (provider.clone(), region.to_string());
     let rules = rules(app).await?;
     let is_current = |last: &&FirewallUpdate| match (&last.result, app.now().seconds_since(last.at))
@@ -49,25 +50,26 @@ pub(crate) async fn update(
         (Ok(_), age) => send != Send::Always && age < REFRESH_SECONDS,
         (Err(_), age) => send == Send::IfDue && age < RETRY_SECONDS,
     };
-    if let Some(last) = all.get(&key).filter(|last| last.rules == rules).filter(is_current) {
+    if let Some(last) = last_updates.get(&key).filter(|last| last.rules == rules).filter(is_current)
+    {
         return last.result.clone();
     }
     // A call that is dropped half way leaves the rules unknown.
-    all.remove(&key);
+    last_updates.remove(&key);
     let result = providers::open(app, provider).await?.set_firewall(region, &rules).await;
-    all.insert(key, FirewallUpdate { rules, at: app.now(), result: result.clone() });
+    last_updates.insert(key, FirewallUpdate { rules, at: app.now(), result: result.clone() });
     result
 }
 
-/// All that have machines, and the result for each.
+/// Updates the firewall of every region that has machines, and returns each result.
 pub(crate) async fn update_all(app: &App, send: Send) -> Result<Vec<(ProviderId, Result<String>)>> {
-    let places: BTreeSet<_> = providers::machines(app)
+    let regions: BTreeSet<_> = providers::machines(app)
         .await?
         .into_iter()
         .map(|machine| (machine.provider, machine.region))
         .collect();
     let mut results = vec![];
-    for (provider, region) in places {
+    for (provider, region) in regions {
         let result = update(app, &provider, &region, send).await;
         results.push((provider, result));
     }

@@ -10,21 +10,23 @@ use mainstay_store as store;
 /// No certificate of a host lasts longer.
 const CERTIFICATE_DAYS: i64 = 91;
 
-/// Its nodes become nodes without data on `replacement`, or else on the first host.
+/// Removes the host's row. Its nodes become nodes without data on `replacement`, or else on the
+/// first host.
 pub(crate) async fn forget(
     app: &App,
     host: &Host,
     may_have_nodes: bool,
     replacement: Option<&Host>,
 ) -> Result<()> {
-    // It has the logins of notification channels, and would report the first host as silent.
+    // The host has the logins of notification channels, and would report the first host as
+    // unreachable.
     let _ = app
         .agent
         .on(Some(&host.id))
         .call(&mainstay_rpc::verbs::SetFirstHostWatch { watch: None })
         .await;
     if host.standby {
-        // One that does not hear it cannot take over either: it has no row.
+        // A standby that misses this call cannot take over either, as it has no row.
         let _ = app
             .agent
             .on(Some(&host.id))
@@ -32,7 +34,7 @@ pub(crate) async fn forget(
             .await;
     }
     let mut tx = app.store.begin_write().await?;
-    let mut homeless = vec![];
+    let mut hostless = vec![];
     for node in store::nodes::all(&mut tx)
         .await?
         .into_iter()
@@ -45,7 +47,7 @@ pub(crate) async fn forget(
                 format!("{} was just placed on host {}", node.name, host.name),
             ));
         }
-        homeless.extend((replacement.is_none() && !is_deleted).then(|| node.id.clone()));
+        hostless.extend((replacement.is_none() && !is_deleted).then(|| node.id.clone()));
         store::nodes::update(
             &mut tx,
             &Node { host: replacement.and_then(Host::id_unless_first), ..node },
@@ -53,7 +55,7 @@ pub(crate) async fn forget(
         .await?;
     }
     let note = |stored: &mut leaders::StoredFailover| {
-        stored.hostless_nodes.extend(homeless);
+        stored.hostless_nodes.extend(hostless);
         stored.removed.retain(|_, until| *until > app.now());
         stored.removed.extend(
             host.member

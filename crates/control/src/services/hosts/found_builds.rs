@@ -12,7 +12,7 @@ const KEY: &str = "found_builds";
 /// No engine uses more builds, and each costs a download of the channel's index.
 const MAX_PER_BACKUP: usize = 3;
 
-/// Oldest first.
+/// Returns the stored builds, oldest first.
 pub(crate) async fn all(app: &App) -> Result<Vec<Build>> {
     parse(app.stored_value(KEY).await?)
 }
@@ -35,7 +35,7 @@ pub(crate) async fn change(tx: &mut Tx, added: Vec<Build>, removed: &[String]) -
 
 /// Gives the agent the stored builds, and stores those that it has installed for a backup.
 pub(crate) async fn share(app: &App) -> Result<()> {
-    let _held = app.share_builds_lock.lock().await;
+    let _lock = app.share_builds_lock.lock().await;
     let from_backups = app.agent.call(&ShareBuilds { found: all(app).await? }).await?;
     let known = builds::known(app).await?;
     *app.known_builds.lock() = known;

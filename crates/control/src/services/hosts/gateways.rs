@@ -7,16 +7,16 @@ use mainstay_rpc::verbs::{DescribeGateway, EndOldConnections};
 use std::time::Duration;
 
 /// A list of hosts does not wait longer for one of them.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the host now. An error if the host or its gateway does not answer, or if the host runs an
 /// older version.
 pub async fn describe(app: &App, host: &Host) -> Result<GatewayState> {
     let key = host.id_unless_first();
-    let asked =
-        tokio::time::timeout(ANSWER_LIMIT, app.agent.on(key.as_ref()).call(&DescribeGateway {}))
+    let reply =
+        tokio::time::timeout(REPLY_TIMEOUT, app.agent.on(key.as_ref()).call(&DescribeGateway {}))
             .await;
-    asked.map_err(|_| {
+    reply.map_err(|_| {
         Error::timed_out(format!("the gateway on host {} does not answer", host.name))
     })?
 }

@@ -31,7 +31,7 @@ pub(crate) struct StoredHostToken {
 
 pub struct Invitation {
     pub token: JoinToken,
-    /// Of the first host.
+    /// The address of the first host.
     pub address: IpAddr,
     pub until: Time,
 }
@@ -48,10 +48,10 @@ pub(crate) async fn issue(
         .await?
         .address
         .ok_or_else(|| Error::conflict(ErrorCode::NoHostAddress, unknown))?;
-    if let Some(trouble) =
-        tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.member.is_none())
+    if let Some(failure) =
+        tunnels::update(app).await?.into_iter().find(|failure| failure.host.member.is_none())
     {
-        return Err(trouble.error);
+        return Err(failure.error);
     }
     let token = JoinToken {
         fingerprint: app.agent.network()?.ca_fingerprint()?,
@@ -77,6 +77,7 @@ pub(crate) fn hash(secret: &Secret) -> String {
     hex::encode(Sha256::digest(secret.reveal()))
 }
 
+/// Returns the stored tokens that have not expired.
 pub(crate) async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<StoredHostToken>> {
     let text = store::kv::get(tx, TOKENS).await?;
     let all: Vec<StoredHostToken> = text
@@ -84,7 +85,7 @@ pub(crate) async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<StoredHostToken
         .transpose()
         .map_err(Error::internal)?
         .unwrap_or_default();
-    Ok(all.into_iter().filter(|kept| now < kept.until).collect())
+    Ok(all.into_iter().filter(|token| now < token.until).collect())
 }
 
 pub(crate) async fn keep(tx: &mut Tx, all: &[StoredHostToken]) -> Result<()> {

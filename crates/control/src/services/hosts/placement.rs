@@ -59,13 +59,13 @@ pub(crate) async fn choose_shards(
     nodes: usize,
     named: &[String],
 ) -> Result<Placement> {
-    let (rooms, own) = rooms(app, cluster, &BTreeSet::new()).await?;
-    let primaries: Vec<_> = own
+    let (candidates, cluster_nodes) = load_candidates(app, cluster, &BTreeSet::new()).await?;
+    let primaries: Vec<_> = cluster_nodes
         .into_iter()
         .filter(|node| cluster.primary_of(&node.id) == Some(&node.id))
         .map(|node| node.host)
         .collect();
-    placement::place_shards(&rooms, named, &primaries, shards, nodes)
+    placement::place_shards(&candidates, named, &primaries, shards, nodes)
 }
 
 /// The name of the host, if it can take a node of the cluster and has the memory for that.
@@ -74,25 +74,28 @@ pub(crate) async fn name_if_free(
     cluster: &Cluster,
     host: &Option<HostId>,
 ) -> Result<Option<String>> {
-    let (rooms, _) = rooms(app, cluster, &BTreeSet::new()).await?;
-    Ok(rooms
+    let (candidates, _) = load_candidates(app, cluster, &BTreeSet::new()).await?;
+    Ok(candidates
         .into_iter()
-        .find(|room| room.key == *host && room.unfit.is_none() && room.room_for > 0)
-        .map(|room| room.name))
+        .find(|candidate| {
+            candidate.key == *host && candidate.unfit.is_none() && candidate.room_for > 0
+        })
+        .map(|candidate| candidate.name))
 }
 
 /// An error unless the host can take a node of the cluster.
 pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
-    let unfit = |why| {
+    let refusal = |why| {
         Error::conflict(
             ErrorCode::NoHost,
             format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name),
         )
     };
-    room_for(app, host, cluster, 0).await.map(drop).map_err(unfit)
+    count_fitting_nodes(app, host, cluster, 0).await.map(drop).map_err(refusal)
 }
 
-/// On one machine no host is chosen, and so none is checked.
+/// Fails if the only host is too small for this plan. With a single host no placement runs, so
+/// nothing else checks that.
 pub(crate) async fn refuse_too_large(app: &App, size: &SizePlan) -> Result<()> {
     match sizes::lacks(size, &app.first_host_description().await?.host)
         .filter(|_| app.agent.is_single_host())
@@ -109,18 +112,18 @@ pub(crate) async fn place_anew(
     topology: &Topology,
     wanted: impl Fn(&Node) -> bool,
 ) -> Result<()> {
-    let mut homeless = leaders::stored(app).await?.hostless_nodes.clone();
+    let mut hostless = leaders::stored(app).await?.hostless_nodes.clone();
     let fenced = topology.nodes.iter().filter(|node| node.is_fenced());
     let nodes: Vec<&Node> = topology
         .primary_first()
         .chain(fenced)
-        .filter(|node| wanted(node) && homeless.contains(&node.id))
+        .filter(|node| wanted(node) && hostless.contains(&node.id))
         .collect();
     if !nodes.is_empty() {
         probe::probe_cluster(app, topology).await?;
     }
     for node in &nodes {
-        // One that got data where it is listed stays there.
+        // A node that already has data on its recorded host stays there.
         let host = match app.observed(&node.id).missing {
             true => choose_without(
                 app,
@@ -128,7 +131,7 @@ pub(crate) async fn place_anew(
                 (1, topology.cluster.shard_of(&node.id)),
                 &[],
                 None,
-                &homeless,
+                &hostless,
             )
             .await?
             .hosts
@@ -141,59 +144,73 @@ pub(crate) async fn place_anew(
         store::nodes::update(&mut tx, &Node { host, ..row }).await?;
         leaders::change_in(&mut tx, |stored| _ = stored.hostless_nodes.remove(&node.id)).await?;
         store::commit(tx).await?;
-        homeless.remove(&node.id);
+        hostless.remove(&node.id);
     }
     if nodes.is_empty() { Ok(()) } else { tunnels::connect(app, &topology.cluster.id).await }
 }
 
-/// With a shard, only its nodes are kept apart.
+/// Chooses hosts for `count` nodes, ignoring the nodes in `hostless`. With a shard, only that
+/// shard's nodes are spread over different hosts.
 async fn choose_without(
     app: &App,
     cluster: &Cluster,
     (count, shard): (usize, Option<&Shard>),
     named: &[String],
     leaving: Option<&Node>,
-    homeless: &BTreeSet<NodeId>,
+    hostless: &BTreeSet<NodeId>,
 ) -> Result<Placement> {
-    let (mut rooms, own) = rooms(app, cluster, homeless).await?;
+    let (mut candidates, cluster_nodes) = load_candidates(app, cluster, hostless).await?;
     if let Some(node) = leaving {
-        rooms
+        candidates
             .iter_mut()
-            .filter(|room| room.key == node.host)
-            .for_each(|room| room.unfit = Some(format!("{} is there now", node.name)));
+            .filter(|candidate| candidate.key == node.host)
+            .for_each(|candidate| candidate.unfit = Some(format!("{} is there now", node.name)));
     }
     let stays = |n: &Node| {
         leaving.is_none_or(|leaving| leaving.id != n.id)
             && shard.is_none_or(|shard| shard.nodes.contains(&n.id))
     };
-    let beside: Vec<Option<HostId>> = own.into_iter().filter(stays).map(|n| n.host).collect();
+    let beside: Vec<Option<HostId>> =
+        cluster_nodes.into_iter().filter(stays).map(|n| n.host).collect();
     let together = engines::stays_together(app, cluster).await?;
-    placement::place(&rooms, &PlacementRequest { count, beside: &beside, named, together })
+    placement::place(&candidates, &PlacementRequest { count, beside: &beside, named, together })
 }
 
-/// All hosts, and the nodes that the cluster has.
-async fn rooms(
+/// Returns all hosts as candidates for the cluster's new nodes, and the nodes that the cluster
+/// already has.
+async fn load_candidates(
     app: &App,
     cluster: &Cluster,
-    homeless: &BTreeSet<NodeId>,
+    hostless: &BTreeSet<NodeId>,
 ) -> Result<(Vec<PlacementHost>, Vec<Node>)> {
     let cache = crate::services::clusters::topology::cached_clusters(app).await?;
     let mut nodes = app.all_nodes().await?;
-    nodes.retain(|node| !homeless.contains(&node.id));
+    nodes.retain(|node| !hostless.contains(&node.id));
     let is_primary = |node: &Node| {
-        cache.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached)
+        cache
+            .get(&node.cluster)
+            .is_some_and(|topology| topology.is_primary(node) && !topology.cluster.setup.attached)
     };
     let memory = |node: &Node| {
         Some(cache.get(&node.cluster)?.cluster.setup.plan_for_node(&node.id)?.memory_bytes)
     };
     let all = hosts::all(app).await?;
-    let mut asked = vec![];
+    let mut assessments = vec![];
     for host in &all {
-        let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.id_unless_first()).collect();
-        let counts = (there.len(), there.iter().filter(|n| is_primary(n)).count());
-        asked.push(room(app, host, cluster, counts, there.iter().filter_map(|n| memory(n)).sum()));
+        let nodes_on_host: Vec<&Node> =
+            nodes.iter().filter(|n| n.host == host.id_unless_first()).collect();
+        let primaries = nodes_on_host.iter().filter(|n| is_primary(n)).count();
+        let planned_bytes: u64 = nodes_on_host.iter().filter_map(|n| memory(n)).sum();
+        assessments.push(assess_host(
+            app,
+            host,
+            cluster,
+            nodes_on_host.len(),
+            primaries,
+            planned_bytes,
+        ));
     }
-    let mut rooms = join_all(asked).await;
+    let mut candidates = join_all(assessments).await;
     nodes.retain(|node| node.cluster == cluster.id);
     if engines::facts(app, &cluster.engine)
         .await?
@@ -202,10 +219,10 @@ async fn rooms(
         nodes.iter().try_for_each(|node| {
             app.agent.require_protocol(node.host.as_ref(), KNOWS_PEER_PORTS)
         })?;
-        for room in &mut rooms {
-            room.unfit = room.unfit.take().or(app
+        for candidate in &mut candidates {
+            candidate.unfit = candidate.unfit.take().or(app
                 .agent
-                .require_protocol(room.key.as_ref(), KNOWS_PEER_PORTS)
+                .require_protocol(candidate.key.as_ref(), KNOWS_PEER_PORTS)
                 .err()
                 .map(|e| e.message));
         }
@@ -214,36 +231,37 @@ async fn rooms(
         .get(&cluster.id)
         .is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options()))
     {
-        for room in &mut rooms {
-            room.unfit = room.unfit.take().or(app
+        for candidate in &mut candidates {
+            candidate.unfit = candidate.unfit.take().or(app
                 .agent
-                .require_protocol(room.key.as_ref(), KNOWS_USER_OPTIONS)
+                .require_protocol(candidate.key.as_ref(), KNOWS_USER_OPTIONS)
                 .err()
                 .map(|e| e.message));
         }
     }
     // Only the first node of a masked copy runs the script.
     if cluster.is_masked() && nodes.is_empty() {
-        for room in &mut rooms {
-            let outdated = masking::require_host(app, room.key.as_ref()).err();
-            room.unfit = room.unfit.take().or(outdated.map(|e| e.message));
+        for candidate in &mut candidates {
+            let outdated = masking::require_host(app, candidate.key.as_ref()).err();
+            candidate.unfit = candidate.unfit.take().or(outdated.map(|e| e.message));
         }
     }
-    Ok((rooms, nodes))
+    Ok((candidates, nodes))
 }
 
-async fn room(
+async fn assess_host(
     app: &App,
     host: &Host,
     cluster: &Cluster,
-    (nodes, primaries): (usize, usize),
+    nodes: usize,
+    primaries: usize,
     planned_bytes: u64,
 ) -> PlacementHost {
-    // On one machine the request has checked all that.
+    // With a single host, the request has already made these checks.
     let fit = if app.agent.is_single_host() {
         Ok(usize::MAX)
     } else {
-        room_for(app, host, cluster, planned_bytes).await
+        count_fitting_nodes(app, host, cluster, planned_bytes).await
     };
     let key = host.id_unless_first();
     let name = host.name.clone();
@@ -262,7 +280,9 @@ async fn room(
     }
 }
 
-async fn room_for(
+/// Returns how many more nodes of the cluster fit into the host's memory, or why the host can take
+/// none.
+async fn count_fitting_nodes(
     app: &App,
     host: &Host,
     cluster: &Cluster,

@@ -11,11 +11,11 @@ use std::sync::Arc;
 /// The routes of a host as they are now.
 pub(crate) async fn routes(app: &App, host: Option<HostId>) -> Result<Arc<Polled<RouteState>>> {
     let agent = app.agent.on(host.as_ref());
-    let known = app.routes.get(&host);
-    let verb = PollRoutes { digest: known.as_ref().map(|known| known.digest) };
+    let cached = app.routes.get(&host);
+    let verb = PollRoutes { digest: cached.as_ref().map(|cached| cached.digest) };
     let changed = match agent.call(&verb).await {
         Ok(Some(changed)) => changed,
-        Ok(None) => return known.ok_or_else(|| Error::internal("the agent sent no routes")),
+        Ok(None) => return cached.ok_or_else(|| Error::internal("the agent sent no routes")),
         Err(e) if is_unsupported_verb(&e) => {
             Polled::from_routes(agent.call(&ListRouteStatuses {}).await?)
         }
@@ -27,7 +27,7 @@ pub(crate) async fn routes(app: &App, host: Option<HostId>) -> Result<Arc<Polled
     Ok(changed)
 }
 
-/// Takes in the keys that a host has seen.
+/// Updates the cached leader records with those that the host has seen.
 pub(crate) async fn update_keys(app: &App, host: &Host) -> Result<()> {
     let key = host.id_unless_first();
     let agent = app.agent.on(key.as_ref());

@@ -30,10 +30,10 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<ProviderAccount> {
         )
         .into(),
     };
-    let found = all.into_iter().find(|account| {
+    let matching = all.into_iter().find(|account| {
         account.id.as_str() == id_or_name || account.name.eq_ignore_ascii_case(id_or_name.trim())
     });
-    found.ok_or_else(|| Error::not_found("provider", id_or_name).with_hint(hint))
+    matching.ok_or_else(|| Error::not_found("provider", id_or_name).with_hint(hint))
 }
 
 pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {

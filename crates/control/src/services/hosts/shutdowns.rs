@@ -5,7 +5,8 @@ use crate::{App, app::shutdowns::AnnouncedShutdown, plan::clusters::topology::To
 use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, node::Node};
 use std::collections::BTreeSet;
 
-/// The host counts as shutting down for so long, and then for as long as it does not answer.
+/// Records that the host is shutting down. That holds for `seconds`, and then for as long as the
+/// host does not answer.
 pub(crate) fn note(app: &App, host: Option<HostId>, seconds: i64) {
     let since = app.now();
     app.shutdowns
@@ -15,16 +16,20 @@ pub(crate) fn note(app: &App, host: Option<HostId>, seconds: i64) {
 }
 
 pub(crate) fn is_under_way(app: &App, host: &Option<HostId>) -> bool {
-    let mut all = app.shutdowns.0.lock();
-    let Some(shutdown) = all.get(host).copied() else { return false };
-    let seen = host
+    let mut shutdowns = app.shutdowns.0.lock();
+    let Some(shutdown) = shutdowns.get(host).copied() else { return false };
+    let observation = host
         .as_ref()
         .and_then(|id| app.agent.joined_host(id))
-        .map(|known| known.last_seen)
+        .map(|entry| entry.last_seen)
         .unwrap_or_default();
-    let is_over = shutdown.is_over(seen.health_error.is_some(), seen.reachable_since, app.now());
+    let is_over = shutdown.is_over(
+        observation.health_error.is_some(),
+        observation.reachable_since,
+        app.now(),
+    );
     if is_over {
-        all.remove(host);
+        shutdowns.remove(host);
     }
     !is_over
 }

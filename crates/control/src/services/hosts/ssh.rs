@@ -11,11 +11,11 @@ const KIND: &str = "ssh_key";
 /// A request waits this long at most for the key to be removed.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// It is made when it is first needed.
+/// Returns Mainstay's private key, and generates it when it is first needed.
 async fn own_key(app: &App) -> Result<Secret> {
-    let kept =
+    let stored =
         store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), OWNER, KIND).await?;
-    if let Some(key) = kept {
+    if let Some(key) = stored {
         return Ok(key);
     }
     let mut tx = app.store.begin_write().await?;

@@ -17,7 +17,7 @@ use mainstay_model::{
 use mainstay_rpc::verbs::SetTunnels;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What went wrong on one host, and whose nodes suffer from it.
+/// A failed update of one host's tunnels, with the clusters that it affects.
 pub(crate) struct TunnelFailure {
     pub host: Host,
     pub error: Error,
@@ -26,18 +26,18 @@ pub(crate) struct TunnelFailure {
 
 /// Does nothing while nodes and hosts are as before, and every host that answers has its table.
 pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
-    let made_of = (cached_clusters(app).await?.nodes_version, hosts::all(app).await?);
-    let are_told = {
+    let inputs = (cached_clusters(app).await?.nodes_version, hosts::all(app).await?);
+    let have_all_confirmed = {
         let mut confirmed = app.agent.tunnels.lock().await;
         confirmed.retain(|host, _| !app.agent.is_unreachable(host.as_ref()));
         app.agent.reachable_hosts().iter().all(|host| confirmed.contains_key(host))
     };
-    if !are_told
+    if !have_all_confirmed
         || !unknown_nodes::unasked_hosts(app).is_empty()
-        || *app.agent.tunnel_inputs.lock() != made_of
+        || *app.agent.tunnel_inputs.lock() != inputs
     {
         update(app).await?;
-        *app.agent.tunnel_inputs.lock() = made_of;
+        *app.agent.tunnel_inputs.lock() = inputs;
     }
     Ok(())
 }
@@ -46,14 +46,15 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
 /// it is back.
 pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     let mut confirmed = app.agent.tunnels.lock().await;
-    let (all, mut nodes) = (hosts::all(app).await?, app.all_nodes().await?);
+    let all_hosts = hosts::all(app).await?;
+    let mut nodes = app.all_nodes().await?;
     // The node of an attached cluster listens nowhere.
     nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_unreachable(host.as_ref()));
-    let mut telling = vec![];
+    let mut calls = vec![];
     let mut with_peers = BTreeMap::new();
     let mut with_extra_endpoint = BTreeSet::new();
-    if all.len() > 1 {
+    if all_hosts.len() > 1 {
         let facts = app.first_host_description().await?.engine_properties;
         let cache = cached_clusters(app).await?;
         let clusters = cache.clusters().filter(|cluster| {
@@ -75,22 +76,23 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
             nodes.push(row);
         }
     }
-    for host in all.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()))
+    for host in
+        all_hosts.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()))
     {
         let floating = app.options.shared_address.floating;
         let peers = peers(host, &nodes, &with_peers, &with_extra_endpoint);
-        let tunnels = TunnelConfig { floating, peers, ..table(host, &all, &nodes) };
+        let tunnels = TunnelConfig { floating, peers, ..table(host, &all_hosts, &nodes) };
         if confirmed.get(&host.id_unless_first()) != Some(&tunnels) {
             confirmed.remove(&host.id_unless_first());
-            telling.push(tell(app, host, SetTunnels { tunnels }));
+            calls.push(send_tunnels(app, host, SetTunnels { tunnels }));
         }
     }
-    let mut troubles = vec![];
-    for (host, tunnels, answer) in join_all(telling).await {
-        let trouble = trouble(
+    let mut failures = vec![];
+    for (host, tunnels, reply) in join_all(calls).await {
+        let failure = find_failure(
             host,
             &tunnels,
-            answer,
+            reply,
             nodes
                 .iter()
                 .filter(|n| n.host == host.id_unless_first())
@@ -98,55 +100,55 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
                 .collect(),
         );
         app.agent.update_observation(&host.id, |seen| {
-            seen.tunnel_error = trouble.as_ref().map(|t| t.error.message.clone())
+            seen.tunnel_error = failure.as_ref().map(|t| t.error.message.clone())
         });
-        match trouble {
-            Some(trouble) => troubles.push(trouble),
+        match failure {
+            Some(failure) => failures.push(failure),
             None => drop(confirmed.insert(host.id_unless_first(), tunnels)),
         }
     }
-    Ok(troubles)
+    Ok(failures)
 }
 
-async fn tell<'a>(
+async fn send_tunnels<'a>(
     app: &App,
     host: &'a Host,
     verb: SetTunnels,
 ) -> (&'a Host, TunnelConfig, Result<TunnelProblems>) {
-    let answer = app.agent.on(host.id_unless_first().as_ref()).call(&verb).await;
-    (host, verb.tunnels, answer)
+    let reply = app.agent.on(host.id_unless_first().as_ref()).call(&verb).await;
+    (host, verb.tunnels, reply)
 }
 
-fn trouble(
+/// Returns the failure that the host's reply reports, if any. `clusters` have nodes on the host.
+fn find_failure(
     host: &Host,
     tunnels: &TunnelConfig,
-    answer: Result<TunnelProblems>,
+    reply: Result<TunnelProblems>,
     mut clusters: Vec<ClusterId>,
 ) -> Option<TunnelFailure> {
-    let of_far = |problems: Option<&TunnelProblems>| {
-        let suffering = tunnels
-            .outbound
-            .iter()
-            .filter(|far| problems.is_none_or(|problems| problems.contains_key(&far.address)));
-        suffering.map(|far| far.cluster.clone()).collect::<Vec<_>>()
+    let outbound_clusters = |problems: Option<&TunnelProblems>| {
+        let affected = tunnels.outbound.iter().filter(|outbound| {
+            problems.is_none_or(|problems| problems.contains_key(&outbound.address))
+        });
+        affected.map(|outbound| outbound.cluster.clone()).collect::<Vec<_>>()
     };
-    let error = match answer {
+    let error = match reply {
         Ok(problems) => {
             let why = problems.values().next()?;
-            let is_near = tunnels
+            let affects_own_nodes = tunnels
                 .listen
                 .iter()
-                .chain(tunnels.inbound.iter().map(|near| &near.address))
-                .any(|at| problems.contains_key(at));
-            clusters.retain(|_| is_near);
-            clusters.extend(of_far(Some(&problems)));
+                .chain(tunnels.inbound.iter().map(|inbound| &inbound.address))
+                .any(|address| problems.contains_key(address));
+            clusters.retain(|_| affects_own_nodes);
+            clusters.extend(outbound_clusters(Some(&problems)));
             Error::conflict(
                 ErrorCode::AddressInUse,
                 format!("the gateway on host {} {why}", host.name),
             )
         }
         Err(e) => {
-            clusters.extend(of_far(None));
+            clusters.extend(outbound_clusters(None));
             e
         }
     };
@@ -162,6 +164,6 @@ pub(crate) async fn connect(app: &App, cluster: &ClusterId) -> Result<()> {
     update(app)
         .await?
         .into_iter()
-        .find(|trouble| trouble.clusters.contains(cluster))
-        .map_or(Ok(()), |trouble| Err(trouble.error))
+        .find(|failure| failure.clusters.contains(cluster))
+        .map_or(Ok(()), |failure| Err(failure.error))
 }

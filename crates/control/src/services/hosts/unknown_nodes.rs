@@ -8,7 +8,7 @@ use mainstay_rpc::verbs::{HostedNode, ListHostedNodes};
 use std::{collections::HashSet, time::Duration};
 use tokio::time::timeout;
 
-const ANSWERS: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hosts that answer and have not listed their nodes yet.
 pub(crate) fn unasked_hosts(app: &App) -> Vec<Option<HostId>> {
@@ -17,12 +17,13 @@ pub(crate) fn unasked_hosts(app: &App) -> Vec<Option<HostId>> {
     hosts
 }
 
-/// Each host is asked once, as no unknown node appears later. `known` are the rows as they were
-/// before this call.
+/// Returns the unknown nodes, each with a stand-in row. Each host is asked once, as no unknown node
+/// appears later. `known` are the rows as they were before this call.
 pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedNode)>> {
     let hosts = unasked_hosts(app);
     if !hosts.is_empty() {
-        let answers = join_all(hosts.iter().map(|host| ask(app, host.as_ref()))).await;
+        let answers =
+            join_all(hosts.iter().map(|host| list_hosted_nodes(app, host.as_ref()))).await;
         // A node that is created or removed meanwhile has a row before the question or after it.
         let after = app.all_nodes().await?;
         let ids: HashSet<&NodeId> = known.iter().chain(&after).map(|node| &node.id).collect();
@@ -40,9 +41,9 @@ pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedN
     Ok(all.filter(|(row, _)| known.iter().all(|node| node.address != row.address)).collect())
 }
 
-/// `None` if the host has to be asked again.
-async fn ask(app: &App, host: Option<&HostId>) -> Option<Vec<HostedNode>> {
-    match timeout(ANSWERS, app.agent.on(host).call(&ListHostedNodes {})).await.ok()? {
+/// Returns the nodes that the host has, or `None` if it has to be asked again.
+async fn list_hosted_nodes(app: &App, host: Option<&HostId>) -> Option<Vec<HostedNode>> {
+    match timeout(REPLY_TIMEOUT, app.agent.on(host).call(&ListHostedNodes {})).await.ok()? {
         // An older host lacks the verb.
         Err(e) if !e.is_transient() => Some(vec![]),
         nodes => nodes.ok(),

@@ -104,34 +104,35 @@ pub async fn over(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Resu
 }
 
 async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -> Result<()> {
-    let c = &alert.condition;
-    let good = kind == NotificationKind::AlertCleared;
-    let what = title(c.kind);
-    let (title, text) = match good {
-        true => {
-            (format!("{}: {what} (resolved)", c.object_name), resolved(tx, alert, &what).await?)
-        }
-        false => (format!("{}: {what}", c.object_name), c.sentence.clone()),
+    let condition = &alert.condition;
+    let is_resolved = kind == NotificationKind::AlertCleared;
+    let alert_title = title(condition.kind);
+    let (title, text) = match is_resolved {
+        true => (
+            format!("{}: {alert_title} (resolved)", condition.object_name),
+            resolution_text(tx, alert, &alert_title).await?,
+        ),
+        false => (format!("{}: {alert_title}", condition.object_name), condition.sentence.clone()),
     };
     let draft = Draft {
         kind,
-        cluster: c.cluster_name.clone(),
+        cluster: condition.cluster_name.clone(),
         object_kind: "alert",
         object: alert.id.to_string(),
-        good,
+        good: is_resolved,
         title,
         text,
     };
     notices::post(
         tx,
-        &notices::notice(&c.project, draft, now),
-        NotifierId::parse(&c.object).as_ref(),
+        &notices::notice(&condition.project, draft, now),
+        NotifierId::parse(&condition.object).as_ref(),
     )
     .await
 }
 
-/// Without the advice of the alert, which is of no use now.
-async fn resolved(tx: &mut Tx, alert: &Alert, what: &str) -> Result<String> {
+/// Returns the text for a resolved alert. It leaves out the alert's advice, which is of no use now.
+async fn resolution_text(tx: &mut Tx, alert: &Alert, alert_title: &str) -> Result<String> {
     let name = &alert.condition.object_name;
     let since = alert.raised_at;
     Ok(match alert.condition.kind {
@@ -142,7 +143,7 @@ async fn resolved(tx: &mut Tx, alert: &Alert, what: &str) -> Result<String> {
         }
         AlertKind::NodeDown => format!("{name} is up again."),
         AlertKind::HostUnreachable => format!("Host {name} answers again."),
-        _ => format!("The alert \"{what}\" for {name}, raised at {since}, is resolved."),
+        _ => format!("The alert \"{alert_title}\" for {name}, raised at {since}, is resolved."),
     })
 }
 
@@ -163,37 +164,38 @@ fn key(c: &AlertCondition) -> (AlertKind, &str) {
 }
 
 /// Raises and clears alerts of these kinds, so that exactly these conditions are open.
-pub async fn settle(app: &App, kinds: &[AlertKind], holding: &[AlertCondition]) -> Result<()> {
-    settle_where(app, |condition| kinds.contains(&condition.kind), holding).await
+pub async fn settle(app: &App, kinds: &[AlertKind], current: &[AlertCondition]) -> Result<()> {
+    settle_where(app, |condition| kinds.contains(&condition.kind), current).await
 }
 
-/// The same for the alerts that `is_decided` selects.
+/// Like [`settle`], for the alerts that `is_decided` selects.
 pub async fn settle_where(
     app: &App,
     is_decided: impl Fn(&AlertCondition) -> bool + Send + Sync,
-    holding: &[AlertCondition],
+    current: &[AlertCondition],
 ) -> Result<()> {
     let open = app.active_alerts().await?;
-    let told: HashMap<_, &AlertCondition> =
+    let active: HashMap<_, &AlertCondition> =
         open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
-    let holds: HashSet<_> = holding.iter().map(key).collect();
-    let known = |c: &AlertCondition| told.get(&key(c)) == Some(&c);
-    let gone = |a: &&Alert| is_decided(&a.condition) && !holds.contains(&key(&a.condition));
-    let news: Vec<_> = holding.iter().filter(|c| !known(c)).collect();
-    let past: Vec<_> = open.iter().filter(gone).collect();
-    if news.is_empty() && past.is_empty() {
+    let current_keys: HashSet<_> = current.iter().map(key).collect();
+    let is_unchanged = |c: &AlertCondition| active.get(&key(c)) == Some(&c);
+    let has_ended =
+        |a: &&Alert| is_decided(&a.condition) && !current_keys.contains(&key(&a.condition));
+    let to_raise: Vec<_> = current.iter().filter(|c| !is_unchanged(c)).collect();
+    let to_clear: Vec<_> = open.iter().filter(has_ended).collect();
+    if to_raise.is_empty() && to_clear.is_empty() {
         return Ok(());
     }
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
-    for condition in &news {
+    for condition in &to_raise {
         hold(&mut tx, now, condition).await?;
     }
-    for alert in &past {
+    for alert in &to_clear {
         over(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
     }
     store::commit(tx).await?;
-    for condition in news.into_iter().chain(past.into_iter().map(|a| &a.condition)) {
+    for condition in to_raise.into_iter().chain(to_clear.into_iter().map(|a| &a.condition)) {
         for cluster in &condition.clusters {
             // Fails if nobody is subscribed.
             let _ = app.probe_changes.send((cluster.clone(), condition.project.clone()));

@@ -10,14 +10,14 @@ const TIMEOUT: Duration = Duration::from_secs(28);
 
 /// Returns the first answer. Every node knows the whole cluster.
 pub(crate) async fn read(app: &App, topology: &Topology, filter: &str) -> Result<ClusterObjects> {
-    let late = |_| {
+    let timed_out = |_| {
         Error::timed_out(format!(
             "cluster {} did not answer within {} s; try again",
             topology.cluster.name,
             TIMEOUT.as_secs()
         ))
     };
-    tokio::time::timeout(TIMEOUT, ask_in_turn(app, topology, filter)).await.map_err(late)?
+    tokio::time::timeout(TIMEOUT, ask_in_turn(app, topology, filter)).await.map_err(timed_out)?
 }
 
 async fn ask_in_turn(app: &App, topology: &Topology, filter: &str) -> Result<ClusterObjects> {
@@ -27,7 +27,7 @@ async fn ask_in_turn(app: &App, topology: &Topology, filter: &str) -> Result<Clu
     for node in nodes {
         let verb = ListObjects { plan: topology.plan(node)?, filter: filter.into() };
         match app.agent.call(&verb).await {
-            Ok(found) => return Ok(found),
+            Ok(objects) => return Ok(objects),
             Err(e) => failure = failure.or(Some(e)),
         }
     }

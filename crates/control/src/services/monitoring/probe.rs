@@ -22,18 +22,18 @@ pub(crate) type ProbeTarget<'a> = (&'a Topology, Option<u64>);
 
 /// Probes all nodes of a cluster now. The results have the order of the topology's nodes.
 pub async fn probe_cluster(app: &App, topology: &Topology) -> Result<Vec<NodeObservation>> {
-    let began = Instant::now();
-    let looks = probe_hosts(app, &[(topology, None)]).await.pop().unwrap_or_default();
-    record_results(app, topology, looks.clone(), began);
-    Ok(looks)
+    let started_at = Instant::now();
+    let observations = probe_hosts(app, &[(topology, None)]).await.pop().unwrap_or_default();
+    record_results(app, topology, observations.clone(), started_at);
+    Ok(observations)
 }
 
 /// Probes several clusters with one call to each host.
-pub(crate) async fn probe_clusters(app: &App, all: &[ProbeTarget<'_>]) {
-    let began = Instant::now();
-    let results = probe_hosts(app, all).await;
-    for ((topology, _), looks) in all.iter().zip(results) {
-        record_results(app, topology, looks, began);
+pub(crate) async fn probe_clusters(app: &App, targets: &[ProbeTarget<'_>]) {
+    let started_at = Instant::now();
+    let results = probe_hosts(app, targets).await;
+    for ((topology, _), observations) in targets.iter().zip(results) {
+        record_results(app, topology, observations, started_at);
     }
 }
 
@@ -45,35 +45,40 @@ fn unreported(app: &App) -> NodeObservation {
     NodeObservation::unknown(app.now(), "the agent did not report this node")
 }
 
-async fn probe_hosts(app: &App, all: &[ProbeTarget<'_>]) -> Vec<Vec<NodeObservation>> {
+async fn probe_hosts(app: &App, targets: &[ProbeTarget<'_>]) -> Vec<Vec<NodeObservation>> {
     let mut by_host = BTreeMap::<_, Vec<_>>::new();
-    for subject in all {
-        for node in subject.0.nodes.iter().filter(|node| has_address(node)) {
-            by_host.entry(node.host.as_ref()).or_default().push((node, *subject));
+    for target in targets {
+        for node in target.0.nodes.iter().filter(|node| has_address(node)) {
+            by_host.entry(node.host.as_ref()).or_default().push((node, *target));
         }
     }
-    let mut asked = vec![];
+    let mut calls = vec![];
     for (host, nodes) in &by_host {
-        asked.push(probe_host(app, *host, nodes));
+        calls.push(probe_host(app, *host, nodes));
     }
-    let replies = futures::future::join_all(asked).await;
+    let replies = futures::future::join_all(calls).await;
     let mut replies: BTreeMap<_, _> =
         by_host.into_keys().zip(replies.into_iter().map(Vec::into_iter)).collect();
     let mut results = vec![];
-    for (topology, _) in all {
-        let looks = topology.nodes.iter().map(|node| {
+    for (topology, _) in targets {
+        let observations = topology.nodes.iter().map(|node| {
             let reply = replies.get_mut(&node.host.as_ref()).filter(|_| has_address(node));
             reply.and_then(Iterator::next).unwrap_or_else(|| unreported(app))
         });
-        results.push(with_lag(topology, looks.collect()));
+        results.push(with_lag(topology, observations.collect()));
     }
     results
 }
 
-fn record_results(app: &App, topology: &Topology, results: Vec<NodeObservation>, began: Instant) {
+fn record_results(
+    app: &App,
+    topology: &Topology,
+    results: Vec<NodeObservation>,
+    started_at: Instant,
+) {
     let mut has_changed = false;
-    for (node, look) in topology.nodes.iter().zip(results) {
-        has_changed |= app.probes.record(node.id.clone(), look, began);
+    for (node, observation) in topology.nodes.iter().zip(results) {
+        has_changed |= app.probes.record(node.id.clone(), observation, started_at);
     }
     if has_changed {
         // Fails if nobody is subscribed.
@@ -82,7 +87,7 @@ fn record_results(app: &App, topology: &Topology, results: Vec<NodeObservation>,
     }
 }
 
-/// The results have the order of the nodes.
+/// Probes these nodes of one host. The results have the order of the nodes.
 async fn probe_host(
     app: &App,
     host: Option<&HostId>,
@@ -91,11 +96,12 @@ async fn probe_host(
     let now = app.now();
     let unknown = |why: String| vec![NodeObservation::unknown(now, why); nodes.len()];
     match tokio::time::timeout(PROBE_TIMEOUT, call_probe(app, app.agent.on(host), nodes)).await {
-        // Times are compared with the clock here.
-        Ok(Ok(seen)) if host.is_some() => {
-            seen.into_iter().map(|seen| NodeObservation { at: now, ..seen }).collect()
-        }
-        Ok(Ok(seen)) => seen,
+        // Another host's clock may differ, and these times are compared with this host's clock.
+        Ok(Ok(reply)) if host.is_some() => reply
+            .into_iter()
+            .map(|observation| NodeObservation { at: now, ..observation })
+            .collect(),
+        Ok(Ok(reply)) => reply,
         Ok(Err(e)) => unknown(e.message),
         Err(_) => unknown(format!("its host did not answer within {} s", PROBE_TIMEOUT.as_secs())),
     }
@@ -111,7 +117,7 @@ async fn call_probe(
     if let Some(versions) = versions {
         let verb = PollNodes { versions, plans: vec![] };
         match agent.call(&verb).await {
-            Ok(Some(seen)) => return Ok(seen),
+            Ok(Some(reply)) => return Ok(reply),
             Ok(None) => {
                 return Ok(agent
                     .call(&PollNodes { plans: plans(nodes)?, ..verb })
@@ -122,10 +128,10 @@ async fn call_probe(
             Err(e) => return Err(e),
         }
     }
-    let mut seen = agent.call(&ProbeNodes { plans: plans(nodes)? }).await?;
+    let mut reply = agent.call(&ProbeNodes { plans: plans(nodes)? }).await?;
     Ok(nodes
         .iter()
-        .map(|(node, _)| seen.remove(node.id.as_str()).unwrap_or_else(|| unreported(app)))
+        .map(|(node, _)| reply.remove(node.id.as_str()).unwrap_or_else(|| unreported(app)))
         .collect())
 }
 
@@ -148,10 +154,10 @@ fn with_lag(topology: &Topology, mut results: Vec<NodeObservation>) -> Vec<NodeO
             .as_ref()
             .zip(primary.position.as_ref())
             .and_then(|(own, primary)| own.bytes_behind(primary));
-        let look = &mut results[n];
-        look.is_ahead = is_ahead;
-        if look.role == Some(NodeRole::Replica) {
-            look.lag_bytes = look.lag_bytes.or(lag);
+        let observation = &mut results[n];
+        observation.is_ahead = is_ahead;
+        if observation.role == Some(NodeRole::Replica) {
+            observation.lag_bytes = observation.lag_bytes.or(lag);
         }
     }
     results

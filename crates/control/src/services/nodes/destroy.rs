@@ -36,13 +36,13 @@ use std::time::Duration;
 /// How long a node may take to say which data only another one has.
 const SOLE_COPIES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Judges the data of a node by new probes.
+/// Probes the cluster, and returns whether the node's data also exists on other nodes.
 pub async fn coverage(app: &App, topology: &Topology, node: &Node) -> Result<Coverage> {
     probe::probe_cluster(app, topology).await?;
     coverage_as_seen(app, topology, node).await
 }
 
-/// The same by the latest probes.
+/// Like [`coverage`], but uses the latest probes.
 pub async fn coverage_as_seen(app: &App, topology: &Topology, node: &Node) -> Result<Coverage> {
     let cluster = &topology.cluster;
     let seen = &app.observed(&node.id);
@@ -88,9 +88,9 @@ async fn find_sole_copies(
     absent: ClusterPeer,
 ) -> Result<Option<String>> {
     let verb = FindSoleCopies { plan, absent };
-    let late =
+    let timed_out =
         |_| Err(Error::timed_out(format!("{} does not say which data it has", verb.plan.name)));
-    tokio::time::timeout(SOLE_COPIES_TIMEOUT, app.agent.call(&verb)).await.unwrap_or_else(late)
+    tokio::time::timeout(SOLE_COPIES_TIMEOUT, app.agent.call(&verb)).await.unwrap_or_else(timed_out)
 }
 
 // ---- data that clients wrote ----
@@ -233,9 +233,9 @@ pub(crate) async fn drop_expired(
     }
 }
 
-/// What lets a delta restore overwrite the files of a primary.
+/// The reason why a delta restore may overwrite the files of a primary.
 pub(crate) enum OverwritePermit<'a> {
-    /// It began after the last write, and all of its chunks were read.
+    /// A safety backup began after the last write, and all of its chunks were read.
     SafetyBackup(Option<&'a BackupId>),
     LossAccepted,
 }
@@ -255,9 +255,9 @@ impl OverwritePermit<'_> {
 pub(crate) async fn overwrite(
     cx: &StepContext<App>,
     restore: StageRestore,
-    backing: &OverwritePermit<'_>,
+    permit: &OverwritePermit<'_>,
 ) -> Result<StagedData> {
-    backing.allow_overwrite()?;
+    permit.allow_overwrite()?;
     call_agent(cx, RestoreDelta { restore, basis: DeltaBasis::Overwrite }).await
 }
 
@@ -307,7 +307,7 @@ pub(crate) async fn remove_own_node(cx: &StepContext<App>, node: &NodeId) -> Res
     call_agent(cx, RemoveNode { node: node.clone() }).await.map(drop)
 }
 
-/// The same for a node without a row, on this host.
+/// Like [`remove_own_node`], for a node without a row on the given host.
 pub(crate) async fn remove_own_node_on(
     cx: &StepContext<App>,
     host: Option<&HostId>,

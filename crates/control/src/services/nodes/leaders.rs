@@ -24,17 +24,19 @@ use mainstay_store as store;
 use std::{sync::Arc, time::Duration};
 
 const STATE: &str = "coordination";
-/// Changes with the state, which names every cluster and is asked for often.
+/// The key of a value that changes whenever the state does. The state names every cluster and is
+/// needed often, so it is read only after a change.
 const VERSION: &str = "coordination/version";
 /// A former primary is left alone for so long, in case its host fails again.
 const SETTLE_SECONDS: i64 = 15;
 
-fn parsed(text: Option<String>) -> Result<StoredFailover> {
+fn parse_state(text: Option<String>) -> Result<StoredFailover> {
     text.map_or(Ok(StoredFailover::default()), |text| {
         serde_json::from_str(&text).map_err(Error::internal)
     })
 }
 
+/// Returns the stored failover state, from the cache if it has not changed.
 pub async fn stored(app: &App) -> Result<Arc<StoredFailover>> {
     let mut conn = app.store.read().await?;
     let version = store::kv::get(&mut conn, VERSION).await?;
@@ -43,13 +45,13 @@ pub async fn stored(app: &App) -> Result<Arc<StoredFailover>> {
     {
         return Ok(known.clone());
     }
-    let stored = Arc::new(parsed(store::kv::get(&mut conn, STATE).await?)?);
+    let stored = Arc::new(parse_state(store::kv::get(&mut conn, STATE).await?)?);
     *app.failover.stored.lock() = Some((version, stored.clone()));
     Ok(stored)
 }
 
 pub(crate) async fn change_in(tx: &mut Tx, change: impl FnOnce(&mut StoredFailover)) -> Result<()> {
-    let mut stored = parsed(store::kv::get(tx, STATE).await?)?;
+    let mut stored = parse_state(store::kv::get(tx, STATE).await?)?;
     change(&mut stored);
     store::kv::put(tx, VERSION, &rand::random::<u64>().to_string()).await?;
     store::kv::put(tx, STATE, &serde_json::to_string(&stored).map_err(Error::internal)?).await
@@ -65,7 +67,7 @@ pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<Replicat
     Ok(leader::replication(cluster, app.engine_supports(&cluster.engine, "synchronous").await?))
 }
 
-/// `None` on one machine.
+/// Predicts what happens if the cluster's primary fails. `None` if there is only one host.
 pub(crate) async fn outlook(
     app: &App,
     stored: &StoredFailover,
@@ -76,26 +78,32 @@ pub(crate) async fn outlook(
         return Ok(None);
     }
     if cluster.has_own_failover() {
-        let looks: Vec<_> = nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
+        let observations: Vec<_> =
+            nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
         let partitions_data = crate::services::hosts::engines::facts(app, &cluster.engine)
             .await?
             .is_some_and(|facts| facts.partitions_data);
-        return Ok(Some(crate::plan::nodes::survival::outlook(cluster, &looks, partitions_data)));
+        return Ok(Some(crate::plan::nodes::survival::outlook(
+            cluster,
+            &observations,
+            partitions_data,
+        )));
     }
     let key = app.failover.leader_record(&cluster.id);
     let members = stored.coordination.etcd_members();
-    let runs = cluster
+    let is_primary_ready = cluster
         .primary
         .as_ref()
         .is_some_and(|id| app.with_observed(id, |seen| seen.state == EngineState::Ready));
-    let is_off = |seen: &NodeObservation| {
-        runs && (seen.link_up == Some(false)
-            || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
+    let is_disconnected = |seen: &NodeObservation| {
+        is_primary_ready
+            && (seen.link_up == Some(false)
+                || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
     };
     let disconnected: Vec<_> = nodes
         .iter()
         .map(|node| node.id.clone())
-        .filter(|id| app.with_observed(id, is_off))
+        .filter(|id| app.with_observed(id, is_disconnected))
         .collect();
     let broken: Vec<_> = nodes
         .iter()
@@ -124,12 +132,12 @@ pub(crate) async fn outlook(
     })))
 }
 
-/// From now on only the control plane changes roles. An error if the primary is not the one that
-/// the caller has read. With `may_be_lost`, a primary whose host does not answer is shut out, and
-/// this returns when its lease has ended.
+/// Pauses automatic failover, so that only the control plane changes roles. Fails if the primary is
+/// not the one that the caller has read. With `may_be_lost`, a primary whose host does not answer
+/// is shut out, and this returns when its lease has ended.
 pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> Result<()> {
     let id = &topology.cluster.id;
-    let _turn = app.failover.locks.acquire(id).await;
+    let _lock = app.failover.locks.acquire(id).await;
     let stored = stored(app).await?;
     let holder = if stored.failed_over_during.is_empty() {
         None
@@ -139,7 +147,7 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     if holder.is_some_and(|holder| {
         stored.failed_over_during.contains(&(id.clone(), holder.id.to_string()))
     }) {
-        return Err(overtaken(&topology.cluster));
+        return Err(failed_over_error(&topology.cluster));
     }
     if !stored.agent_managed.contains(id) {
         return Ok(());
@@ -160,7 +168,7 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
         PauseFailover { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
     let (value, wait) = match app.agent.call(&verb).await {
         Err(e) if may_be_lost && e.code == ErrorCode::AgentUnreachable => {
-            // Longer than a lease that was granted just before.
+            // This is longer than a lease that was granted just before.
             let lease_ends = Duration::from_millis(stored.coordination.lease_ms() * 4 / 3);
             (app.agent.on(None).call(&PauseFailover { is_lost: true, ..verb }).await?, lease_ends)
         }
@@ -170,10 +178,10 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     app.failover.cache_record(id, value.clone());
     if !value.record.paused {
         record(app, id, &value.record).await?;
-        return Err(overtaken(&topology.cluster));
+        return Err(failed_over_error(&topology.cluster));
     }
     for host in app.agent.reachable_hosts() {
-        // One that does not hear it reads it in etcd.
+        // A host that misses this call reads the record in etcd.
         let _ = app
             .agent
             .on(host.as_ref())
@@ -184,7 +192,7 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     change(app, |stored| _ = stored.agent_managed.remove(id)).await
 }
 
-fn overtaken(cluster: &Cluster) -> Error {
+fn failed_over_error(cluster: &Cluster) -> Error {
     Error::conflict(
         ErrorCode::FailedOver,
         format!(
@@ -194,8 +202,8 @@ fn overtaken(cluster: &Cluster) -> Error {
     )
 }
 
-/// Records the takeovers that a key which is not paused tells of. The caller has the cluster's
-/// turn.
+/// Records the failovers that an unpaused leader record reports. The caller holds the cluster's
+/// failover lock.
 pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
     let before = app.cluster(id).await?;
     if before.primary.as_ref() == Some(&key.last_primary) {
@@ -260,7 +268,7 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Res
     store::commit(tx).await
 }
 
-/// The task `leaders` backs the cluster's new primary up, outside of the promotion.
+/// Makes the task `leaders` back up the cluster's new primary, outside of the promotion.
 pub(crate) async fn back_up_later(app: &App, id: &ClusterId) -> Result<()> {
     let note = |stored: &mut StoredFailover| {
         stored.to_back_up.insert(id.clone());
@@ -269,7 +277,7 @@ pub(crate) async fn back_up_later(app: &App, id: &ClusterId) -> Result<()> {
     change(app, note).await
 }
 
-/// A takeover may be recorded before the promotion has ended.
+/// Adds the timings to a failover that was recorded before its promotion had ended.
 async fn complete_timeline(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
     let is_behind = |last: &Takeover| last.epoch == key.epoch && last.timeline != key.timings;
     if key.timings.is_none() || !stored(app).await?.takeovers.get(id).is_some_and(is_behind) {
@@ -281,7 +289,7 @@ async fn complete_timeline(app: &App, id: &ClusterId, key: &LeaderRecord) -> Res
     .await
 }
 
-/// A failover in the audit log.
+/// Creates the audit entry of a failover.
 pub(crate) fn entry(at: Time, cluster: &Cluster, detail: serde_json::Value) -> AuditEntry {
     AuditEntry::new(at, "failover", detail).with_cluster(cluster)
 }

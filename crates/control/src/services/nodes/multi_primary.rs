@@ -17,41 +17,41 @@ pub fn serves(app: &App, node: &Node) -> bool {
     node.phase.is_none() && app.observed(&node.id).is_serving()
 }
 
-/// Whether the cluster has nodes that vote.
+/// Returns whether the cluster's nodes form a quorum.
 pub async fn vote(app: &App, cluster: &Cluster) -> Result<bool> {
     Ok(cluster.is_multi_primary() && engines::votes(app, &cluster.engine).await?)
 }
 
 /// Another node that clients can be sent to: one that serves, if there is any.
-pub fn successor<'a>(app: &App, topology: &'a Topology, of: &NodeId) -> Option<&'a Node> {
-    let others = || topology.nodes.iter().filter(|n| &n.id != of && !n.is_fenced());
+pub fn successor<'a>(app: &App, topology: &'a Topology, current: &NodeId) -> Option<&'a Node> {
+    let others = || topology.nodes.iter().filter(|n| &n.id != current && !n.is_fenced());
     others().find(|n| serves(app, n)).or_else(|| others().next())
 }
 
-/// Where clients have to be sent before this node goes. `None` if they can stay where they are.
+/// Returns the node that clients must be sent to before this node is removed. `None` if they can
+/// stay where they are.
 pub fn instead_of<'a>(app: &App, topology: &'a Topology, node: &NodeId) -> Option<&'a NodeId> {
     let cluster = &topology.cluster;
-    let goes = cluster.is_multi_primary() && cluster.primary.as_ref() == Some(node);
-    successor(app, topology, node).filter(|_| goes).map(|next| &next.id)
+    let takes_clients = cluster.is_multi_primary() && cluster.primary.as_ref() == Some(node);
+    successor(app, topology, node).filter(|_| takes_clients).map(|next| &next.id)
 }
 
-/// Which node the others copy while these are rebuilt, and clients are sent to: the present one if
-/// it can stay.
+/// Returns the node that the others copy while they are rebuilt, and that clients are sent to. That
+/// is the current one if it can stay.
 pub async fn copied<'a>(
     app: &App,
     topology: &'a Topology,
     rebuilt: &[NodeId],
 ) -> Result<&'a NodeId> {
     probe::probe_cluster(app, topology).await?;
-    let stays = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && serves(app, n));
+    let source = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && serves(app, n));
     let sentence = "the data is copied from a node that runs and is not rebuilt itself, and there is none; choose fewer nodes, or start \
                     the others first";
-    stays.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, sentence))
+    source.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, sentence))
 }
 
-/// Sends clients to this node from the next change of the route on. Only together with an operation
-/// that has the cluster's lock: others take the data of the node that clients are sent to for the
-/// cluster's.
+/// Sends clients to this node from the next change of the route on. Call it only in an operation
+/// that holds the cluster's lock, as other operations treat this node's data as the cluster's data.
 pub async fn send_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let row = Cluster { primary: Some(node.clone()), ..store::clusters::get(tx, cluster).await? };
     store::clusters::update(tx, &row).await
@@ -59,8 +59,8 @@ pub async fn send_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<
 
 /// An error if a node did not answer the last time: the cluster may serve all the same.
 pub fn refuse_silent(app: &App, topology: &Topology) -> Result<()> {
-    let looks: Vec<_> = topology.nodes.iter().map(|n| (n, app.observed(&n.id))).collect();
-    multi_primary::refuse_silent(topology.cluster.name.as_str(), &looks)
+    let observations: Vec<_> = topology.nodes.iter().map(|n| (n, app.observed(&n.id))).collect();
+    multi_primary::refuse_silent(topology.cluster.name.as_str(), &observations)
 }
 
 /// An error if the others would have no majority without this node.
@@ -80,8 +80,8 @@ pub async fn may_move(app: &App, topology: &Topology, node: &Node) -> Result<()>
     check_can_stop(app, topology, node, StopReason::Move).await
 }
 
-/// The engine may copy data to answer. A dry run would end there, before it has checked the lock
-/// and the guard, so it does not ask.
+/// Asks the engine whether the node can stop. The engine may copy data to answer. That would end a
+/// dry run before it has checked the lock and the guard, so a dry run does not ask.
 async fn check_can_stop(
     app: &App,
     topology: &Topology,
@@ -94,7 +94,7 @@ async fn check_can_stop(
     Ok(())
 }
 
-/// Why a node of such a cluster is not promoted, and what to do instead.
+/// Fails for a multi-primary cluster, and says what to do instead of a promotion.
 pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
     if !cluster.is_multi_primary() {
         return Ok(());

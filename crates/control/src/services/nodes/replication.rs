@@ -19,16 +19,17 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::SetMembers;
 
-/// While clients are kept out, nothing waits for replicas: they may be stopped, and Mainstay's own
-/// writes would never end.
+/// Returns the cluster's members and replication mode for its hosts. Unless the cluster `is_open`
+/// to clients, the mode is asynchronous: replicas may be stopped, and Mainstay's own writes would
+/// never end.
 pub(crate) async fn members(
     app: &App,
     topology: &Topology,
-    all: &[Host],
+    all_hosts: &[Host],
     is_open: bool,
 ) -> Result<ClusterMembers> {
     let member = |node: &Node| {
-        let host = all.iter().find(|host| host.id_unless_first() == node.host)?;
+        let host = all_hosts.iter().find(|host| host.id_unless_first() == node.host)?;
         let address = (node.address.host.parse::<std::net::IpAddr>().ok()?, node.address.port);
         Some((
             node.id.clone(),
@@ -57,8 +58,8 @@ pub(crate) async fn members(
     })
 }
 
-/// For operations: before they let clients in, and after they have shut them out. Returns when a
-/// running primary has followed.
+/// Sends the replication mode to the primary's host, and returns when a running primary has applied
+/// it. Operations call it before they let clients in, and after they have shut them out.
 pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Result<()> {
     let id = &topology.cluster.id;
     let Ok(primary) = topology.primary() else { return Ok(()) };
@@ -67,9 +68,10 @@ pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Resu
     {
         return Ok(());
     }
-    // So that the task, which has found the cluster idle, does not tell its own view afterwards.
-    let _turn = app.failover.locks.acquire(id).await;
-    app.failover.last_sent.lock().values_mut().for_each(|told| _ = told.members.remove(id));
+    // The lock keeps the task `leaders`, which may have found the cluster idle, from sending an
+    // older mode afterwards.
+    let _lock = app.failover.locks.acquire(id).await;
+    app.failover.last_sent.lock().values_mut().for_each(|sent| _ = sent.members.remove(id));
     let members = members(app, topology, &hosts::all(app).await?, is_open).await?;
     app.agent
         .on(primary.host.as_ref())

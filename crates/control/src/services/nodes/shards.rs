@@ -17,7 +17,7 @@ use mainstay_model::{
 use mainstay_store as store;
 use std::net::IpAddr;
 
-/// With the primaries of the latest probes.
+/// Returns the cluster with the primaries that the latest probes found.
 pub fn as_seen(app: &App, mut cluster: Cluster) -> Cluster {
     cluster.set_shards(shards::with_elected(&cluster.setup.shards, |node| app.observed(node)));
     cluster
@@ -37,10 +37,10 @@ pub fn latest_probes<'a>(app: &App, nodes: &'a [Node]) -> Vec<(&'a Node, NodeObs
     nodes.iter().map(|node| (node, app.observed(&node.id))).collect()
 }
 
-/// By the latest probes. An error unless every shard serves.
+/// Returns the state of each shard at the latest probes. Fails unless every shard serves.
 pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<States> {
-    let looks = latest_probes(app, nodes);
-    if let Some(why) = shards::down(cluster, &looks) {
+    let observations = latest_probes(app, nodes);
+    if let Some(why) = shards::down(cluster, &observations) {
         let list = ActionKind::ShowNodes.on(&cluster.name);
         let why = Message::new(format!("{why}; see {list}"), [list]);
         return Err(Error::unavailable(ErrorCode::ShardDown, why));
@@ -49,7 +49,7 @@ pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<S
         .setup
         .shards
         .iter()
-        .filter_map(|shard| Some((shard.number, shards::state(shard, &looks)?.clone())))
+        .filter_map(|shard| Some((shard.number, shards::state(shard, &observations)?.clone())))
         .collect())
 }
 
@@ -100,12 +100,12 @@ pub fn check_endpoint_address(address: Option<IpAddr>) -> Result<()> {
     }
 }
 
-/// An error for what is done on one primary only.
-pub fn refuse(cluster: &Cluster, what: &str, way_out: &str) -> Result<()> {
+/// Fails for a sharded cluster. Call it for actions that work on a single primary only.
+pub fn refuse(cluster: &Cluster, consequence: &str, way_out: &str) -> Result<()> {
     match cluster.is_sharded() {
         true => Err(Error::conflict(
             ErrorCode::Sharded,
-            format!("cluster {} is sharded, so {what}; {way_out}", cluster.name),
+            format!("cluster {} is sharded, so {consequence}; {way_out}", cluster.name),
         )),
         false => Ok(()),
     }

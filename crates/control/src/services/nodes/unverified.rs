@@ -6,7 +6,7 @@ use mainstay_model::{NodeId, OptionalExtension, Result, node::UnverifiedData};
 use mainstay_operations::Tx;
 use mainstay_store as store;
 
-/// A mark that the node has already stays as it is.
+/// Marks the node as unverified. An existing mark stays as it is.
 pub(crate) async fn mark(app: &App, id: &NodeId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let mut node = store::nodes::get(&mut tx, id).await?;

@@ -41,7 +41,8 @@ pub async fn provider(app: &App) -> Result<(SsoSettings, IdentityProvider)> {
     Ok((settings, provider?))
 }
 
-/// The endpoints of clusters are allowed, as the provider may be one of them.
+/// Fetches the provider's endpoints and keys. Addresses of clusters are allowed, as the provider
+/// may run in one of them.
 pub async fn discover(
     app: &App,
     settings: &SsoSettings,
@@ -68,7 +69,8 @@ pub async fn refuse_if_sso_required(app: &App) -> Result<()> {
     Err(Error::forbidden(why).with_code(ErrorCode::SsoRequired))
 }
 
-/// What the user may do now. `None` for a linked account that the provider has not confirmed.
+/// Returns the user's current rights. `None` for a linked account that the provider has not
+/// confirmed.
 pub async fn current_rights(conn: &mut Tx, user: &User, now: Time) -> Result<Option<UserRights>> {
     let account = store::sso::account(conn, &user.id).await?;
     if account.as_ref().is_some_and(|account| !account.is_confirmed(now)) {

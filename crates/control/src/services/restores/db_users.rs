@@ -16,9 +16,10 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 use sqlx::AnyConnection;
 
-/// Among the cluster's secrets, so that the list is deleted with them.
+/// The name of the list of deleted users. It is stored among the cluster's secrets, so that it is
+/// deleted with them.
 const DELETED: &str = "deleted_users";
-const REMEMBERED: usize = 1000;
+const MAX_DELETED_USERS: usize = 1000;
 
 async fn deleted(
     app: &App,
@@ -37,7 +38,7 @@ pub(crate) async fn note_deleted(
 ) -> Result<()> {
     let mut all = deleted(app, tx, cluster).await?;
     all.push(DeletedDbUser { user, at: app.now() });
-    let list = serde_json::to_string(&all[all.len().saturating_sub(REMEMBERED)..])
+    let list = serde_json::to_string(&all[all.len().saturating_sub(MAX_DELETED_USERS)..])
         .map_err(Error::internal)?;
     store::secrets::put(tx, app.store.sealer(), cluster.as_str(), DELETED, &Secret::new(list)).await
 }
@@ -83,7 +84,7 @@ pub(crate) async fn of_backup(
     Ok(users)
 }
 
-/// Those that an existing cluster would get with that data, and does not have.
+/// Returns the users that an existing cluster would get with this backup, and does not have.
 pub(crate) async fn returning(
     app: &App,
     backup: &Backup,
@@ -97,7 +98,7 @@ pub(crate) async fn returning(
     Ok(if are_in_data { disabled(users) } else { vec![] })
 }
 
-/// The same for the cluster's own data of an earlier moment.
+/// Like [`returning`], for the cluster's own data of an earlier time.
 pub(crate) async fn returning_from(
     app: &App,
     cluster: &ClusterId,
@@ -116,7 +117,8 @@ pub(crate) fn disabled(users: Vec<DbUser>) -> Vec<DbUser> {
     users.into_iter().map(|user| DbUser { disabled: true, ..user }).collect()
 }
 
-/// Leaves in `users` those that the cluster did not have.
+/// Adds the users with new passwords. Afterwards `users` contains only those that the cluster did
+/// not have.
 pub(crate) async fn add(
     app: &App,
     tx: &mut Tx,

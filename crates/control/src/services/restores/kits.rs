@@ -17,8 +17,8 @@ pub(crate) async fn forget(tx: &mut Tx, storage: &StorageId) -> Result<()> {
     store::kv::delete(tx, &key(storage)).await
 }
 
-/// `all` are the storages of its project. A kit that names an earlier edition of the storage leads
-/// to this one too.
+/// Returns when the storage's address or login last changed. `all` are the storages of its project.
+/// A kit that names an earlier edition of the storage leads to this one too.
 pub(crate) async fn changed_at(
     conn: &mut Tx,
     row: &StorageRow,

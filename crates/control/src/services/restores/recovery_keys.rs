@@ -22,14 +22,14 @@ pub(crate) fn key_owner(restore: &RestoreId) -> String {
 }
 
 pub(crate) async fn key(app: &App, restore: &RestoreId) -> Result<Secret> {
-    let kept = store::secrets::get(
+    let stored = store::secrets::get(
         &mut *app.store.read().await?,
         app.store.sealer(),
         &key_owner(restore),
         KEY,
     )
     .await?;
-    kept.ok_or_else(|| Error::internal("the recovery has no key"))
+    stored.ok_or_else(|| Error::internal("the recovery has no key"))
 }
 
 /// The name of the first key, which every project has.
@@ -54,15 +54,16 @@ pub(crate) fn kind(name: &str) -> String {
     if name == FIRST { RECOVERY.into() } else { format!("{RECOVERY}/{name}") }
 }
 
+/// Returns the project's additional keys, without their secrets.
 pub(crate) async fn further(
     conn: &mut sqlx::AnyConnection,
     project: &ProjectId,
 ) -> Result<Vec<AdditionalKey>> {
-    let kept = store::kv::get(conn, &list_key(project)).await?;
-    kept.map_or(Ok(vec![]), |text| serde_json::from_str(&text).map_err(Error::internal))
+    let stored = store::kv::get(conn, &list_key(project)).await?;
+    stored.map_or(Ok(vec![]), |text| serde_json::from_str(&text).map_err(Error::internal))
 }
 
-/// All keys, the first one first.
+/// Returns all recovery keys of the project, beginning with the default one.
 pub async fn all(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
     let mut conn = app.store.read().await?;
     let names = further(&mut conn, project).await?;
@@ -81,14 +82,15 @@ pub(crate) fn changed_key(project: &ProjectId) -> String {
 
 /// Identifies a set of keys without revealing them.
 pub(crate) fn mark(keys: &[Secret]) -> String {
-    let mut h = Sha256::new();
+    let mut hasher = Sha256::new();
     for key in keys {
-        h.update(Sha256::digest(key.reveal()));
+        hasher.update(Sha256::digest(key.reveal()));
     }
-    hex::encode(h.finalize())
+    hex::encode(hasher.finalize())
 }
 
-/// If the keys have changed in the meantime, their mark differs and they still have to be applied.
+/// Records that the repositories have the keys with this mark. If the keys have changed in the
+/// meantime, their mark differs and they still have to be applied.
 pub(crate) async fn note_applied(
     tx: &mut Tx,
     project: &ProjectId,
@@ -109,8 +111,8 @@ fn kit_key(project: &ProjectId) -> String {
 
 /// When a kit with the current first key was last made. Earlier versions did not record that.
 pub(crate) async fn kit_exported_at(conn: &mut Tx, project: &ProjectId) -> Result<Option<Time>> {
-    let kept = store::kv::get(conn, &kit_key(project)).await?;
-    Ok(kept.as_deref().and_then(Time::parse))
+    let stored = store::kv::get(conn, &kit_key(project)).await?;
+    Ok(stored.as_deref().and_then(Time::parse))
 }
 
 pub async fn note_kit_exported(app: &App, project: &ProjectId, made_at: Time) -> Result<()> {

@@ -18,8 +18,8 @@ use mainstay_operations::Tx;
 use mainstay_rpc::verbs::HasInactiveData;
 use mainstay_store as store;
 
-/// How the directory of the data before a restore or an upgrade is named. That of an undo has
-/// another name.
+/// The prefix of the directory with the data from before a restore or an upgrade. The directory of
+/// an undo has another name.
 const PREVIOUS: &str = "previous-";
 
 pub(crate) enum ReplacedData {
@@ -28,7 +28,7 @@ pub(crate) enum ReplacedData {
     RebuiltNode(ReplacedNodeData),
 }
 
-/// All that the cluster has.
+/// Returns all replaced data that the cluster has.
 pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<ReplacedData>> {
     let restores =
         store::restores::previous_due(&mut *app.store.read().await?, Time(i64::MAX)).await?;
@@ -112,8 +112,8 @@ impl ReplacedData {
         }
     }
 
-    /// What its deletion means, if Mainstay may delete it early. `None` where it may be the only
-    /// copy of some writes.
+    /// Returns the consequence of deleting this data early, if Mainstay may do that. `None` if it
+    /// may be the only copy of some writes.
     pub async fn early_deletion(&self, app: &App) -> Result<Option<String>> {
         if !self.label().is_some_and(|label| label.starts_with(PREVIOUS)) {
             return Ok(None);

@@ -47,12 +47,12 @@ const WHY_MISSING: &str = "its snapshot is missing in the storage";
 
 /// When a storage was last compared, and when that is due again.
 #[derive(Serialize, Deserialize)]
-struct Turn {
+struct ComparisonTimes {
     at: Time,
     next_at: Time,
 }
 
-fn turn_key(storage: &StorageId) -> String {
+fn times_key(storage: &StorageId) -> String {
     format!("{KEY_PREFIX}{storage}/turn")
 }
 
@@ -64,21 +64,22 @@ fn memory_key(storage: &StorageId, cluster: &ClusterId) -> String {
     format!("{KEY_PREFIX}{storage}/{cluster}")
 }
 
-/// Also if the clock was set back.
+/// Returns whether the storage is due for a comparison, which it also is after the clock was set
+/// back.
 pub(crate) async fn is_due(app: &App, storage: &StorageId) -> Result<bool> {
-    let turn: Option<Turn> =
-        store::kv::get_json(&mut *app.store.read().await?, &turn_key(storage)).await?;
-    Ok(turn.is_none_or(|turn| !(turn.at..turn.next_at).contains(&app.now())))
+    let times: Option<ComparisonTimes> =
+        store::kv::get_json(&mut *app.store.read().await?, &times_key(storage)).await?;
+    Ok(times.is_none_or(|times| !(times.at..times.next_at).contains(&app.now())))
 }
 
 pub(crate) async fn make_due(tx: &mut Tx, storage: &StorageId) -> Result<()> {
-    store::kv::delete(tx, &turn_key(storage)).await
+    store::kv::delete(tx, &times_key(storage)).await
 }
 
 pub(crate) async fn set_next(app: &App, storage: &StorageId, seconds: i64) -> Result<()> {
-    let turn = Turn { at: app.now(), next_at: app.now().plus_seconds(seconds) };
+    let times = ComparisonTimes { at: app.now(), next_at: app.now().plus_seconds(seconds) };
     let mut tx = app.store.begin_write().await?;
-    store::kv::put_json(&mut tx, &turn_key(storage), &turn).await?;
+    store::kv::put_json(&mut tx, &times_key(storage), &times).await?;
     store::commit(tx).await
 }
 
@@ -220,41 +221,42 @@ impl Comparison<'_> {
 
         let mut tx = app.store.begin_write().await?;
         let (after, mut memory) = self.load(&mut tx).await?;
-        let mut found = comparison::compare(&before, &after, &listed, &mut memory, app.now());
+        let mut differences = comparison::compare(&before, &after, &listed, &mut memory, app.now());
         // Another installation made the repository, and may still write there.
         if !self.adopts || repository.project != self.cluster.project {
-            found.unrecorded.clear();
+            differences.unrecorded.clear();
         }
-        let lost: Vec<Entry> = found.missing.iter().filter(|e| e.is_good).cloned().collect();
+        let lost: Vec<Entry> = differences.missing.iter().filter(|e| e.is_good).cloned().collect();
         self.set_damage(&mut tx, &after, &lost, Some(WHY_MISSING)).await?;
-        if !listed.is_empty() && found.unrecorded.is_empty() && memory.postponed.is_empty() {
+        if !listed.is_empty() && differences.unrecorded.is_empty() && memory.postponed.is_empty() {
             memory.complete_at = Some(began_at);
         }
         self.save(&mut tx, &memory).await?;
         store::commit(tx).await?;
-        if found.returned.is_empty() && found.unrecorded.is_empty() {
-            return Ok((found.missing, 0));
+        if differences.returned.is_empty() && differences.unrecorded.is_empty() {
+            return Ok((differences.missing, 0));
         }
 
-        let read = self.inspect(repository, &listed, &found).await?;
+        let inspection = self.inspect(repository, &listed, &differences).await?;
         let mut tx = app.store.begin_write().await?;
         let (mut records, mut memory) = self.load(&mut tx).await?;
         let fresh = comparison::compare(&before, &records, &listed, &mut memory, app.now());
-        found.returned.retain(|entry| fresh.returned.contains(entry));
-        found.unrecorded.retain(|snapshot| fresh.unrecorded.contains(snapshot));
-        let gained = self.record(&mut tx, &mut records, &mut memory, &found, &read).await?;
+        differences.returned.retain(|entry| fresh.returned.contains(entry));
+        differences.unrecorded.retain(|snapshot| fresh.unrecorded.contains(snapshot));
+        let recovered_count =
+            self.record(&mut tx, &mut records, &mut memory, &differences, &inspection).await?;
         let missing = self.without_replaced(&mut tx, &records, fresh.missing).await?;
         self.save(&mut tx, &memory).await?;
         damage::update_health(&mut tx, &self.row.id).await?;
         store::commit(tx).await?;
-        let unchecked = read.backups.iter().find(|backup| backup.unchecked);
+        let unchecked = inspection.backups.iter().find(|backup| backup.unchecked);
         if let Some(why) = unchecked.and_then(|backup| backup.error.clone()) {
             return Err(Error::unavailable(ErrorCode::StorageUnreachable, why));
         }
-        Ok((missing, gained))
+        Ok((missing, recovered_count))
     }
 
-    /// With `None`, the entries are good again.
+    /// Marks the entries as damaged for the reason `why`. With `None`, they are good again.
     async fn set_damage(
         &self,
         tx: &mut Tx,
@@ -295,18 +297,18 @@ impl Comparison<'_> {
         &self,
         repository: RepositoryRef,
         listed: &[Snapshot],
-        found: &Differences,
+        differences: &Differences,
     ) -> Result<Inspection> {
         let mut described = (vec![], vec![]);
-        if !found.unrecorded.is_empty() {
-            let mut snapshots = found.unrecorded.clone();
+        if !differences.unrecorded.is_empty() {
+            let mut snapshots = differences.unrecorded.clone();
             snapshots.extend(listed.iter().filter(|s| s.label.kind == TEST_RESULTS_KIND).cloned());
             let verb = DescribeSnapshots { repository: repository.clone(), snapshots };
             described = self.app.agent.call(&verb).await?;
         }
         let (backups, parts): (Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>) = described;
         let mut snapshots: Vec<String> =
-            found.returned.iter().map(|e| e.snapshot.clone()).collect();
+            differences.returned.iter().map(|e| e.snapshot.clone()).collect();
         snapshots.extend(backups.iter().filter(|b| b.error.is_none()).map(|b| b.snapshot.clone()));
         snapshots.extend(parts.iter().map(|part| part.snapshot.clone()));
         let mut damaged = HashSet::new();
@@ -324,29 +326,30 @@ impl Comparison<'_> {
         tx: &mut Tx,
         records: &mut Records,
         memory: &mut Memory,
-        found: &Differences,
-        read: &Inspection,
+        differences: &Differences,
+        inspection: &Inspection,
     ) -> Result<usize> {
         let now = self.app.now();
-        let mut returned = found.returned.clone();
-        returned.retain(|entry| !read.damaged.contains(&entry.snapshot));
+        let mut returned = differences.returned.clone();
+        returned.retain(|entry| !inspection.damaged.contains(&entry.snapshot));
         self.set_damage(tx, records, &returned, None).await?;
         for entry in &returned {
             memory.missing.remove(&entry.snapshot);
         }
         records.parts = store::wal::parts(tx, &self.cluster.id).await?;
-        let mut gained = returned.len();
+        let mut recovered_count = returned.len();
 
-        // Each of them ends up recorded, declined or unchecked, or else it is damaged.
-        let mut open: HashSet<String> = found.unrecorded.iter().map(|s| s.id.clone()).collect();
+        // Each unrecorded snapshot ends up recorded, declined or unchecked, or else it is damaged.
+        let mut undecided: HashSet<String> =
+            differences.unrecorded.iter().map(|s| s.id.clone()).collect();
         let own = own_history::provenance(tx).await?;
-        for backup in &read.backups {
+        for backup in &inspection.backups {
             if backup.unchecked {
-                open.remove(&backup.snapshot);
+                undecided.remove(&backup.snapshot);
             }
-            let is_sound = backup.error.is_none() && !read.damaged.contains(&backup.snapshot);
+            let is_sound = backup.error.is_none() && !inspection.damaged.contains(&backup.snapshot);
             let Some(kind) = comparison::backup_kind(&backup.kind) else { continue };
-            if !is_sound || !open.remove(&backup.snapshot) {
+            if !is_sound || !undecided.remove(&backup.snapshot) {
                 continue;
             }
             let claim = &provenance(&backup.facts).claim;
@@ -363,14 +366,14 @@ impl Comparison<'_> {
             if is_declined {
                 memory.declined.insert(backup.snapshot.clone());
             } else {
-                gained += 1;
+                recovered_count += 1;
             }
         }
         // A part comes before the shorter ones that it has replaced.
-        let mut parts = read.parts.clone();
+        let mut parts = inspection.parts.clone();
         parts.sort_by_key(|part| Reverse((part.to, part.until)));
         for part in parts {
-            if read.damaged.contains(&part.snapshot) || !open.remove(&part.snapshot) {
+            if inspection.damaged.contains(&part.snapshot) || !undecided.remove(&part.snapshot) {
                 continue;
             }
             if !records.takes_part(&part, memory) {
@@ -380,12 +383,12 @@ impl Comparison<'_> {
             let part = wal_catalogue::part_from_listing(&self.cluster.id, &self.row.id, part);
             store::wal::put_part(tx, &part).await?;
             records.parts.push(part);
-            gained += 1;
+            recovered_count += 1;
         }
-        for snapshot in open.iter().chain(&read.damaged) {
+        for snapshot in undecided.iter().chain(&inspection.damaged) {
             memory.postponed.insert(snapshot.clone(), now);
         }
-        Ok(gained)
+        Ok(recovered_count)
     }
 
     /// Forgets the missing parts whose WAL is in a longer part. Returns the other entries.

@@ -194,14 +194,14 @@ pub(crate) async fn without_postponed_tests(
     app: &App,
     conditions: Vec<AlertCondition>,
 ) -> Result<Vec<AlertCondition>> {
-    let mut kept = vec![];
+    let mut remaining = vec![];
     for condition in conditions {
         match condition.cluster.as_ref().filter(|_| condition.kind == AlertKind::DrillOverdue) {
             Some(cluster) if is_test_postponed(app, cluster).await? => {}
-            _ => kept.push(condition),
+            _ => remaining.push(condition),
         }
     }
-    Ok(kept)
+    Ok(remaining)
 }
 
 async fn is_test_postponed(app: &App, id: &ClusterId) -> Result<bool> {

@@ -31,7 +31,7 @@ pub async fn repository_of(
     repository_for(app, &backup.project, &backup.cluster, &backup.engine, storage).await
 }
 
-/// `None` if the storage was removed from Mainstay.
+/// Like [`repository`], but returns `None` if the storage was removed from Mainstay.
 pub(crate) async fn repository_there(
     app: &App,
     cluster: &Cluster,
@@ -40,7 +40,7 @@ pub(crate) async fn repository_there(
     repository(app, cluster, storage).await.optional()
 }
 
-/// The same for the cluster of a backup.
+/// Like [`repository_there`], for the cluster of a backup.
 pub(crate) async fn repository_of_there(
     app: &App,
     backup: &Backup,
@@ -91,8 +91,8 @@ pub(crate) async fn path_project(
     project: &ProjectId,
     cluster: &ClusterId,
 ) -> Result<ProjectId> {
-    let kept = app.stored_value(&path_of(cluster)).await?;
-    Ok(kept.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
+    let stored = app.stored_value(&path_of(cluster)).await?;
+    Ok(stored.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
 
 /// The owner of the secrets for a cluster's repositories.
@@ -100,7 +100,7 @@ pub(crate) fn keys_owner(cluster: &ClusterId) -> String {
     format!("{cluster}/repository")
 }
 
-fn only(storage: &StorageId) -> String {
+fn only_key_name(storage: &StorageId) -> String {
     format!("only_key/{storage}")
 }
 
@@ -111,7 +111,7 @@ async fn only_key(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result
         &mut *app.store.read().await?,
         app.store.sealer(),
         &keys_owner(cluster),
-        &only(storage),
+        &only_key_name(storage),
     )
     .await
 }
@@ -123,8 +123,14 @@ pub(crate) async fn keep_only_key(
     key: &Secret,
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    store::secrets::put(&mut tx, app.store.sealer(), &keys_owner(cluster), &only(storage), key)
-        .await?;
+    store::secrets::put(
+        &mut tx,
+        app.store.sealer(),
+        &keys_owner(cluster),
+        &only_key_name(storage),
+        key,
+    )
+    .await?;
     store::commit(tx).await
 }
 

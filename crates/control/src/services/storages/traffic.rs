@@ -27,7 +27,7 @@ pub async fn save(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     for reading in readings {
         let mut history = history(&mut tx, &reading.storage).await?;
-        // Places that were only checked or searched have meters too.
+        // The agent also counts the traffic of locations that were only checked or searched.
         if history.record(&reading, app.now())
             && store::storages::get(&mut tx, &reading.storage).await.optional()?.is_some()
         {
@@ -42,7 +42,7 @@ pub async fn save(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Since when it was counted, and the sum. `None` if it is unknown.
+/// Returns the traffic of the last day, and since when it was counted. `None` if it is unknown.
 pub async fn last_day(app: &App, storage: &StorageId) -> Result<Option<(Time, TrafficCounters)>> {
     if let Err(e) = save(app).await {
         tracing::warn!("the traffic of storages could not be read: {e}");

@@ -51,20 +51,23 @@ pub(crate) async fn forget_copy(
     refusals: &Refusals,
     now: Time,
 ) -> Result<()> {
-    let Some(at) = backup
+    let Some(position) = backup
         .copies
         .iter()
         .position(|c| &c.storage == storage && c.status == BackupStatus::Deleting)
     else {
         return Ok(());
     };
-    if let (Some(snapshot), Some(why)) = (&backup.copies[at].snapshot, refusals.get(storage)) {
+    if let (Some(snapshot), Some(why)) = (&backup.copies[position].snapshot, refusals.get(storage))
+    {
         store::undeletable_objects::put(tx, &of_backup(backup, storage, snapshot, why, now))
             .await?;
     }
-    let copy = &mut backup.copies[at];
-    (copy.status, copy.snapshot, copy.lock, copy.deleting_until) =
-        (BackupStatus::Expired, None, None, None);
+    let copy = &mut backup.copies[position];
+    copy.status = BackupStatus::Expired;
+    copy.snapshot = None;
+    copy.lock = None;
+    copy.deleting_until = None;
     Ok(())
 }
 
@@ -137,11 +140,11 @@ pub(crate) async fn forget_all(
     refusals: &Refusals,
     now: Time,
 ) -> Result<bool> {
-    for left in store::undeletable_objects::of_cluster(tx, cluster).await? {
-        store::undeletable_objects::remove(tx, &left).await?;
+    for object in store::undeletable_objects::of_cluster(tx, cluster).await? {
+        store::undeletable_objects::remove(tx, &object).await?;
     }
     for (storage, why) in refusals {
-        let left = UndeletableObject {
+        let object = UndeletableObject {
             storage: storage.clone(),
             cluster: cluster.clone(),
             cluster_name: cluster_name.into(),
@@ -152,7 +155,7 @@ pub(crate) async fn forget_all(
             tried_at: now,
             why: why.clone(),
         };
-        store::undeletable_objects::put(tx, &left).await?;
+        store::undeletable_objects::put(tx, &object).await?;
     }
     Ok(!refusals.is_empty())
 }
@@ -167,20 +170,21 @@ pub(crate) async fn backups(tx: &mut Tx, cluster: &ClusterId) -> Result<Vec<Back
 }
 
 /// A row about these objects for the storage's check. It is not a fault of the storage.
-pub(crate) fn row(left: &[UndeletableObject], control_plane: Option<&str>) -> Option<Check> {
-    let (whole, snapshots): (Vec<&UndeletableObject>, Vec<&UndeletableObject>) =
-        left.iter().partition(|l| l.snapshot.is_none());
+pub(crate) fn row(objects: &[UndeletableObject], control_plane: Option<&str>) -> Option<Check> {
+    let (repositories, snapshots): (Vec<&UndeletableObject>, Vec<&UndeletableObject>) =
+        objects.iter().partition(|object| object.snapshot.is_none());
     let mut parts = vec![];
     if !snapshots.is_empty() {
-        let bytes: u64 = snapshots.iter().map(|l| l.data_bytes).sum();
-        let oldest = snapshots.iter().map(|l| l.at).min().unwrap_or_default();
+        let bytes: u64 = snapshots.iter().map(|object| object.data_bytes).sum();
+        let oldest = snapshots.iter().map(|object| object.at).min().unwrap_or_default();
         parts.push(format!(
             "{} of {bytes} bytes of data (the oldest from {oldest})",
             count(snapshots.len(), "snapshot")
         ));
     }
-    if !whole.is_empty() {
-        let names: Vec<&str> = whole.iter().map(|l| l.cluster_name.as_str()).collect();
+    if !repositories.is_empty() {
+        let names: Vec<&str> =
+            repositories.iter().map(|object| object.cluster_name.as_str()).collect();
         parts.push(format!(
             "all backups of the deleted {} {}",
             if names.len() == 1 { "cluster" } else { "clusters" },
@@ -190,7 +194,11 @@ pub(crate) fn row(left: &[UndeletableObject], control_plane: Option<&str>) -> Op
     if control_plane.is_some() {
         parts.push("older backups of Mainstay's own database".into());
     }
-    let why = left.iter().max_by_key(|l| l.tried_at).map(|l| l.why.as_str()).or(control_plane)?;
+    let why = objects
+        .iter()
+        .max_by_key(|object| object.tried_at)
+        .map(|object| object.why.as_str())
+        .or(control_plane)?;
     Some(Check::skipped(
         "left_behind",
         format!(

@@ -9,7 +9,7 @@ use mainstay_operations::StepContext;
 use std::{sync::Arc, time::Duration};
 
 /// How often a waiting operation reports progress.
-const SAY_EVERY: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The permission to write. Dropping it lets the next operation write.
 pub(crate) struct WritePermit {
@@ -33,31 +33,33 @@ pub(crate) async fn take(
     group: Option<&str>,
     storages: &[StorageId],
 ) -> Result<WritePermit> {
-    let turns = &cx.app.write_queue;
+    let queue = &cx.app.write_queue;
     for storage in storages {
-        turns.set_limit(&cx.app.storage(storage).await?);
+        queue.set_limit(&cx.app.storage(storage).await?);
     }
-    let order = QueueOrder { by_itself, id: since(group.unwrap_or(cx.operation.as_str())) };
-    turns.enter(&order, storages);
-    let mut turn = WritePermit { app: cx.app.clone(), order, waited: false };
-    let mut aside = None;
+    let order = QueueOrder { by_itself, id: sortable_part(group.unwrap_or(cx.operation.as_str())) };
+    queue.enter(&order, storages);
+    let mut permit = WritePermit { app: cx.app.clone(), order, waited: false };
+    let mut released_slot = None;
     loop {
-        let changed = turns.changed.notified();
+        let changed = queue.changed.notified();
         tokio::pin!(changed);
         changed.as_mut().enable();
-        let Some(sentence) = turns.state().waiting_message(&turn.order) else { return Ok(turn) };
-        turn.waited = true;
-        aside.get_or_insert_with(|| cx.release_slot());
+        let Some(sentence) = queue.state().waiting_message(&permit.order) else {
+            return Ok(permit);
+        };
+        permit.waited = true;
+        released_slot.get_or_insert_with(|| cx.release_slot());
         cx.progress(None, &sentence);
         tokio::select! {
             () = &mut changed => {}
-            () = tokio::time::sleep(SAY_EVERY) => {}
+            () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
             () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
 }
 
 /// The part of an ID that contains its creation time.
-fn since(id: &str) -> String {
+fn sortable_part(id: &str) -> String {
     id.split_once('_').map_or(id, |(_, made)| made).to_owned()
 }
