@@ -31,7 +31,7 @@ pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64)
 }
 
 /// Assigns this number if it is free. Returns whether the owner has it now.
-pub async fn take_this(conn: &mut AnyConnection, owner: &str, host_number: i64) -> Result<bool> {
+pub async fn take_if_free(conn: &mut AnyConnection, owner: &str, host_number: i64) -> Result<bool> {
     let all = all(conn).await?;
     if let Some((_, allocated)) = all.iter().find(|(o, _)| o == owner) {
         return Ok(*allocated == host_number);

@@ -213,7 +213,7 @@ pub async fn storages_with_good(
 
 /// Returns whether the storage should contain backups: it has a good copy, or had one that has
 /// since gone missing.
-pub async fn lie_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<bool> {
+pub async fn are_expected_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<bool> {
     let good =
         "SELECT backup FROM backup_copies WHERE storage = $1 AND status = 'completed' LIMIT 1";
     if Query::new(good).bind(storage.as_str()).fetch_optional(conn).await?.is_some() {

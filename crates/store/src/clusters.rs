@@ -138,7 +138,7 @@ pub async fn deleted_by_name(
 
 /// Deletes the rows of a cluster and its nodes, for example after a failed creation. Succeeds even
 /// if they do not exist.
-pub async fn remove_unborn(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
+pub async fn remove_with_nodes(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
     for sql in ["DELETE FROM nodes WHERE cluster = $1", "DELETE FROM clusters WHERE id = $1"] {
         Query::new(sql).bind(id.as_str()).execute(conn).await?;
     }
@@ -163,7 +163,7 @@ pub async fn remove_deleted(conn: &mut AnyConnection, id: &ClusterId) -> Result<
     ] {
         Query::new(sql).bind(id.as_str()).execute(conn).await?;
     }
-    remove_unborn(conn, id).await
+    remove_with_nodes(conn, id).await
 }
 
 impl doc::Document for Cluster {

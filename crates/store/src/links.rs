@@ -49,7 +49,7 @@ pub async fn of_project(
 }
 
 /// Returns the links without a project: those for the first administrator and for new passwords.
-pub async fn of_nobody(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink>> {
+pub async fn without_project(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink>> {
     doc::read_all(
         &Query::new("SELECT doc FROM links WHERE project IS NULL ORDER BY id")
             .fetch_all(conn)

@@ -81,7 +81,7 @@ pub async fn previous_due(conn: &mut AnyConnection, now: Time) -> Result<Vec<Res
 }
 
 /// Records that the replaced data on this node is gone. Call it when the node is deleted.
-pub async fn forget_aside(conn: &mut AnyConnection, node: &NodeId) -> Result<()> {
+pub async fn forget_replaced_data(conn: &mut AnyConnection, node: &NodeId) -> Result<()> {
     for mut restore in previous_due(conn, Time(i64::MAX))
         .await?
         .into_iter()

@@ -47,7 +47,7 @@ pub(crate) async fn unread(tx: &mut Tx, backup: &BackupId) -> Result<()> {
 }
 
 /// An error while a restore to another cluster reads a backup of this one.
-pub(crate) async fn all_unread(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+pub(crate) async fn require_none_in_use(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
     for restore in running_restores(tx).await?.iter().filter(|restore| restore.target != *cluster) {
         if store::backups::get(tx, &restore.backup)
             .await
@@ -258,7 +258,7 @@ pub(crate) fn settle(backup: &mut Backup) {
 
 /// Pins or unpins the backup. Pinning cancels the announced deletions of its copies.
 pub(crate) async fn pin_in(tx: &mut Tx, mut row: Backup, pinned: bool) -> Result<Backup> {
-    staying(&row)?;
+    require_not_deleting(&row)?;
     row.pinned = pinned;
     if pinned {
         row.undelete_copies();
@@ -268,7 +268,7 @@ pub(crate) async fn pin_in(tx: &mut Tx, mut row: Backup, pinned: bool) -> Result
 }
 
 /// An error if the backup is being deleted.
-pub(crate) fn staying(backup: &Backup) -> Result<()> {
+pub(crate) fn require_not_deleting(backup: &Backup) -> Result<()> {
     if backup.status != BackupStatus::Deleting {
         return Ok(());
     }

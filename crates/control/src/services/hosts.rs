@@ -101,7 +101,7 @@ pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<
 
 /// Builds the request that makes `node` a replica of its primary. If the primary is unverified, the
 /// node is marked as unverified too.
-pub(crate) async fn joining(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
+pub(crate) async fn join_request(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
     let primary = topology.primary_of(&node.id)?;
     if !primary.is_verified() {
         unverified::mark(app, &node.id).await?;

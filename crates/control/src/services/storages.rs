@@ -52,7 +52,7 @@ pub async fn spec(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
     let place = location::place_of(row)?;
     let mut conn = store.read().await?;
     let secret = store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), SECRET).await?;
-    let holds_backups = store::backups::lie_in(&mut conn, &row.id).await?
+    let holds_backups = store::backups::are_expected_in(&mut conn, &row.id).await?
         || !store::wal::clusters_in(&mut conn, &row.id).await?.is_empty();
     Ok(StorageSpec {
         id: row.id.clone(),

@@ -69,8 +69,8 @@ pub async fn in_two_regions(
 
 /// The storages of the schedules of a cluster or group, enabled ones first. Without snapshots on
 /// this host: they would be lost together with the data.
-pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<StorageRow>> {
-    let mut schedules = store::schedules::of(tx, owner).await?;
+pub(crate) async fn scheduled_storages(tx: &mut Tx, owner: &str) -> Result<Vec<StorageRow>> {
+    let mut schedules = store::schedules::of_owner(tx, owner).await?;
     schedules.sort_by_key(|s| !s.enabled);
     let mut rows: Vec<StorageRow> = vec![];
     for id in schedules.iter().flat_map(|s| &s.storages) {
@@ -87,7 +87,7 @@ pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<Sto
 /// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as
 /// they are slow and may be down.
 async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
-    let mut rows = scheduled_places(conn, cluster.id.as_str()).await?;
+    let mut rows = scheduled_storages(conn, cluster.id.as_str()).await?;
     if cluster.setup.storages.is_empty() {
         return Ok(rows);
     }
@@ -105,7 +105,7 @@ async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageR
 }
 
 /// The storages to try for a backup that an operation needs: the usual ones, then `local`.
-pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
+pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;
     let mut rows = usual_storages(&mut conn, &cluster).await?;
@@ -117,11 +117,11 @@ pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<S
 }
 
 /// All usual storages of the cluster, or `local` if it has none.
-pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
+pub(crate) async fn usual_storage_ids(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
     let row = app.cluster(cluster).await?;
     let mut rows = usual_storages(&mut *app.store.read().await?, &row).await?;
     if rows.is_empty() {
-        rows = first_places(app, cluster).await?;
+        rows = preferred_storages(app, cluster).await?;
     }
     Ok(rows.into_iter().map(|row| row.id).collect())
 }
@@ -136,7 +136,7 @@ pub(crate) fn at_most(retention: &Retention) -> Option<i64> {
 
 /// Returns the retention of copies in days, by storage, where it is shorter than the backup's
 /// `retention`. Fails if it is longer.
-pub(crate) fn shorter(
+pub(crate) fn shorter_retentions(
     storage_rows: &[&StorageRow],
     named: &BTreeMap<String, i64>,
     retention: Option<&Retention>,
@@ -180,7 +180,7 @@ pub(crate) fn shorter(
 }
 
 /// Sets when the copies in storages with a retention of their own expire.
-pub(crate) fn lapse(backup: &mut Backup, days_by_storage: &BTreeMap<StorageId, i64>) {
+pub(crate) fn set_expiry(backup: &mut Backup, days_by_storage: &BTreeMap<StorageId, i64>) {
     let created_at = backup.created_at;
     for copy in &mut backup.copies {
         copy.expires_at =
@@ -189,7 +189,7 @@ pub(crate) fn lapse(backup: &mut Backup, days_by_storage: &BTreeMap<StorageId, i
 }
 
 /// Finds the storage, and checks that the backup can be copied to it.
-pub async fn wanted(app: &App, backup: &Backup, storage: &str) -> Result<StorageRow> {
+pub async fn resolve_target(app: &App, backup: &Backup, storage: &str) -> Result<StorageRow> {
     let row = storages::resolve(app, &backup.project, storage)
         .await
         .map_err(|e| e.with_field("storage"))?;

@@ -207,14 +207,18 @@ async fn record_copy(tx: &mut Tx, result: &SnapshotHealth) -> Result<()> {
     if result.damage.is_none() {
         restore_verification(&mut backup);
     } else if backup.copies.iter().any(StoredCopy::is_good) {
-        acquit(tx, &mut backup, &result.storage).await?;
+        clear_failed_test(tx, &mut backup, &result.storage).await?;
     }
     backups::update(tx, &backup).await
 }
 
 /// Clears the backup's failed restore test if all failed tests read the damaged copy in this
 /// storage. They say nothing about the backup's other copies.
-pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Result<()> {
+pub async fn clear_failed_test(
+    tx: &mut Tx,
+    backup: &mut Backup,
+    damaged: &StorageId,
+) -> Result<()> {
     if backup.restore_test.as_ref().is_none_or(|test| test.ok) {
         return Ok(());
     }

@@ -44,7 +44,7 @@ pub(crate) async fn rows(
             true => default_storages(app, group, &cluster).await?,
             false => group_backup.storages.clone(),
         };
-        let backup = new_backup::wanted(app, &cluster, &new).await?;
+        let backup = new_backup::build_row(app, &cluster, &new).await?;
         rows.push((cluster, backup));
     }
     Ok(rows)
@@ -54,9 +54,9 @@ pub(crate) async fn rows(
 /// else the member's own.
 async fn default_storages(app: &App, group: &Group, member: &Cluster) -> Result<Vec<String>> {
     let of_group =
-        copies::scheduled_places(&mut *app.store.read().await?, group.id.as_str()).await?;
+        copies::scheduled_storages(&mut *app.store.read().await?, group.id.as_str()).await?;
     let ids = match of_group.is_empty() {
-        true => copies::all_places(app, &member.id).await?,
+        true => copies::usual_storage_ids(app, &member.id).await?,
         false => of_group.into_iter().map(|row| row.id).collect(),
     };
     Ok(ids.iter().map(ToString::to_string).collect())

@@ -56,7 +56,7 @@ impl NewBackup {
 }
 
 /// Validates the request, and returns the row of the backup with a copy for each storage.
-pub(crate) async fn wanted(app: &App, cluster: &Cluster, request: &NewBackup) -> Result<Backup> {
+pub(crate) async fn build_row(app: &App, cluster: &Cluster, request: &NewBackup) -> Result<Backup> {
     request.check()?;
     let mut copies = Vec::new();
     let mut rows = Vec::new();
@@ -85,12 +85,12 @@ pub(crate) async fn wanted(app: &App, cluster: &Cluster, request: &NewBackup) ->
     );
     backup.retention = (!request.by_policy)
         .then(|| Retention { days: request.retention_days, ..Retention::default() });
-    let shorter = copies::shorter(
+    let shorter = copies::shorter_retentions(
         &rows.iter().collect::<Vec<_>>(),
         &request.copy_retention,
         backup.retention.as_ref(),
     )?;
-    copies::lapse(&mut backup, &shorter);
+    copies::set_expiry(&mut backup, &shorter);
     Ok(backup)
 }
 

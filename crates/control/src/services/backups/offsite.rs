@@ -205,7 +205,7 @@ async fn kit(app: &App) -> Result<Kit> {
     for row in &rows {
         let changed_at = kits::changed_at(&mut *app.store.read().await?, row, &rows).await?;
         if Some(changed_at) <= saved_at {
-            let last = self_backup::standing(app, row).await?.last;
+            let last = self_backup::load_status(app, row).await?.last;
             backups.push(
                 last.filter(|last| last.repository.is_some() && !is_unreachable(row))
                     .map(|last| last.at)

@@ -72,13 +72,13 @@ pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
     Ok(specs)
 }
 
-pub(crate) fn standing_key(row: &StorageRow) -> String {
+pub(crate) fn status_key(row: &StorageRow) -> String {
     format!("control_plane_backup/{}", row.id)
 }
 
 /// Returns the status of Mainstay's own backups in this storage.
-pub(crate) async fn standing(app: &App, row: &StorageRow) -> Result<SelfBackupStatus> {
-    let stored = app.stored_value(&standing_key(row)).await?;
+pub(crate) async fn load_status(app: &App, row: &StorageRow) -> Result<SelfBackupStatus> {
+    let stored = app.stored_value(&status_key(row)).await?;
     Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
@@ -99,19 +99,19 @@ pub(crate) async fn record_successors(app: &App, row: &StorageRow) -> Result<()>
         status.tried_at < Some(asked_at)
             && status.last.is_some_and(|last| Some(last.at) <= added_at)
     };
-    if is_outdated(standing(app, row).await?) {
+    if is_outdated(load_status(app, row).await?) {
         app.signals.control_plane_changed.notify_one();
     }
     let deadline = Instant::now() + SUCCESSORS_TIMEOUT;
-    while is_outdated(standing(app, row).await?) && Instant::now() < deadline {
+    while is_outdated(load_status(app, row).await?) && Instant::now() < deadline {
         sleep(POLL).await;
     }
     Ok(())
 }
 
 /// Why the storage refused to delete older copies.
-pub(crate) async fn stays(app: &App, row: &StorageRow) -> Result<Option<String>> {
-    Ok(standing(app, row).await?.stays)
+pub(crate) async fn deletion_refusal(app: &App, row: &StorageRow) -> Result<Option<String>> {
+    Ok(load_status(app, row).await?.stays)
 }
 
 /// Returns the repository for new copies. No key of a project opens it.
@@ -156,7 +156,7 @@ async fn reference(
 pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
     let mut all = Vec::new();
     for row in all_storages(app).await?.iter().filter(|row| &row.project == project) {
-        if standing(app, row).await?.last.is_some() {
+        if load_status(app, row).await?.last.is_some() {
             all.push(repository(app, row).await?);
             all.extend(earlier_repository(app, row).await?);
         }

@@ -6,7 +6,7 @@ use mainstay_model::{ClusterId, Error, HostId, Result};
 use mainstay_rpc::verbs::{EnsurePooler, GetPoolerUsers};
 
 /// Starts or updates the cluster's pooler on every reachable host, and records any problem.
-pub(crate) async fn keep(app: &App, topology: &Topology) -> Result<()> {
+pub(crate) async fn ensure_running(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let Some(pooling) = cluster.setup.pooling.clone() else { return Ok(()) };
     // While the primary does not answer, the poolers keep the users that they have.

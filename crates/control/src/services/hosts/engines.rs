@@ -160,7 +160,7 @@ fn installed(
 
 /// Returns whether the engine needs a quorum: no node serves before a majority runs. Such engines
 /// have no replicas.
-pub async fn votes(app: &App, engine: &str) -> Result<bool> {
+pub async fn needs_quorum(app: &App, engine: &str) -> Result<bool> {
     Ok(app
         .first_host_description()
         .await?

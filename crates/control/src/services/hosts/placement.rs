@@ -107,7 +107,7 @@ pub(crate) async fn refuse_too_large(app: &App, size: &SizePlan) -> Result<()> {
 }
 
 /// Finds hosts for those of the nodes whose host was removed. Call it before they get data.
-pub(crate) async fn place_anew(
+pub(crate) async fn place_hostless(
     app: &App,
     topology: &Topology,
     wanted: impl Fn(&Node) -> bool,

@@ -36,7 +36,7 @@ pub(crate) fn title(kind: AlertKind) -> String {
 }
 
 /// Raises an alert for the condition, unless it is open already.
-pub async fn hold(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
+pub async fn raise(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
     match store::alerts::open(tx, condition.kind, &condition.object).await? {
         Some(alert) if alert.condition == *condition => Ok(()),
         // Only the sentence has changed, so no notification is sent.
@@ -65,7 +65,11 @@ pub async fn hold(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<
 
 /// Raises the alert in place of all others. Those end without a notification, and notifications
 /// that still wait are dropped.
-pub(crate) async fn hold_only(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
+pub(crate) async fn raise_exclusively(
+    tx: &mut Tx,
+    now: Time,
+    condition: &AlertCondition,
+) -> Result<()> {
     let (same, others): (Vec<_>, Vec<_>) = store::alerts::all_open(tx)
         .await?
         .into_iter()
@@ -91,11 +95,11 @@ pub(crate) async fn hold_only(tx: &mut Tx, now: Time, condition: &AlertCondition
             .await?;
         }
     }
-    hold(tx, now, condition).await
+    raise(tx, now, condition).await
 }
 
 /// Clears the alert, if it is open.
-pub async fn over(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Result<()> {
+pub async fn clear(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Result<()> {
     let Some(alert) = store::alerts::open(tx, kind, object).await? else { return Ok(()) };
     let alert = Alert { cleared_at: Some(now), ..alert };
     tracing::info!("alert {} cleared: {}", alert.condition.kind.as_str(), alert.condition.sentence);
@@ -189,10 +193,10 @@ pub async fn settle_where(
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     for condition in &to_raise {
-        hold(&mut tx, now, condition).await?;
+        raise(&mut tx, now, condition).await?;
     }
     for alert in &to_clear {
-        over(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
+        clear(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
     }
     store::commit(tx).await?;
     for condition in to_raise.into_iter().chain(to_clear.into_iter().map(|a| &a.condition)) {

@@ -51,7 +51,7 @@ pub async fn coverage_as_seen(app: &App, topology: &Topology, node: &Node) -> Re
             .nodes
             .iter()
             .find(|other| other.id != node.id && multi_primary::serves(app, other));
-        let votes = multi_primary::vote(app, cluster).await?;
+        let votes = multi_primary::needs_quorum(app, cluster).await?;
         let sole_copies = match staying {
             // A voter that serves hands its data over before it is stopped.
             Some(_) if seen.is_serving() && votes => Some(Ok(None)),

@@ -18,8 +18,8 @@ pub fn serves(app: &App, node: &Node) -> bool {
 }
 
 /// Returns whether the cluster's nodes form a quorum.
-pub async fn vote(app: &App, cluster: &Cluster) -> Result<bool> {
-    Ok(cluster.is_multi_primary() && engines::votes(app, &cluster.engine).await?)
+pub async fn needs_quorum(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(cluster.is_multi_primary() && engines::needs_quorum(app, &cluster.engine).await?)
 }
 
 /// Another node that clients can be sent to: one that serves, if there is any.
@@ -38,7 +38,7 @@ pub fn instead_of<'a>(app: &App, topology: &'a Topology, node: &NodeId) -> Optio
 
 /// Returns the node that the others copy while they are rebuilt, and that clients are sent to. That
 /// is the current one if it can stay.
-pub async fn copied<'a>(
+pub async fn rebuild_source<'a>(
     app: &App,
     topology: &'a Topology,
     rebuilt: &[NodeId],
@@ -67,7 +67,7 @@ pub fn refuse_silent(app: &App, topology: &Topology) -> Result<()> {
 pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     probe::probe_cluster(app, topology).await?;
     let nodes: Vec<_> = topology.nodes.iter().map(|n| (n.name.as_str(), serves(app, n))).collect();
-    if vote(app, &topology.cluster).await? && !nodes.iter().any(|(_, serves)| *serves) {
+    if needs_quorum(app, &topology.cluster).await? && !nodes.iter().any(|(_, serves)| *serves) {
         let sentence = format!("a majority of the nodes must run to remove {}", node.name);
         return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
     }
@@ -88,7 +88,7 @@ async fn check_can_stop(
     node: &Node,
     purpose: StopReason,
 ) -> Result<()> {
-    if !mainstay_store::dry_run::is_active() && vote(app, &topology.cluster).await? {
+    if !mainstay_store::dry_run::is_active() && needs_quorum(app, &topology.cluster).await? {
         app.agent.call(&CheckCanStop { plan: topology.plan(node)?, purpose }).await?;
     }
     Ok(())

@@ -128,7 +128,7 @@ async fn list(app: &App, repository: &RepositoryRef, is_expected: bool) -> Resul
 /// the storage still lacks one for that reason.
 pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bool> {
     let key = own_backup_key(&row.id);
-    let recorded = self_backup::standing(app, row).await?.last;
+    let recorded = self_backup::load_status(app, row).await?.last;
     let withdrawn: Option<LastSelfBackup> =
         store::kv::get_json(&mut *app.store.read().await?, &key).await?;
     let Some(last) = recorded.clone().or(withdrawn) else { return Ok(false) };
@@ -143,7 +143,7 @@ pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bo
     let listed = list(app, &repository, true).await?;
     let is_missing = listed.iter().all(|snapshot| snapshot.id != last.snapshot);
     let mut tx = app.store.begin_write().await?;
-    let standing_key = self_backup::standing_key(row);
+    let standing_key = self_backup::status_key(row);
     let mut standing: SelfBackupStatus =
         store::kv::get_json(&mut tx, &standing_key).await?.unwrap_or_default();
     if standing.last != recorded {
