@@ -20,12 +20,12 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{FenceNode, SetCertificate, SetStandby};
 
-/// Of the 90 that a certificate has.
+/// A certificate is valid for 90 days, and is renewed when this many are left.
 const RENEW_DAYS_LEFT: i64 = 60;
 
 pub async fn all(app: &App) -> Result<()> {
     let others = app.agent.joined_hosts();
-    join_all(others.iter().map(|known| keep(app, known))).await;
+    join_all(others.iter().map(|entry| update_host(app, entry))).await;
     if others.is_empty() && app.options.shared_address.floating.is_none() {
         Ok(())
     } else {
@@ -33,28 +33,33 @@ pub async fn all(app: &App) -> Result<()> {
     }
 }
 
-async fn keep(app: &App, known: &HostEntry) {
-    hosts::check_health(app, known).await;
-    if app.agent.is_unreachable(Some(&known.host.id)) {
+async fn update_host(app: &App, entry: &HostEntry) {
+    hosts::check_health(app, entry).await;
+    if app.agent.is_unreachable(Some(&entry.host.id)) {
         return;
     }
-    let kept = async {
-        let host = app.host(&known.host.id).await?;
-        fence(app, &host).await?;
-        renew(app, &host, known.last_seen.has_shared_names).await?;
-        if known.last_seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }
+    let update = async {
+        let host = app.host(&entry.host.id).await?;
+        fence_nodes(app, &host).await?;
+        renew_certificate(app, &host, entry.last_seen.has_shared_names).await?;
+        if entry.last_seen.standby == Some(host.standby) {
+            Ok(())
+        } else {
+            send_standby_config(app, &host).await
+        }
     };
-    if let Err(e) = kept.await {
+    if let Err(e) = update.await {
         tracing::warn!(
             inside = e.internal_detail,
             "host {} could not be brought up to date, retrying: {e}",
-            known.host.name
+            entry.host.name
         );
     }
 }
 
-/// With the generation of the promotion, so that a node that was rebuilt since is left alone.
-async fn fence(app: &App, host: &Host) -> Result<()> {
+/// Fences the nodes that the host has yet to fence. It uses the generation of the promotion, so
+/// that a node that was rebuilt since is left alone.
+async fn fence_nodes(app: &App, host: &Host) -> Result<()> {
     for (node, generation) in &host.to_fence {
         match app
             .agent
@@ -74,7 +79,8 @@ async fn fence(app: &App, host: &Host) -> Result<()> {
     Ok(())
 }
 
-async fn seat(app: &App, host: &Host) -> Result<()> {
+/// Sends the host its standby configuration, or removes it.
+async fn send_standby_config(app: &App, host: &Host) -> Result<()> {
     let shared = app.options.standby_secret.clone().filter(|_| host.standby).zip(host.address);
     let standby = shared.map(|(shared, address)| StandbyConfig {
         host: host.id.clone(),
@@ -87,8 +93,9 @@ async fn seat(app: &App, host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// The names of the endpoints may have changed with each start.
-async fn renew(app: &App, host: &Host, has_names: bool) -> Result<()> {
+/// Renews the certificate if it expires soon or lacks the endpoints' names, which may change with
+/// each start.
+async fn renew_certificate(app: &App, host: &Host, has_names: bool) -> Result<()> {
     let lacks_names = !has_names && !app.options.shared_address.names().is_empty();
     let Some(member) = host
         .member

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 const OBSERVE: &str = "observe";
 
-/// What tests change about the tasks, by the names in `spawn_all`.
+/// The changes that tests make to the tasks, by the names in `spawn_all`.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
     pub disabled: BTreeSet<String>,
@@ -40,8 +40,8 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
         .thread_name("tasks")
         .enable_all()
         .build()?;
-    // They last as long as the process, as others go on using the connections that were opened
-    // there.
+    // The threads last as long as the process, as other code goes on using the connections that
+    // were opened on them.
     let _entered = Box::leak(Box::new(threads)).enter();
     let mut tasks = Tasks { app, shutdown, overrides };
     spawn_all(&mut tasks);
@@ -62,11 +62,11 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
 pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(monitoring::deliver::run(app.clone(), shutdown.clone()));
     for task in periodic(app).into_iter().filter(|task| task.name == OBSERVE) {
-        tokio::spawn(every(task, shutdown.clone(), app.clone()));
+        tokio::spawn(run_periodically(task, shutdown.clone(), app.clone()));
     }
 }
 
-/// The first ones also run when they are woken, so they have their own loops around
+/// The tasks before the loop also run when they are woken, so they have their own loops around
 /// [`supervisor::activate`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
     let app = tasks.app;
@@ -90,7 +90,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.spawn(backups::overdue::NAME, backups::overdue::run(app.clone(), shutdown.clone()));
     for mut task in periodic(app) {
         task.period = tasks.overrides.periods.remove(task.name).unwrap_or(task.period);
-        tasks.spawn(task.name, every(task, shutdown.clone(), app.clone()));
+        tasks.spawn(task.name, run_periodically(task, shutdown.clone(), app.clone()));
     }
 }
 
@@ -367,13 +367,14 @@ impl Tasks<'_> {
     }
 }
 
-/// One after the other, so that nothing that was read in one life of etcd is taken for the next.
+/// Runs the two one after the other, so that nothing that was read in one incarnation of etcd is
+/// used in the next.
 async fn sync_etcd_and_leaders(app: &App) -> Result<()> {
     let etcd = hosts::etcd::all(app).await;
     nodes::leaders::all(app).await.and(etcd)
 }
 
-async fn every(task: Periodic, shutdown: CancellationToken, app: Arc<App>) {
+async fn run_periodically(task: Periodic, shutdown: CancellationToken, app: Arc<App>) {
     let mut tick = tokio::time::interval(task.period);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while shutdown.run_until_cancelled(tick.tick()).await.is_some() {

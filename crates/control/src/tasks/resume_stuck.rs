@@ -11,7 +11,7 @@ pub async fn all(app: &App) -> Result<()> {
     resume(app, None).await.map(drop)
 }
 
-/// Those of one cluster, or of all. Returns whether there was any.
+/// Resumes the stuck operations of one cluster, or of all. Returns whether it resumed any.
 pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
     let stuck = app
         .runner
@@ -25,11 +25,11 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
     let waits_for_host = |operation: &&OperationView| {
         operation.error.as_ref().is_some_and(|error| error.code == ErrorCode::AgentUnreachable)
     };
-    let is_meant = |operation: &&OperationView| {
+    let is_selected = |operation: &&OperationView| {
         cluster.is_none_or(|id| operation.cluster_key.as_deref() == Some(id.as_str()))
     };
     let mut is_resumed = false;
-    for operation in stuck.iter().filter(waits_for_host).filter(is_meant) {
+    for operation in stuck.iter().filter(waits_for_host).filter(is_selected) {
         let cache = cached_clusters(app).await?;
         let topology = operation
             .cluster_key
@@ -41,35 +41,35 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
                 topology.nodes.iter().all(|node| !app.agent.is_unreachable(node.host.as_ref()))
             }
             None => {
-                app.agent.joined_hosts().iter().all(|known| known.last_seen.health_error.is_none())
+                app.agent.joined_hosts().iter().all(|entry| entry.last_seen.health_error.is_none())
             }
         };
-        // Once for each return of a host, so that an operation that gets stuck again is not retried
-        // without end.
+        // An operation is resumed once for each return of a host, so that one that gets stuck again
+        // is not retried without end.
         let last_return = app
             .agent
             .joined_hosts()
             .iter()
-            .filter_map(|known| known.last_seen.reachable_since)
+            .filter_map(|entry| entry.last_seen.reachable_since)
             .max();
         if !are_back || app.resumed_at.get(&operation.id).is_some_and(|at| Some(at) >= last_return)
         {
             continue;
         }
-        // Its parent is stuck with it, and a retry of that one includes it.
-        let mut whole = operation;
-        while let Some(parent) = stuck.iter().find(|other| whole.parent.as_ref() == Some(&other.id))
+        // The operation's parent is stuck too, and a retry of the parent includes the child.
+        let mut root = operation;
+        while let Some(parent) = stuck.iter().find(|other| root.parent.as_ref() == Some(&other.id))
         {
-            whole = parent;
+            root = parent;
         }
-        match app.runner.retry(&whole.id, &Actor::mainstay().name).await {
+        match app.runner.retry(&root.id, &Actor::mainstay().name).await {
             // It was retried already, with another part or by a user.
             Err(e) if e.kind == ErrorKind::Conflict => {}
             Err(e) => {
                 tracing::warn!(
                     inside = e.internal_detail,
                     "operation {} could not be continued: {e}",
-                    whole.id
+                    root.id
                 );
                 continue;
             }

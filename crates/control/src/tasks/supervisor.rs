@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 const ALERT_SECONDS: f64 = 3600.0;
 /// Several operations often end together, and the transaction that woke a task has to be committed
 /// first.
-const SOON: Duration = Duration::from_secs(2);
+const WAKE_DELAY: Duration = Duration::from_secs(2);
 
 type Run = for<'a> fn(&'a App) -> BoxFuture<'a, Result<()>>;
 
-/// One run of `task`. Its result is recorded, and an error is logged.
+/// Runs `task` once, records its result, and logs an error.
 pub async fn activate<T>(
     app: &App,
     task: &'static str,
@@ -59,7 +59,7 @@ pub(super) async fn repeat(
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = tick.tick() => {}
-            () = signal.notified() => if shutdown.run_until_cancelled(sleep(SOON)).await.is_none() {
+            () = signal.notified() => if shutdown.run_until_cancelled(sleep(WAKE_DELAY)).await.is_none() {
                 return;
             },
         }
@@ -67,7 +67,8 @@ pub(super) async fn repeat(
     }
 }
 
-/// For work that `task` spawns. The alert is raised here, as any task may be the one that panics.
+/// Turns a panic of work that `task` spawns into an error. The alert is raised here, as any task
+/// may be the one that panics.
 pub async fn catch_panic<T>(
     app: &App,
     task: &'static str,

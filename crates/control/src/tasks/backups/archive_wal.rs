@@ -37,7 +37,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) const NAME: &str = "archive_wal";
 /// How long after a base backup was started it may be requested again.
-const BASE_AGAIN_SECONDS: i64 = 120;
+const BASE_RETRY_SECONDS: i64 = 120;
 
 /// These operations replay WAL into a temporary instance, and have no row among the restores.
 async fn has_temporary_restore(app: &App) -> Result<bool> {
@@ -57,7 +57,7 @@ async fn has_temporary_restore(app: &App) -> Result<bool> {
 /// Updates the archive of every cluster that has one, or had one until now. An error in one cluster
 /// does not affect the others.
 pub async fn all(app: &Arc<App>) -> Result<()> {
-    let clusters = concerned(app).await?;
+    let clusters = clusters_with_archive(app).await?;
     futures::future::join_all(clusters.iter().map(|cluster| async move {
         if let Err(e) = update_cluster(app, cluster).await {
             tracing::warn!(
@@ -70,20 +70,20 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
     Ok(())
 }
 
-/// Clusters with WAL archiving, and clusters that still have an archive.
-async fn concerned(app: &App) -> Result<BTreeSet<ClusterId>> {
-    let mut all: BTreeSet<ClusterId> =
+/// Returns the clusters with WAL archiving, and those that still have an archive.
+async fn clusters_with_archive(app: &App) -> Result<BTreeSet<ClusterId>> {
+    let mut clusters: BTreeSet<ClusterId> =
         store::wal::archiving_clusters(&mut *app.store.read().await?).await?.into_iter().collect();
-    all.extend(
+    clusters.extend(
         cached_clusters(app).await?.clusters().filter(|c| c.pitr.is_some()).map(|c| c.id.clone()),
     );
-    Ok(all)
+    Ok(clusters)
 }
 
 /// Deletes parts that no restore needs any more.
 pub async fn expire_parts(app: &App) -> Result<()> {
     for id in store::wal::clusters_with_parts(&mut *app.store.read().await?).await? {
-        let Some(cluster) = find(app, &id).await? else { continue };
+        let Some(cluster) = find_cluster(app, &id).await? else { continue };
         if let Err(e) = pitr::expire(app, &cluster).await {
             tracing::warn!(
                 inside = e.internal_detail,
@@ -95,17 +95,17 @@ pub async fn expire_parts(app: &App) -> Result<()> {
     Ok(())
 }
 
-async fn find(app: &App, id: &ClusterId) -> Result<Option<Cluster>> {
+async fn find_cluster(app: &App, id: &ClusterId) -> Result<Option<Cluster>> {
     app.cluster(id).await.optional()
 }
 
 async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
-    let Some(cluster) = find(app, id).await?.filter(|c| c.deleted_at.is_none()) else {
-        return forget(app, id, vec![]).await;
+    let Some(cluster) = find_cluster(app, id).await?.filter(|c| c.deleted_at.is_none()) else {
+        return stop_and_remove_state(app, id, vec![]).await;
     };
-    let Some(keeping) = cluster.pitr.clone() else { return release(app, &cluster).await };
+    let Some(config) = cluster.pitr.clone() else { return end_archive(app, &cluster).await };
     if cluster.desired_state == DesiredState::Stopped && cluster.phase.is_none() {
-        return update_stopped(app, &cluster, &keeping).await;
+        return update_stopped(app, &cluster, &config).await;
     }
     // While the final backup is made, the last writes are still archived.
     if cluster.desired_state != DesiredState::Running
@@ -113,39 +113,43 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
     {
         return Ok(());
     }
-    let kept = wal_archiver::ensure_archiving(app, &cluster).await;
-    let Some((line, kept)) = note(app, &cluster, kept).await? else { return Ok(()) };
-    if let (Some(at), bytes) = (kept.at, kept.position.bytes) {
-        for storage in &keeping.storages {
-            begin_store(app, &cluster, &line, storage, &kept, WalProgress { bytes, at }).await?;
+    let spool = wal_archiver::ensure_archiving(app, &cluster).await;
+    let Some((chain, spool)) = record_spool_status(app, &cluster, spool).await? else {
+        return Ok(());
+    };
+    if let (Some(at), bytes) = (spool.at, spool.position.bytes) {
+        for storage in &config.storages {
+            start_upload(app, &cluster, &chain, storage, &spool, WalProgress { bytes, at }).await?;
         }
     }
-    base(app, &cluster, &keeping).await
+    ensure_base_backup(app, &cluster, &config).await
 }
 
 /// Stores the WAL that a storage did not take when the cluster was stopped. The spool still has it.
-async fn update_stopped(app: &Arc<App>, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> {
-    let last = LastWrites::load(&mut *app.store.read().await?, &cluster.id).await?;
-    let Some(last) = last.filter(|last| !last.is_archived) else { return Ok(()) };
-    let Some(end) = &last.wal else { return Ok(()) };
+async fn update_stopped(app: &Arc<App>, cluster: &Cluster, config: &PitrConfig) -> Result<()> {
+    let last_writes = LastWrites::load(&mut *app.store.read().await?, &cluster.id).await?;
+    let Some(last_writes) = last_writes.filter(|last_writes| !last_writes.is_archived) else {
+        return Ok(());
+    };
+    let Some(end) = &last_writes.wal else { return Ok(()) };
     let parts = app.wal_parts(&cluster.id).await?;
     let lacks = |storage: &&StorageId| {
         !parts.iter().any(|part| {
             part.storage == **storage && part.chain_id == end.chain.id && part.until >= end.until
         })
     };
-    let lacking: Vec<&StorageId> = keeping.storages.iter().filter(lacks).collect();
+    let lacking: Vec<&StorageId> = config.storages.iter().filter(lacks).collect();
     if lacking.is_empty() {
-        base(app, cluster, keeping).await?;
+        ensure_base_backup(app, cluster, config).await?;
         // Otherwise the WAL would be stored again after it has expired.
         let mut tx = app.store.begin_write().await?;
-        if LastWrites::load(&mut tx, &cluster.id).await?.as_ref() == Some(&last) {
-            let archived = LastWrites { is_archived: true, ..last.clone() };
+        if LastWrites::load(&mut tx, &cluster.id).await?.as_ref() == Some(&last_writes) {
+            let archived = LastWrites { is_archived: true, ..last_writes.clone() };
             archived.save(&mut tx, &cluster.id).await?;
         }
         return store::commit(tx).await;
     }
-    let kept = SpoolStatus {
+    let spool = SpoolStatus {
         position: end.position.clone(),
         at: Some(end.until),
         broken: None,
@@ -153,17 +157,19 @@ async fn update_stopped(app: &Arc<App>, cluster: &Cluster, keeping: &PitrConfig)
     };
     for storage in lacking {
         let reached = WalProgress { bytes: end.position.bytes, at: end.until };
-        begin_store(app, cluster, &end.chain, storage, &kept, reached).await?;
+        start_upload(app, cluster, &end.chain, storage, &spool, reached).await?;
     }
     Ok(())
 }
 
-async fn release(app: &App, cluster: &Cluster) -> Result<()> {
+/// Ends the archive of a cluster whose point-in-time recovery was turned off.
+async fn end_archive(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.phase.is_some() {
         return Ok(());
     }
     let topology = topology::load(app, &cluster.id).await?;
-    // A replica holds WAL until it is told, so the archive is not forgotten before.
+    // A replica holds WAL until it gets the order to stop, so the archive's state stays until all
+    // hosts answer.
     if topology.nodes.iter().any(|node| app.agent.is_unreachable(node.host.as_ref())) {
         return wal_archiver::stop_archiving(app, &cluster.id, topology.plans()?).await;
     }
@@ -174,7 +180,7 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
             cluster.name
         );
     }
-    forget(app, &cluster.id, topology.plans()?).await
+    stop_and_remove_state(app, &cluster.id, topology.plans()?).await
 }
 
 /// A replaced part is deleted with the next upload, and none follows the last.
@@ -183,40 +189,38 @@ async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
     if wal_catalogue::is_in_use(&mut *app.store.read().await?, &cluster.id).await? {
         return Ok(());
     }
-    for (storage, place) in archive
-        .storages
-        .into_iter()
-        .filter(|(_, place)| !place.garbage.is_empty() && place.last_error.is_none())
-    {
+    for (storage, storage_state) in archive.storages.into_iter().filter(|(_, storage_state)| {
+        !storage_state.garbage.is_empty() && storage_state.last_error.is_none()
+    }) {
         let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else {
             continue;
         };
-        let snapshots = place.garbage.into_iter().map(|part| part.snapshot).collect();
+        let snapshots = storage_state.garbage.into_iter().map(|part| part.snapshot).collect();
         app.agent.call(&DeleteSnapshots { repository, snapshots, prune: false }).await?;
     }
     Ok(())
 }
 
 /// Stops archiving. The existing parts expire with their backups.
-async fn forget(
+async fn stop_and_remove_state(
     app: &App,
     id: &ClusterId,
     nodes: Vec<mainstay_drivers::engine::NodePlan>,
 ) -> Result<()> {
     wal_archiver::stop_archiving(app, id, nodes).await?;
     let mut tx = app.store.begin_write().await?;
-    // If it was enabled again in the meantime, the archive has a new line.
+    // If archiving was enabled again in the meantime, the archive has a new chain.
     if store::clusters::get(&mut tx, id).await.optional()?.is_none_or(|c| c.pitr.is_none()) {
         store::wal::remove_archive_state(&mut tx, id).await?;
     }
     store::commit(tx).await
 }
 
-/// Records the result. `None` if there is nothing to store now.
-async fn note(
+/// Records the result of `ensure_archiving`. Returns `None` if there is no WAL to upload now.
+async fn record_spool_status(
     app: &App,
     cluster: &Cluster,
-    kept: Result<(WalChain, SpoolStatus)>,
+    spool: Result<(WalChain, SpoolStatus)>,
 ) -> Result<Option<(WalChain, SpoolStatus)>> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
@@ -224,49 +228,50 @@ async fn note(
         return Ok(None);
     };
     let before = archive.clone();
-    let mut go_on = None;
-    match kept {
-        Err(e) => trouble(&mut archive.last_error, now, e.message),
-        Ok((line, _)) if archive.chain.as_ref() != Some(&line) => {}
+    let mut to_upload = None;
+    match spool {
+        Err(e) => set_failure(&mut archive.last_error, now, e.message),
+        Ok((chain, _)) if archive.chain.as_ref() != Some(&chain) => {}
         Ok((_, SpoolStatus { broken: Some(why), .. })) => {
             tracing::warn!("the WAL archive of cluster {} has a gap: {why}", cluster.name);
             close_chain(&mut archive, now, &why);
         }
-        Ok((line, kept)) => {
-            match kept.at {
+        Ok((chain, spool)) => {
+            match spool.at {
                 Some(at) => {
-                    archive.received = Some(WalProgress { bytes: kept.position.bytes, at });
+                    archive.received = Some(WalProgress { bytes: spool.position.bytes, at });
                     archive.last_error = None;
                 }
-                None => trouble(
+                None => set_failure(
                     &mut archive.last_error,
                     now,
                     "WAL archiving is behind or not connected".into(),
                 ),
             }
-            go_on = Some((line, kept));
+            to_upload = Some((chain, spool));
         }
     }
     if archive != before {
         store::wal::put_archive_state(&mut tx, &cluster.id, &archive).await?;
         store::commit(tx).await?;
     }
-    Ok(go_on)
+    Ok(to_upload)
 }
 
-fn trouble(slot: &mut Option<ArchiveFailure>, now: Time, sentence: String) {
+/// Sets the latest error, and keeps the time at which the failures began.
+fn set_failure(slot: &mut Option<ArchiveFailure>, now: Time, sentence: String) {
     let since = slot.as_ref().map_or(now, |t| t.since);
     *slot = Some(ArchiveFailure { since, sentence });
 }
 
 /// Starts storing new WAL in this storage, in the background. Without new WAL, only the time is
 /// updated.
-async fn begin_store(
+async fn start_upload(
     app: &Arc<App>,
     cluster: &Cluster,
-    line: &WalChain,
+    chain: &WalChain,
     storage: &StorageId,
-    kept: &SpoolStatus,
+    spool: &SpoolStatus,
     reached: WalProgress,
 ) -> Result<()> {
     if !app.wal_uploads.try_begin(&cluster.id, storage) {
@@ -274,23 +279,26 @@ async fn begin_store(
     }
     let app = app.clone();
     let cluster = cluster.clone();
-    let line = line.clone();
+    let chain = chain.clone();
     let storage = storage.clone();
-    let kept = kept.clone();
+    let spool = spool.clone();
     tokio::spawn(async move {
-        let outcome =
-            catch_panic(&app, NAME, store_one(&app, &cluster, &line, &storage, &kept, &reached))
-                .await;
+        let outcome = catch_panic(
+            &app,
+            NAME,
+            upload_part(&app, &cluster, &chain, &storage, &spool, &reached),
+        )
+        .await;
         if let Err(e) = outcome {
             tracing::warn!(
                 inside = e.internal_detail,
                 "the WAL of {} could not be stored in storage {storage} and will be retried: {e}",
                 cluster.name
             );
-            if let Err(e) = place_trouble(&app, &cluster.id, &storage, Some(e.message)).await {
+            if let Err(e) = set_storage_error(&app, &cluster.id, &storage, Some(e.message)).await {
                 tracing::warn!(inside = e.internal_detail, "and that could not be recorded: {e}");
             }
-            if kept.spool_bytes > app.options.wal_spool_bytes
+            if spool.spool_bytes > app.options.wal_spool_bytes
                 && let Err(e) = spool_limit::enforce(&app, &cluster.id).await
             {
                 tracing::warn!(
@@ -305,51 +313,52 @@ async fn begin_store(
     Ok(())
 }
 
-async fn store_one(
+/// Uploads the WAL up to `reached` as one part of the archive.
+async fn upload_part(
     app: &App,
     cluster: &Cluster,
-    line: &WalChain,
+    chain: &WalChain,
     storage: &StorageId,
-    kept: &SpoolStatus,
+    spool: &SpoolStatus,
     reached: &WalProgress,
 ) -> Result<()> {
     let parts = app.wal_parts(&cluster.id).await?;
-    let ours = |p: &&WalPart| &p.storage == storage && p.chain_id == line.id;
-    let (mut from, grows) = wal_archiver::next_part(&parts, storage, line, app.now());
+    let is_in_chain = |p: &&WalPart| &p.storage == storage && p.chain_id == chain.id;
+    let (mut from, growing_part) = wal_archiver::next_part(&parts, storage, chain, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
-    let is_sound = grows.is_none_or(|part| part.damage.is_none());
-    let complete = parts.iter().filter(ours).filter(|p| p.to >= reached.bytes && is_sound);
+    let is_sound = growing_part.is_none_or(|part| part.damage.is_none());
+    let complete = parts.iter().filter(is_in_chain).filter(|p| p.to >= reached.bytes && is_sound);
     let complete = complete.max_by_key(|p| p.until);
     if let Some(last) = complete {
         if !offsite::needs_stored_time(app, cluster, storage).await? {
-            return advance(app, cluster, last, reached.at).await;
+            return extend_part_time(app, cluster, last, reached.at).await;
         }
-        // No later upload brings the time of a stop.
+        // A stopped cluster uploads nothing later, so its time is stored at once.
         if cluster.desired_state == DesiredState::Running
             && reached.at.seconds_since(last.until) < offsite::STORED_TIME_SECONDS
         {
-            return place_trouble(app, &cluster.id, storage, None).await;
+            return set_storage_error(app, &cluster.id, storage, None).await;
         }
         // A part has at least one piece.
         from = from.min(last.to.saturating_sub(1));
     }
-    let (pending, garbage) = pending(app, &cluster.id, storage, line).await?;
+    let (pending, garbage) = reserve_part_id(app, &cluster.id, storage, chain).await?;
     let label = SnapshotLabel {
         backup: pending.clone(),
         cluster: cluster.id.clone(),
         cluster_name: cluster.name.to_string(),
         kind: WAL_KIND.into(),
-        description: format!("WAL archive, line {}", line.id),
+        description: format!("WAL archive, line {}", chain.id),
         created_at: app.now(),
     };
     let plan = topology::load(app, &cluster.id).await?.primary_plan()?;
     let repository = repositories::repository(app, cluster, storage).await?;
-    let to = kept.position.clone();
+    let to = spool.position.clone();
     let removed = garbage.clone();
     let garbage = garbage.into_iter().map(|g| g.snapshot).collect();
     let verb = StoreWalPart {
         plan,
-        chain: line.id.clone(),
+        chain: chain.id.clone(),
         repository,
         label,
         from,
@@ -360,30 +369,31 @@ async fn store_one(
     let host = app.wal_archive_state(&cluster.id).await?.and_then(|archive| archive.host);
     let stored = app.agent.on(host.as_ref()).call(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
-    let (removed, stays) =
+    let (removed, refusal) =
         stored.superseded_deletion.clone().map_or((vec![], None), |done| (removed, done.refusal));
     let end = stored.to.clone();
-    let part = wal_archiver::new_part(app, cluster, line, storage, &pending, stored);
-    record(
+    let part = wal_archiver::new_part(app, cluster, chain, storage, &pending, stored);
+    record_part(
         app,
         cluster,
         (&part, end),
-        grows.filter(|g| g.from >= part.from),
-        (&removed, stays.as_deref()),
+        growing_part.filter(|g| g.from >= part.from),
+        (&removed, refusal.as_deref()),
     )
     .await
 }
 
-/// The part to store now: one whose reply was lost, or a new one.
-async fn pending(
+/// Returns the ID of the part to upload (one whose reply was lost, or a new one), and the replaced
+/// parts that can be deleted.
+async fn reserve_part_id(
     app: &App,
     cluster: &ClusterId,
     storage: &StorageId,
-    line: &WalChain,
+    chain: &WalChain,
 ) -> Result<(BackupId, Vec<SupersededPart>)> {
     let mut tx = app.store.begin_write().await?;
     let mut archive = store::wal::archive_state(&mut tx, cluster).await?.unwrap_or_default();
-    if archive.chain.as_ref() != Some(line) {
+    if archive.chain.as_ref() != Some(chain) {
         return Err(Error::conflict(
             ErrorCode::LineEnded,
             "the WAL archive was restarted in the meantime",
@@ -391,14 +401,14 @@ async fn pending(
     }
     let in_use =
         wal_catalogue::is_in_use(&mut tx, cluster).await? || has_temporary_restore(app).await?;
-    let place = archive.storages.entry(storage.clone()).or_default();
+    let storage_state = archive.storages.entry(storage.clone()).or_default();
     // A restore that is running may need the part that was replaced.
-    let garbage = if in_use { vec![] } else { place.garbage.clone() };
-    if let Some(pending) = &place.pending {
+    let garbage = if in_use { vec![] } else { storage_state.garbage.clone() };
+    if let Some(pending) = &storage_state.pending {
         return Ok((pending.clone(), garbage));
     }
     let id = BackupId::new();
-    place.pending = Some(id.clone());
+    storage_state.pending = Some(id.clone());
     store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
     store::commit(tx).await?;
     Ok((id, garbage))
@@ -406,16 +416,16 @@ async fn pending(
 
 /// Records the new part. The part that it replaces is deleted with the next one. Deleted parts are
 /// removed from the list, even if the storage refused the deletion.
-async fn record(
+async fn record_part(
     app: &App,
     cluster: &Cluster,
     (part, end): (&WalPart, WalPosition),
     replaced: Option<&WalPart>,
-    (removed, stays): (&[SupersededPart], Option<&str>),
+    (removed, refusal): (&[SupersededPart], Option<&str>),
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    for (old, why) in removed.iter().zip(stays.iter().cycle()) {
-        let gone = WalPart {
+    for (old, why) in removed.iter().zip(refusal.iter().cycle()) {
+        let deleted_part = WalPart {
             id: old.part.clone(),
             snapshot: old.snapshot.clone(),
             bytes: 0,
@@ -423,12 +433,12 @@ async fn record(
         };
         store::undeletable_objects::put(
             &mut tx,
-            &undeletable::of_part(&gone, cluster.name.as_str(), why, app.now()),
+            &undeletable::of_part(&deleted_part, cluster.name.as_str(), why, app.now()),
         )
         .await?;
     }
     let mut archive = store::wal::archive_state(&mut tx, &part.cluster).await?.unwrap_or_default();
-    if archive.chain.as_ref().is_some_and(|line| line.id == part.chain_id)
+    if archive.chain.as_ref().is_some_and(|chain| chain.id == part.chain_id)
         && archive.stored.as_ref().is_none_or(|last| last.bytes < end.bytes)
     {
         archive.stored = Some(end);
@@ -439,12 +449,15 @@ async fn record(
         // The window after a gap needs a new base backup, however recent the last one is.
         archive.base_asked_at = None;
     }
-    let place = archive.storages.entry(part.storage.clone()).or_default();
-    place.garbage.retain(|g| !removed.contains(g));
-    (place.pending, place.last_error) = (None, None);
+    let storage_state = archive.storages.entry(part.storage.clone()).or_default();
+    storage_state.garbage.retain(|g| !removed.contains(g));
+    storage_state.pending = None;
+    storage_state.last_error = None;
     let mut part = part.clone();
     if let Some(old) = replaced {
-        place.garbage.push(SupersededPart { part: old.id.clone(), snapshot: old.snapshot.clone() });
+        storage_state
+            .garbage
+            .push(SupersededPart { part: old.id.clone(), snapshot: old.snapshot.clone() });
         store::wal::remove_part(&mut tx, &old.id).await?;
         // It is as old as the first part that it replaced.
         part.stored_at = old.stored_at;
@@ -455,7 +468,7 @@ async fn record(
 }
 
 /// There was no new WAL, so the stored WAL is complete up to now.
-async fn advance(app: &App, cluster: &Cluster, last: &WalPart, at: Time) -> Result<()> {
+async fn extend_part_time(app: &App, cluster: &Cluster, last: &WalPart, at: Time) -> Result<()> {
     if last.until < at {
         let mut tx = app.store.begin_write().await?;
         // It may have been locked, or found damaged, in the meantime.
@@ -466,10 +479,11 @@ async fn advance(app: &App, cluster: &Cluster, last: &WalPart, at: Time) -> Resu
         }
         store::commit(tx).await?;
     }
-    place_trouble(app, &cluster.id, &last.storage, None).await
+    set_storage_error(app, &cluster.id, &last.storage, None).await
 }
 
-async fn place_trouble(
+/// Records the error of a storage's latest upload, or clears it.
+async fn set_storage_error(
     app: &App,
     cluster: &ClusterId,
     storage: &StorageId,
@@ -479,44 +493,53 @@ async fn place_trouble(
     let Some(mut archive) = store::wal::archive_state(&mut tx, cluster).await? else {
         return Ok(());
     };
-    let place = archive.storages.entry(storage.clone()).or_default();
-    let before = place.last_error.clone();
+    let storage_state = archive.storages.entry(storage.clone()).or_default();
+    let before = storage_state.last_error.clone();
     match sentence {
-        None => place.last_error = None,
-        Some(sentence) => trouble(&mut place.last_error, app.now(), sentence),
+        None => storage_state.last_error = None,
+        Some(sentence) => set_failure(&mut storage_state.last_error, app.now(), sentence),
     }
-    if place.last_error == before {
+    if storage_state.last_error == before {
         return Ok(());
     }
     store::wal::put_archive_state(&mut tx, cluster, &archive).await?;
     store::commit(tx).await
 }
 
-// ---- a backup to begin with ----
+// ---- base backups ----
 
 /// Makes a base backup if there is none, copies it to off-site storages that have WAL without one,
 /// and starts a restore test if the only one is suspicious.
-async fn base(app: &App, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> {
-    let all = WalCatalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
-    if let Some(doubtful) = doubtful_base(&all.bases, &all.parts) {
+async fn ensure_base_backup(app: &App, cluster: &Cluster, config: &PitrConfig) -> Result<()> {
+    let catalogue = WalCatalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
+    if let Some(doubtful) = doubtful_base(&catalogue.bases, &catalogue.parts) {
         return super::restore_tests::test_now(app, doubtful).await;
     }
     // A storage that takes no WAL takes no backup either.
-    let unwell = |s: &StorageId| {
-        all.archive.as_ref().and_then(|a| a.storages.get(s)).is_some_and(|p| p.last_error.is_some())
+    let is_failing = |s: &StorageId| {
+        catalogue
+            .archive
+            .as_ref()
+            .and_then(|a| a.storages.get(s))
+            .is_some_and(|p| p.last_error.is_some())
     };
-    let lacks = |s: &StorageId| !unwell(s) && lacks_base(&all.bases, &all.parts, s) == Some(true);
-    let running = all.bases.iter().any(|b| b.status == BackupStatus::Running);
-    if running || !may_ask(all.archive.as_ref(), app.now()) {
+    let lacks = |s: &StorageId| {
+        !is_failing(s) && lacks_base(&catalogue.bases, &catalogue.parts, s) == Some(true)
+    };
+    let is_running = catalogue.bases.iter().any(|b| b.status == BackupStatus::Running);
+    if is_running || !may_request_base(catalogue.archive.as_ref(), app.now()) {
         return Ok(());
     }
     let is_needed =
-        cluster.desired_state == DesiredState::Running && keeping.storages.iter().any(lacks);
-    let mut listed = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
-    listed.retain(|storage| keeping.storages.contains(storage) && !unwell(storage));
-    let to_copy: Vec<_> = listed
+        cluster.desired_state == DesiredState::Running && config.storages.iter().any(lacks);
+    let mut offsite_storages =
+        cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
+    offsite_storages.retain(|storage| config.storages.contains(storage) && !is_failing(storage));
+    let to_copy: Vec<_> = offsite_storages
         .into_iter()
-        .filter_map(|storage| Some((base_to_copy(&all.bases, &all.parts, &storage)?, storage)))
+        .filter_map(|storage| {
+            Some((base_to_copy(&catalogue.bases, &catalogue.parts, &storage)?, storage))
+        })
         .collect();
     if !is_needed && to_copy.is_empty() {
         return Ok(());
@@ -525,13 +548,13 @@ async fn base(app: &App, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> 
     let Some(mut archive) = store::wal::archive_state(&mut tx, &cluster.id).await? else {
         return Ok(());
     };
-    if !may_ask(Some(&archive), app.now()) {
+    if !may_request_base(Some(&archive), app.now()) {
         return Ok(());
     }
     archive.base_asked_at = Some(app.now());
     store::wal::put_archive_state(&mut tx, &cluster.id, &archive).await?;
     if is_needed {
-        child_backup::begin_for_pitr(app, &mut tx, cluster, keeping).await?;
+        child_backup::begin_for_pitr(app, &mut tx, cluster, config).await?;
     }
     for (base, storage) in to_copy {
         copy_queue::push(&mut tx, &base.id, &[storage]).await?;
@@ -541,7 +564,7 @@ async fn base(app: &App, cluster: &Cluster, keeping: &PitrConfig) -> Result<()> 
     Ok(())
 }
 
-fn may_ask(archive: Option<&WalArchiveState>, now: Time) -> bool {
+fn may_request_base(archive: Option<&WalArchiveState>, now: Time) -> bool {
     archive
-        .is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_AGAIN_SECONDS)))
+        .is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_RETRY_SECONDS)))
 }

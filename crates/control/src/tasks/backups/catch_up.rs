@@ -39,8 +39,8 @@ async fn catch_up(app: &App, row: &StorageRow) -> Result<bool> {
     let schedules =
         store::schedules::of_storage(&mut *app.store.read().await?, &row.project, &row.id).await?;
     let mut is_done = true;
-    for found in &schedules {
-        is_done &= schedule::repeat_failed_run(app, &found.id).await?;
+    for storage_schedule in &schedules {
+        is_done &= schedule::repeat_failed_run(app, &storage_schedule.id).await?;
     }
     Ok(is_done)
 }

@@ -13,24 +13,25 @@ use mainstay_store as store;
 pub async fn all(app: &App) -> Result<()> {
     for (storage, cluster) in app.agent.call(&ListNewDamage {}).await? {
         // Mainstay's own backups and storages that were only searched are not in the catalogue.
-        if let Err(e) = spread(app, &cluster, &storage).await.optional() {
+        if let Err(e) = mark_dependent_data(app, &cluster, &storage).await.optional() {
             tracing::warn!(
                 inside = e.internal_detail,
                 "could not find out which backups use damaged data in storage {storage}: {e}"
             );
         }
     }
-    clear(app).await
+    update_damaged_storages(app).await
 }
 
-async fn spread(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
+/// Scrubs the repository's structure, and marks the backups and WAL that use damaged data.
+async fn mark_dependent_data(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
     let scrub =
         Scrub::new(app, cluster, storage, SnapshotFilter::Good, ScrubDepth::Structure).await?;
     scrub.record(app, &app.agent.call(&scrub.verb).await?).await
 }
 
 /// A storage is healthy again when what was damaged is repaired, deleted or expired.
-async fn clear(app: &App) -> Result<()> {
+async fn update_damaged_storages(app: &App) -> Result<()> {
     let mut rows = app.all_storages().await?;
     rows.retain(|row| {
         row.last_check.iter().flat_map(|check| &check.rows).any(|row| row.name == damage::ROW)

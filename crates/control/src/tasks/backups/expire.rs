@@ -20,21 +20,21 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) const NAME: &str = "expire";
 const PERIOD: Duration = Duration::from_secs(3600);
-/// After a start, the agent needs a moment.
-const FIRST: Duration = Duration::from_secs(60);
+/// The delay of the first run, as the agent needs a moment after a start.
+const START_DELAY: Duration = Duration::from_secs(60);
 /// Several backups often end together, and the transaction that woke this task has to be committed
 /// first.
-const SOON: Duration = Duration::from_secs(2);
+const WAKE_DELAY: Duration = Duration::from_secs(2);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    let mut hour = tokio::time::interval_at(tokio::time::Instant::now() + FIRST, PERIOD);
-    hour.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut hourly = tokio::time::interval_at(tokio::time::Instant::now() + START_DELAY, PERIOD);
+    hourly.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            _ = hour.tick() => activate(&app, NAME, all(&app)).await,
+            _ = hourly.tick() => activate(&app, NAME, all(&app)).await,
             () = app.retention_due.wakeup.notified() => {
-                if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
+                if shutdown.run_until_cancelled(tokio::time::sleep(WAKE_DELAY)).await.is_none() {
                     return;
                 }
                 activate(&app, NAME, apply_to(&app, app.retention_due.take())).await.map(drop)
@@ -43,32 +43,33 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     }
 }
 
-/// All clusters that may have something to delete, and the recycle bin.
+/// Applies retention to all clusters that may have something to delete, and to the recycle bin.
 pub async fn all(app: &App) -> Result<()> {
-    let clock = apply_to(app, worth_a_look(app).await?).await?;
+    let clock = apply_to(app, clusters_to_check(app).await?).await?;
     sweep::empty_bin(app, clock).await
 }
 
 /// Only time and new backups can make a backup expire, and a new backup triggers a check of its
 /// cluster. So this returns clusters with something that has expired, clusters with warnings, and
 /// once a day all clusters.
-async fn worth_a_look(app: &App) -> Result<BTreeSet<ClusterId>> {
+async fn clusters_to_check(app: &App) -> Result<BTreeSet<ClusterId>> {
     let now = app.now();
     let mut conn = app.store.read().await?;
     let mut clusters = store::backups::lapsed(&mut conn, now).await?;
     let notes: HashMap<ClusterId, Notes> =
         store::retention::all_notes(&mut conn).await?.into_iter().collect();
-    let rests = |id: &ClusterId| {
+    let can_be_skipped = |id: &ClusterId| {
         notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_due(n, now))
     };
-    clusters
-        .extend(store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !rests(id)));
+    clusters.extend(
+        store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !can_be_skipped(id)),
+    );
     Ok(clusters)
 }
 
 /// An error in one cluster does not affect the others.
 async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
-    let clock = look_at_clock(app).await?;
+    let clock = record_run_time(app).await?;
     for cluster in &clusters {
         if let Err(e) = sweep::run(app, cluster, clock, false).await {
             tracing::warn!(
@@ -80,13 +81,14 @@ async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
     Ok(clock)
 }
 
-const LAST_LOOK: &str = "retention/last_look";
+const LAST_RUN_KEY: &str = "retention/last_look";
 
-async fn look_at_clock(app: &App) -> Result<Clock> {
+/// Returns the current time with that of the previous run, so that a jump of the clock shows.
+async fn record_run_time(app: &App) -> Result<Clock> {
     let mut tx = app.store.begin_write().await?;
-    let last = store::kv::get(&mut tx, LAST_LOOK).await?.as_deref().and_then(Time::parse);
+    let last = store::kv::get(&mut tx, LAST_RUN_KEY).await?.as_deref().and_then(Time::parse);
     let now = app.now();
-    store::kv::put(&mut tx, LAST_LOOK, &now.to_string()).await?;
+    store::kv::put(&mut tx, LAST_RUN_KEY, &now.to_string()).await?;
     store::commit(tx).await?;
     Ok(Clock { now, last })
 }

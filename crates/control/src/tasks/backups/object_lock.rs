@@ -33,29 +33,29 @@ use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::Sto
 use sqlx::AnyConnection;
 use std::collections::{HashMap, HashSet};
 
-/// After a failed attempt.
-const AGAIN_SECONDS: f64 = 600.0;
+/// The pause after a failed attempt.
+const RETRY_SECONDS: f64 = 600.0;
 /// The length of a renewable lock: not longer than the announcement of a deletion.
 pub const SPAN_SECONDS: i64 = catalogue::GRACE_SECONDS;
-/// It is renewed when less than this is left.
+/// A renewable lock is renewed when less than this time is left.
 const RENEW_SECONDS: i64 = SPAN_SECONDS / 2;
 
 /// Checks all backups, a page at a time, as old ones may be kept longer than planned.
 pub async fn lock_all(app: &App) -> Result<()> {
-    let able = able(app).await?;
-    let mut kept = RetainedBackups::default();
-    for storage in &able {
+    let lockable = lockable_storages(app).await?;
+    let mut retained = RetainedBackups::default();
+    for storage in &lockable {
         let mut paging = Paging::default();
-        while let Some(next) = page(app, storage, &mut kept, &paging).await? {
+        while let Some(next) = lock_page(app, storage, &mut retained, &paging).await? {
             paging.cursor = Some(next);
         }
     }
-    parts(app, &able).await?;
+    lock_wal_archives(app, &lockable).await?;
     settle_alerts(app).await
 }
 
-/// One alert for each storage with a lock that failed and is still needed. A storage that is down
-/// has no check that says it can lock, so its open alert is decided too.
+/// Raises one alert for each storage with a lock that failed and is still needed. A storage that is
+/// down has no check that says it can lock, so its open alert is decided too.
 async fn settle_alerts(app: &App) -> Result<()> {
     let mut conn = app.store.read().await?;
     let mut conditions = vec![];
@@ -120,51 +120,53 @@ async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<O
 
 /// Checks the latest backups only, which have no lock yet.
 pub async fn lock_newest(app: &App) -> Result<()> {
-    let able = able(app).await?;
-    let mut kept = RetainedBackups::default();
-    for storage in &able {
-        page(app, storage, &mut kept, &Paging::default()).await?;
+    let lockable = lockable_storages(app).await?;
+    let mut retained = RetainedBackups::default();
+    for storage in &lockable {
+        lock_page(app, storage, &mut retained, &Paging::default()).await?;
     }
-    parts(app, &able).await
+    lock_wal_archives(app, &lockable).await
 }
 
-async fn able(app: &App) -> Result<HashSet<StorageId>> {
+async fn lockable_storages(app: &App) -> Result<HashSet<StorageId>> {
     let rows = app.all_storages().await?;
     Ok(rows.iter().filter(|row| can_lock(row)).map(|row| row.id.clone()).collect())
 }
 
-async fn parts(app: &App, able: &HashSet<StorageId>) -> Result<()> {
-    if able.is_empty() {
+async fn lock_wal_archives(app: &App, lockable: &HashSet<StorageId>) -> Result<()> {
+    if lockable.is_empty() {
         return Ok(());
     }
     for cluster in store::wal::clusters_with_parts(&mut *app.store.read().await?).await? {
-        all_parts(app, &cluster, able).await?;
+        lock_wal_archive(app, &cluster, lockable).await?;
     }
     Ok(())
 }
 
-/// Returns the start of the next page.
-async fn page(
+/// Locks one page of a storage's backups. Returns the cursor of the next page.
+async fn lock_page(
     app: &App,
     storage: &StorageId,
-    kept: &mut RetainedBackups,
+    retained: &mut RetainedBackups,
     paging: &Paging,
 ) -> Result<Option<String>> {
     let filter = BackupFilter { storage: Some(storage.clone()), ..Default::default() };
     let page = store::backups::list(&mut *app.store.read().await?, &filter, paging).await?;
     for backup in &page.items {
         let copy = backup.copies.iter().find(|c| &c.storage == storage);
-        let Some((copy, due)) = copy.and_then(|c| Some((c, due(backup, c, app.now())?))) else {
+        let Some((copy, required)) =
+            copy.and_then(|c| Some((c, required_lock(backup, c, app.now())?)))
+        else {
             continue;
         };
-        if due.has_day || kept.is_kept(app, backup).await? {
-            lock(app, backup, copy, due.until).await?;
+        if required.has_day || retained.is_kept(app, backup).await? {
+            lock_copy(app, backup, copy, required.until).await?;
         }
     }
     Ok(page.next)
 }
 
-/// What retention keeps, cached for each cluster.
+/// The backups that retention keeps, cached for each cluster.
 #[derive(Default)]
 struct RetainedBackups(HashMap<ClusterId, HashSet<BackupId>>);
 
@@ -185,7 +187,7 @@ impl RetainedBackups {
     }
 }
 
-/// By the storage's latest check.
+/// Whether the storage's latest check has found object lock.
 fn can_lock(row: &StorageRow) -> bool {
     row.last_check.iter().flat_map(|l| &l.rows).any(|r| r.name == "object_lock" && r.ok)
 }
@@ -198,10 +200,10 @@ struct RequiredLock {
     has_day: bool,
 }
 
-/// The lock that the copy needs, if it does not have it yet.
-fn due(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<RequiredLock> {
-    let settled = matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial);
-    if !settled || !copy.is_good() {
+/// Returns the lock that the copy needs, if it does not have it yet.
+fn required_lock(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<RequiredLock> {
+    let is_finished = matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial);
+    if !is_finished || !copy.is_good() {
         return None;
     }
     // A copy whose own retention has ended is kept for another reason, but not by a lock.
@@ -213,8 +215,8 @@ fn due(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<RequiredLock> {
             is_due(copy.lock.as_ref(), until, now).then_some(RequiredLock { until, has_day: true })
         }
         None => {
-            let least = now.plus_seconds(RENEW_SECONDS);
-            is_due(copy.lock.as_ref(), least, now)
+            let min_until = now.plus_seconds(RENEW_SECONDS);
+            is_due(copy.lock.as_ref(), min_until, now)
                 .then_some(RequiredLock { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
         }
     }
@@ -224,15 +226,15 @@ fn due(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<RequiredLock> {
 fn is_due(lock: Option<&ObjectLock>, until: Time, now: Time) -> bool {
     !lock.is_some_and(|l| match l.error {
         None => l.requested_until >= until,
-        Some(_) => l.tried_at <= now && now.seconds_since(l.tried_at) < AGAIN_SECONDS,
+        Some(_) => l.tried_at <= now && now.seconds_since(l.tried_at) < RETRY_SECONDS,
     })
 }
 
-async fn lock(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -> Result<()> {
+async fn lock_copy(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -> Result<()> {
     let (repository, snapshot): (RepositoryRef, String) =
         backups::good_copy(app, backup, Some(&copy.storage)).await?;
-    let made = make(app, repository, snapshot, until).await;
-    if let Some(e) = &made.error {
+    let new_lock = request_lock(app, repository, snapshot, until).await;
+    if let Some(e) = &new_lock.error {
         tracing::warn!(
             "backup {} could not be locked in storage {}: {e}",
             backup.id,
@@ -241,44 +243,54 @@ async fn lock(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -> Res
     }
     let mut tx = app.store.begin_write().await?;
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
-    if let Some(kept) =
+    if let Some(stored_copy) =
         fresh.copies.iter_mut().find(|c| c.storage == copy.storage && c.snapshot == copy.snapshot)
     {
-        kept.lock = Some(extended(made, kept.lock.as_ref()));
+        stored_copy.lock = Some(with_later_end(new_lock, stored_copy.lock.as_ref()));
         store::backups::update(&mut tx, &fresh).await?;
     }
     store::commit(tx).await
 }
 
-async fn make(app: &App, repository: RepositoryRef, snapshot: String, until: Time) -> ObjectLock {
+async fn request_lock(
+    app: &App,
+    repository: RepositoryRef,
+    snapshot: String,
+    until: Time,
+) -> ObjectLock {
     let tried_at = app.now();
     let keep_seconds = until.seconds_since(tried_at).ceil().max(0.0) as u64;
-    let made = app.agent.call(&LockSnapshot { repository, snapshot, keep_seconds }).await;
-    let error = made.as_ref().err().map(|e| e.message.clone());
-    ObjectLock { until: made.ok().and_then(|m| m.until), requested_until: until, tried_at, error }
+    let new_lock = app.agent.call(&LockSnapshot { repository, snapshot, keep_seconds }).await;
+    let error = new_lock.as_ref().err().map(|e| e.message.clone());
+    ObjectLock {
+        until: new_lock.ok().and_then(|m| m.until),
+        requested_until: until,
+        tried_at,
+        error,
+    }
 }
 
 /// A storage cannot shorten a lock, so the later end counts.
-fn extended(made: ObjectLock, before: Option<&ObjectLock>) -> ObjectLock {
-    ObjectLock { until: made.until.max(before.and_then(|l| l.until)), ..made }
+fn with_later_end(new_lock: ObjectLock, before: Option<&ObjectLock>) -> ObjectLock {
+    ObjectLock { until: new_lock.until.max(before.and_then(|l| l.until)), ..new_lock }
 }
 
-// ---- parts of logs ----
+// ---- parts of WAL archives ----
 
 /// Locks the parts that will not be replaced by longer ones.
-async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Result<()> {
+async fn lock_wal_archive(app: &App, id: &ClusterId, lockable: &HashSet<StorageId>) -> Result<()> {
     let now = app.now();
     let Some(cluster) = app.cluster(id).await.optional()? else {
         return Ok(());
     };
     let days = cluster.pitr.as_ref().map_or(0, |k| k.keep_days);
     let parts = app.wal_parts(id).await?;
-    let due: Vec<(WalPart, Time)> = parts
+    let parts_to_lock: Vec<(WalPart, Time)> = parts
         .into_iter()
-        .filter(|p| able.contains(&p.storage) && is_final(p, now))
-        .filter_map(|p| part_due(p, days, now))
+        .filter(|p| lockable.contains(&p.storage) && is_final(p, now))
+        .filter_map(|p| required_part_lock(p, days, now))
         .collect();
-    if due.is_empty() {
+    if parts_to_lock.is_empty() {
         return Ok(());
     }
     // Parts before the oldest base backup are not locked again.
@@ -286,26 +298,26 @@ async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Resu
         .await?
         .wal_needed_from(now);
     for (part, until) in
-        due.into_iter().filter(|(part, _)| from.is_none_or(|from| part.until >= from))
+        parts_to_lock.into_iter().filter(|(part, _)| from.is_none_or(|from| part.until >= from))
     {
         lock_part(app, &cluster, &part, until).await?;
     }
     Ok(())
 }
 
-fn part_due(part: WalPart, days: i64, now: Time) -> Option<(WalPart, Time)> {
-    let least = now.plus_seconds(RENEW_SECONDS);
+fn required_part_lock(part: WalPart, days: i64, now: Time) -> Option<(WalPart, Time)> {
+    let min_until = now.plus_seconds(RENEW_SECONDS);
     let until = part.until.plus_days(days).max(now.plus_seconds(SPAN_SECONDS));
-    is_due(part.lock.as_ref(), least, now).then_some((part, until))
+    is_due(part.lock.as_ref(), min_until, now).then_some((part, until))
 }
 
 async fn lock_part(app: &App, cluster: &Cluster, part: &WalPart, until: Time) -> Result<()> {
     let repository = repositories::repository(app, cluster, &part.storage).await?;
-    let made = make(app, repository, part.snapshot.clone(), until).await;
-    if let Some(e) = &made.error {
+    let new_lock = request_lock(app, repository, part.snapshot.clone(), until).await;
+    if let Some(e) = &new_lock.error {
         tracing::warn!("a part of the WAL archive of {} could not be locked: {e}", cluster.name);
     }
-    wal_catalogue::record_lock(app, part, extended(made, part.lock.as_ref())).await
+    wal_catalogue::record_lock(app, part, with_later_end(new_lock, part.lock.as_ref())).await
 }
 
 #[cfg(test)]
@@ -319,10 +331,11 @@ mod tests {
     #[test]
     fn a_copy_with_a_time_of_its_own_is_locked_until_then_and_not_beyond() {
         let mut backup = backup(1, BackupMetadata::default());
-        (backup.status, backup.expires_at) = (BackupStatus::Completed, Some(Time(2000 * HOUR)));
+        backup.status = BackupStatus::Completed;
+        backup.expires_at = Some(Time(2000 * HOUR));
         let mut copy = good_copy(&StorageId::new());
         let until = |copy: &StoredCopy, now| {
-            due(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day))
+            required_lock(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day))
         };
         assert_eq!(until(&copy, 100), Some((2000, true)));
         copy.expires_at = Some(Time(500 * HOUR));
@@ -357,8 +370,8 @@ mod tests {
     #[test]
     fn a_lock_is_never_said_to_be_shorter_than_it_was() {
         let away = ObjectLock { until: None, error: Some("away".into()), ..locked(9) };
-        assert_eq!(extended(away, Some(&locked(5))).until, Some(Time(5)));
-        assert_eq!(extended(locked(3), Some(&locked(5))).until, Some(Time(5)));
-        assert_eq!(extended(locked(7), None).until, Some(Time(7)));
+        assert_eq!(with_later_end(away, Some(&locked(5))).until, Some(Time(5)));
+        assert_eq!(with_later_end(locked(3), Some(&locked(5))).until, Some(Time(5)));
+        assert_eq!(with_later_end(locked(7), None).until, Some(Time(7)));
     }
 }

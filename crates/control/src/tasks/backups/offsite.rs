@@ -61,7 +61,8 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
     let clusters: Vec<&Cluster> = cache.not_deleting().map(|topology| &topology.cluster).collect();
     let assessments = offsite::assess(app, &clusters).await?;
     for cluster in &clusters {
-        let stop = assessments.get(&cluster.id).and_then(|found| found.unsaved_stop.as_ref());
+        let stop =
+            assessments.get(&cluster.id).and_then(|assessment| assessment.unsaved_stop.as_ref());
         if let Some(StopRemedy::Copy(backup)) = stop.map(|stop| &stop.remedy) {
             queue_last_backup(app, cluster, backup).await?;
         }
@@ -70,9 +71,9 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
         let sentence = assessments.get(&cluster.id)?.alert(cluster, app.now())?;
         Some(AlertCondition::for_cluster(cluster, AlertKind::OffsiteBehind, sentence))
     };
-    let mut holding: Vec<AlertCondition> = clusters.iter().filter_map(condition).collect();
-    holding.extend(partial_final_backups(app).await?);
-    alerts::settle(app, &[AlertKind::OffsiteBehind], &holding).await
+    let mut conditions: Vec<AlertCondition> = clusters.iter().filter_map(condition).collect();
+    conditions.extend(partial_final_backups(app).await?);
+    alerts::settle(app, &[AlertKind::OffsiteBehind], &conditions).await
 }
 
 /// A stopped cluster makes no next backup. So its last one is also copied to the storages that it

@@ -1,7 +1,7 @@
 //! Checks the backups of all clusters and raises alerts.
 //!
-//! It only reads the rows that schedules and operations leave, so it also works if those do not. It
-//! runs every minute, and soon after an operation has ended.
+//! It only reads the rows that schedules and operations leave, so it also notices when they have
+//! stopped working. It runs every minute, and soon after an operation has ended.
 
 use crate::{
     App,
@@ -40,28 +40,29 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
     add_wal_problems(app, &mut watched).await?;
-    let places = app.all_storages().await?.into_iter().map(place).collect::<Vec<_>>();
-    let mut holding = read_budget::without_postponed_tests(
+    let storages = app.all_storages().await?.into_iter().map(watched_storage).collect::<Vec<_>>();
+    let mut conditions = read_budget::without_postponed_tests(
         app,
-        overdue::conditions(&watched, &places, app.now()),
+        overdue::conditions(&watched, &storages, app.now()),
     )
     .await?;
-    holding.extend(overdue::of_groups(
+    conditions.extend(overdue::of_groups(
         &watched_groups(&mut *app.store.read().await?).await?,
         app.now(),
     ));
-    holding.extend(undecided(app, &watched).await?);
-    holding.extend(self_backup::late(app).await?);
-    holding.extend(self_backup::unsaved_key(app).await?);
-    let open = app.active_alerts().await?;
-    let is_open =
-        |c: &AlertCondition| open.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object));
+    conditions.extend(alerts_of_unknown_clusters(app, &watched).await?);
+    conditions.extend(self_backup::late(app).await?);
+    conditions.extend(self_backup::unsaved_key(app).await?);
+    let active_alerts = app.active_alerts().await?;
+    let is_open = |c: &AlertCondition| {
+        active_alerts.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object))
+    };
     let is_decided =
         |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
-    alerts::settle_where(app, is_decided, &overdue::one_matter_each(holding, is_open)).await
+    alerts::settle_where(app, is_decided, &overdue::one_matter_each(conditions, is_open)).await
 }
 
-fn place(row: StorageRow) -> WatchedStorage {
+fn watched_storage(row: StorageRow) -> WatchedStorage {
     WatchedStorage {
         project: row.project,
         id: row.id,
@@ -75,8 +76,8 @@ fn place(row: StorageRow) -> WatchedStorage {
 /// its cluster unknown.
 async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster>> {
     let clusters = store::clusters::all_alive(conn).await?;
-    let mut missed: HashMap<ScheduleId, ScheduleRun> = HashMap::new();
-    missed.extend(
+    let mut missed_runs: HashMap<ScheduleId, ScheduleRun> = HashMap::new();
+    missed_runs.extend(
         store::schedules::newest_missed(conn)
             .await?
             .into_iter()
@@ -84,11 +85,11 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
     );
     let mut schedules: HashMap<ClusterId, Vec<(Schedule, Option<ScheduleRun>)>> = HashMap::new();
     for schedule in store::schedules::of_all(conn).await? {
-        let run = missed.remove(&schedule.id);
+        let run = missed_runs.remove(&schedule.id);
         let Some(cluster) = schedule.owner.cluster().cloned() else { continue };
         schedules.entry(cluster).or_default().push((schedule, run));
     }
-    let mut known = LatestBackups {
+    let mut latest = LatestBackups {
         good: store::backups::last_good_of_all(conn).await?.into_iter().collect(),
         bad: store::backups::newest_bad_of_all(conn).await?.into_iter().collect(),
         doubtful: store::backups::newest_doubtful_of_all(conn).await?.into_iter().collect(),
@@ -102,37 +103,41 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
             .collect(),
         whole: store::backups::last_whole_of_schedules(conn).await?.into_iter().collect(),
     };
-    let of = |cluster: Cluster| {
+    let to_watched = |cluster: Cluster| {
         let schedules = schedules.remove(&cluster.id).unwrap_or_default();
         WatchedCluster {
-            backups: known.found(&cluster.id, &schedules),
+            backups: latest.take_summary(&cluster.id, &schedules),
             schedules,
             log: None,
             cluster,
         }
     };
-    Ok(clusters.into_iter().filter(|c| c.desired_state != DesiredState::Deleted).map(of).collect())
+    Ok(clusters
+        .into_iter()
+        .filter(|c| c.desired_state != DesiredState::Deleted)
+        .map(to_watched)
+        .collect())
 }
 
-/// Groups with a schedule.
+/// Reads the groups that have a schedule, with their latest backups.
 async fn watched_groups(conn: &mut AnyConnection) -> Result<Vec<WatchedGroup>> {
-    let all = store::schedules::of_groups(conn).await?;
-    if all.is_empty() {
+    let schedules = store::schedules::of_groups(conn).await?;
+    if schedules.is_empty() {
         return Ok(vec![]);
     }
-    let mut missed: HashMap<ScheduleId, ScheduleRun> = HashMap::new();
-    missed.extend(
+    let mut missed_runs: HashMap<ScheduleId, ScheduleRun> = HashMap::new();
+    missed_runs.extend(
         store::schedules::newest_missed(conn)
             .await?
             .into_iter()
             .map(|run| (run.schedule.clone(), run)),
     );
     let mut watched: Vec<WatchedGroup> = vec![];
-    for schedule in all {
-        let run = missed.remove(&schedule.id);
+    for schedule in schedules {
+        let run = missed_runs.remove(&schedule.id);
         let Some(id) = schedule.owner.group() else { continue };
         match watched.iter_mut().find(|w| &w.group.id == id) {
-            Some(known) => known.schedules.push((schedule, run)),
+            Some(watched_group) => watched_group.schedules.push((schedule, run)),
             None => {
                 let group = store::groups::get(conn, id).await?;
                 let backups = groups::found(conn, &group).await;
@@ -143,23 +148,23 @@ async fn watched_groups(conn: &mut AnyConnection) -> Result<Vec<WatchedGroup>> {
     Ok(watched)
 }
 
-/// Adds what is wrong with the WAL archives.
+/// Adds the problems of each cluster's WAL archive.
 async fn add_wal_problems(app: &App, watched: &mut [WatchedCluster]) -> Result<()> {
     let mut conn = app.store.read().await?;
     for watched in watched.iter_mut().filter(|w| w.cluster.pitr.is_some()) {
-        let kept = wal_catalogue::WalCatalogue::load(&mut conn, &watched.cluster.id).await?;
+        let catalogue = wal_catalogue::WalCatalogue::load(&mut conn, &watched.cluster.id).await?;
         watched.log = pitr::behind(
             &watched.cluster,
-            &kept.bases,
-            &kept.parts,
-            kept.archive.as_ref(),
+            &catalogue.bases,
+            &catalogue.parts,
+            catalogue.archive.as_ref(),
             app.now(),
         );
     }
     Ok(())
 }
 
-/// What was read, by cluster.
+/// The latest backups and restore tests of all clusters, read with one query each.
 struct LatestBackups {
     good: HashMap<ClusterId, Result<Backup>>,
     bad: HashMap<ClusterId, Result<Backup>>,
@@ -170,59 +175,78 @@ struct LatestBackups {
 }
 
 impl LatestBackups {
-    fn found(
+    /// Removes the entries of one cluster, and returns them as a summary.
+    fn take_summary(
         &mut self,
         cluster: &ClusterId,
         schedules: &[(Schedule, Option<ScheduleRun>)],
     ) -> Result<BackupSummary> {
-        let passed = self.passed.get(cluster).copied();
-        let failed = self.failed.get(cluster).copied();
-        let failed = failed.filter(|f| passed.is_none_or(|p| p < *f));
+        let passed_at = self.passed.get(cluster).copied();
+        let failed_at = self.failed.get(cluster).copied();
+        let failed_at = failed_at.filter(|f| passed_at.is_none_or(|p| p < *f));
         let newest = self.good.remove(cluster).transpose()?;
         // A manual backup counts for a schedule if it is in all the schedule's storages. Backups of
         // other schedules do not: they have another retention.
-        let covers = |b: &&Backup, s: &Schedule| {
-            b.schedule.is_none()
-                && s.storages
-                    .iter()
-                    .all(|at| b.copies.iter().any(|c| c.storage == *at && c.is_good()))
+        let counts_for = |backup: &&Backup, schedule: &Schedule| {
+            backup.schedule.is_none()
+                && schedule.storages.iter().all(|storage| {
+                    backup.copies.iter().any(|c| c.storage == *storage && c.is_good())
+                })
         };
-        let mut whole = |s: &Schedule| {
-            let other = newest.as_ref().filter(|b| covers(b, s)).map(|b| b.created_at);
-            Some((s.id.clone(), self.whole.remove(&s.id).max(other)?))
+        let mut last_complete = |schedule: &Schedule| {
+            let manual_at = newest
+                .as_ref()
+                .filter(|backup| counts_for(backup, schedule))
+                .map(|backup| backup.created_at);
+            Some((schedule.id.clone(), self.whole.remove(&schedule.id).max(manual_at)?))
         };
         Ok(BackupSummary {
-            last_whole: schedules.iter().filter_map(|(s, _)| whole(s)).collect(),
-            last_good: newest.as_ref().map(|b| b.created_at),
-            last_finished: newest.as_ref().and_then(|b| Some((b.id.clone(), b.finished_at?))),
+            last_whole: schedules
+                .iter()
+                .filter_map(|(schedule, _)| last_complete(schedule))
+                .collect(),
+            last_good: newest.as_ref().map(|backup| backup.created_at),
+            last_finished: newest
+                .as_ref()
+                .and_then(|backup| Some((backup.id.clone(), backup.finished_at?))),
             newest: self.bad.remove(cluster).transpose()?,
             doubtful: self.doubtful.remove(cluster).transpose()?,
-            last_failed_drill: failed,
-            last_passed_drill: passed,
+            last_failed_drill: failed_at,
+            last_passed_drill: passed_at,
         })
     }
 }
 
-/// Alerts of clusters whose state is unknown stay open.
-async fn undecided(app: &App, watched: &[WatchedCluster]) -> Result<Vec<AlertCondition>> {
-    let unknown: Vec<&Cluster> =
+/// Returns the active alerts of clusters whose state is unknown, so that they stay open.
+async fn alerts_of_unknown_clusters(
+    app: &App,
+    watched: &[WatchedCluster],
+) -> Result<Vec<AlertCondition>> {
+    let unreadable_clusters: Vec<&Cluster> =
         watched.iter().filter(|w| w.backups.is_err()).map(|w| &w.cluster).collect();
-    if unknown.is_empty() {
+    if unreadable_clusters.is_empty() {
         return Ok(vec![]);
     }
-    let open = app.active_alerts().await?;
-    let is_open = |c: &AlertCondition| match c.kind {
+    let active_alerts = app.active_alerts().await?;
+    let stays_open = |condition: &AlertCondition| match condition.kind {
         AlertKind::BackupFailed
         | AlertKind::DrillFailed
         | AlertKind::DrillOverdue
         | AlertKind::DataDamaged
-        | AlertKind::ClockBehind => unknown.iter().any(|u| c.cluster.as_ref() == Some(&u.id)),
+        | AlertKind::ClockBehind => unreadable_clusters
+            .iter()
+            .any(|cluster| condition.cluster.as_ref() == Some(&cluster.id)),
         // The alert for the whole cluster already says that the state is unknown.
         AlertKind::BackupOverdue => {
-            c.object_kind == "schedule" && unknown.iter().any(|u| c.cluster.as_ref() == Some(&u.id))
+            condition.object_kind == "schedule"
+                && unreadable_clusters
+                    .iter()
+                    .any(|cluster| condition.cluster.as_ref() == Some(&cluster.id))
         }
-        AlertKind::BackupPartial => unknown.iter().any(|u| u.project == c.project),
+        AlertKind::BackupPartial => {
+            unreadable_clusters.iter().any(|cluster| cluster.project == condition.project)
+        }
         _ => false,
     };
-    Ok(open.into_iter().map(|a| a.condition).filter(is_open).collect())
+    Ok(active_alerts.into_iter().map(|a| a.condition).filter(stays_open).collect())
 }

@@ -33,21 +33,23 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const NAME: &str = "drill";
+/// The pause before a test that did not pass is tried again.
+const RETRY_SECONDS: i64 = 86_400;
 const PERIOD: Duration = Duration::from_secs(600);
 /// How many good backups of a cluster are searched for one that is old enough.
-const NEWEST: i64 = 20;
+const BACKUPS_SEARCHED: i64 = 20;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     repeat(&app, NAME, PERIOD, &app.signals.restore_test_ended, shutdown, |app| Box::pin(all(app)))
         .await;
 }
 
-/// Each part runs although an earlier one failed.
+/// Runs the three jobs of this task. Each runs even if an earlier one has failed.
 pub async fn all(app: &App) -> Result<()> {
     replace_failed(app).await.and(once(app).await).and(store_test_results::all(app).await)
 }
 
-// ---- what a failed one means ----
+// ---- new backups after failed tests ----
 
 /// Starts a backup of each cluster whose latest restore test failed and that has no good backup
 /// since.
@@ -55,7 +57,7 @@ pub async fn replace_failed(app: &App) -> Result<()> {
     let clusters =
         store::restore_test_results::with_failures(&mut *app.store.read().await?).await?;
     for id in &clusters {
-        if let Err(e) = replace(app, id).await {
+        if let Err(e) = back_up_after_failure(app, id).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "cluster {id} has no new backup yet after its restore test failed; retrying: {e}"
@@ -65,22 +67,23 @@ pub async fn replace_failed(app: &App) -> Result<()> {
     Ok(())
 }
 
-async fn replace(app: &App, id: &ClusterId) -> Result<()> {
+async fn back_up_after_failure(app: &App, id: &ClusterId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let Some(failed) = store::restore_test_results::failed_since(&mut tx, id).await? else {
         return Ok(());
     };
     let Some(cluster) = store::clusters::get(&mut tx, id).await.optional()? else { return Ok(()) };
-    let newest = store::backups::newest(&mut tx, id, NEWEST).await?;
-    if !runs(&cluster) || !test_schedule::needs_another(app.now(), &failed, &newest) {
+    let newest = store::backups::newest(&mut tx, id, BACKUPS_SEARCHED).await?;
+    if !is_running(&cluster) || !test_schedule::needs_another(app.now(), &failed, &newest) {
         return Ok(());
     }
-    let places = store::backups::get(&mut tx, &failed.backup).await.optional()?;
-    let Some(places) = places.or(newest.into_iter().next()) else { return Ok(()) };
-    let begun = requests::backups::begin_after_drill(app, &mut tx, &cluster, &places).await?;
+    let template = store::backups::get(&mut tx, &failed.backup).await.optional()?;
+    let Some(template) = template.or(newest.into_iter().next()) else { return Ok(()) };
+    let new_backup =
+        requests::backups::begin_after_drill(app, &mut tx, &cluster, &template).await?;
     store::commit(tx).await?;
     tracing::warn!(
-        "starting backup {begun} of {} because the restore test of {} failed",
+        "starting backup {new_backup} of {} because the restore test of {} failed",
         cluster.name,
         failed.backup
     );
@@ -88,16 +91,16 @@ async fn replace(app: &App, id: &ClusterId) -> Result<()> {
     Ok(())
 }
 
-fn runs(cluster: &Cluster) -> bool {
+fn is_running(cluster: &Cluster) -> bool {
     cluster.desired_state == DesiredState::Running
         && cluster.phase.is_none()
         && cluster.deleted_at.is_none()
 }
 
-// ---- which is next ----
+// ---- choosing the next test ----
 
 /// A cluster that needs a restore test.
-struct Due {
+struct DueTest {
     backup: Backup,
     copy: StoredCopy,
     /// Whether the copy's storage has a read budget.
@@ -110,60 +113,63 @@ fn rules(app: &App) -> test_schedule::Rules {
     test_schedule::Rules {
         interval_days: app.options.restore_test_interval_days,
         quiet_seconds: app.options.restore_test_delay_seconds,
-        again_seconds: 86_400,
+        again_seconds: RETRY_SECONDS,
     }
 }
 
 /// Starts at most one restore test: that of the cluster whose last one is the longest ago.
 pub async fn once(app: &App) -> Result<()> {
-    if app.options.restore_test_interval_days <= 0 || is_drilling(app).await? {
+    if app.options.restore_test_interval_days <= 0 || is_test_running(app).await? {
         return Ok(());
     }
-    let mut free = None;
-    for cluster in in_turn(app).await? {
-        let Some(due) = due_test(app, &cluster).await? else { continue };
-        let free = match free {
-            Some(free) => free,
-            None => *free.insert(app.agent.call(&DescribeAgent {}).await?.host.disk_free_bytes),
+    let mut free_bytes = None;
+    for cluster in clusters_by_priority(app).await? {
+        let Some(test) = due_test(app, &cluster).await? else { continue };
+        let free_bytes = match free_bytes {
+            Some(free_bytes) => free_bytes,
+            None => {
+                *free_bytes.insert(app.agent.call(&DescribeAgent {}).await?.host.disk_free_bytes)
+            }
         };
-        match test_schedule::no_room(app.now(), &due.backup, free, &due.history) {
-            Some(why) => leave_out(app, &due.backup, why).await?,
-            None if begin(app, &cluster, &due).await? => return Ok(()),
+        match test_schedule::no_room(app.now(), &test.backup, free_bytes, &test.history) {
+            Some(why) => record_skipped(app, &test.backup, why).await?,
+            None if start_test(app, &cluster, &test).await? => return Ok(()),
             None => {}
         }
     }
     Ok(())
 }
 
-async fn is_drilling(app: &App) -> Result<bool> {
-    let drilling = OperationFilter {
+async fn is_test_running(app: &App) -> Result<bool> {
+    let filter = OperationFilter {
         kind: Some(ops::backups::restore_test::Drill::KIND.into()),
         active_only: true,
         ..OperationFilter::default()
     };
-    Ok(!app.runner.list(drilling, None, 1).await?.items.is_empty())
+    Ok(!app.runner.list(filter, None, 1).await?.items.is_empty())
 }
 
-/// Running clusters: those with a suspicious backup first, then by the time of their last restore
-/// test.
-async fn in_turn(app: &App) -> Result<Vec<Cluster>> {
+/// Returns the running clusters: those with a suspicious backup first, then by the time of their
+/// last restore test.
+async fn clusters_by_priority(app: &App) -> Result<Vec<Cluster>> {
     let mut conn = app.store.read().await?;
-    let last: HashMap<ClusterId, Time> =
+    let last_tested: HashMap<ClusterId, Time> =
         store::restore_test_results::last_tries(&mut conn).await?.into_iter().collect();
     let mut clusters = store::clusters::all_alive(&mut conn).await?;
     let doubtful: HashSet<ClusterId> =
         store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
-    clusters.retain(|cluster| runs(cluster) && !cluster.setup.attached);
-    clusters
-        .sort_by_key(|c| (!doubtful.contains(&c.id), last.get(&c.id).copied().unwrap_or(Time(0))));
+    clusters.retain(|cluster| is_running(cluster) && !cluster.setup.attached);
+    clusters.sort_by_key(|c| {
+        (!doubtful.contains(&c.id), last_tested.get(&c.id).copied().unwrap_or(Time(0)))
+    });
     Ok(clusters)
 }
 
-async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
+async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<DueTest>> {
     let mut conn = app.store.read().await?;
-    let mut newest = store::backups::newest_good(&mut conn, &cluster.id, NEWEST).await?;
+    let mut newest = store::backups::newest_good(&mut conn, &cluster.id, BACKUPS_SEARCHED).await?;
     newest.extend(
-        store::backups::newest(&mut conn, &cluster.id, NEWEST)
+        store::backups::newest(&mut conn, &cluster.id, BACKUPS_SEARCHED)
             .await?
             .into_iter()
             .filter(test_schedule::is_doubtful),
@@ -186,7 +192,7 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     drop(conn);
     let due = |backup: &Backup, copy: StoredCopy, why| {
         let has_budget = budgets.contains_key(&copy.storage);
-        Due { backup: backup.clone(), copy, has_budget, history: history.clone(), why }
+        DueTest { backup: backup.clone(), copy, has_budget, history: history.clone(), why }
     };
     if let Some(copy) = choose_copy(app, backup, &history).await? {
         return Ok(Some(due(backup, copy, why)));
@@ -206,7 +212,8 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     }))
 }
 
-/// A copy in a storage without a read budget, or else in one whose budget allows a test now.
+/// Returns a copy in a storage without a read budget, or else in one whose budget allows a test
+/// now.
 async fn choose_copy(
     app: &App,
     backup: &Backup,
@@ -232,7 +239,7 @@ async fn choose_copy(
     Ok(test_schedule::turn_among(backup, history, |copy| allowed.contains(&copy.storage)).cloned())
 }
 
-async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
+async fn record_skipped(app: &App, backup: &Backup, why: String) -> Result<()> {
     tracing::warn!("no restore test of cluster {}: {why}", backup.cluster_name);
     let mut tx = app.store.begin_write().await?;
     store::restore_test_results::insert(
@@ -245,7 +252,11 @@ async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
 
 /// Half of the tests, chosen at random, also replay WAL to a random point in time, if there is an
 /// archive.
-async fn moment(app: &App, backup: &Backup, storage: &StorageId) -> Result<Option<Time>> {
+async fn random_restore_time(
+    app: &App,
+    backup: &Backup,
+    storage: &StorageId,
+) -> Result<Option<Time>> {
     let parts = restore_tests::allowed_wal(app, backup, Some(storage)).await?;
     let Some(span) =
         pitr::span_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>())
@@ -255,22 +266,22 @@ async fn moment(app: &App, backup: &Backup, storage: &StorageId) -> Result<Optio
     Ok(Some(Time(rand::random_range(span.from.micros()..=span.to.micros()))))
 }
 
-/// `false` if the test did not start. A storage that is down keeps its budget for the next day's
-/// attempt.
-async fn begin(app: &App, cluster: &Cluster, due: &Due) -> Result<bool> {
-    if due.has_budget
-        && let Err(e) = read_budget::measure(app, &due.copy.storage, cluster).await
+/// Returns `false` if the test did not start. A storage that is down keeps its budget for the next
+/// day's attempt.
+async fn start_test(app: &App, cluster: &Cluster, test: &DueTest) -> Result<bool> {
+    if test.has_budget
+        && let Err(e) = read_budget::measure(app, &test.copy.storage, cluster).await
     {
-        let why = format!("storage {} could not be read: {}", due.copy.storage_name, e.message);
-        return leave_out(app, &due.backup, why).await.map(|()| false);
+        let why = format!("storage {} could not be read: {}", test.copy.storage_name, e.message);
+        return record_skipped(app, &test.backup, why).await.map(|()| false);
     }
-    let until = moment(app, &due.backup, &due.copy.storage).await?;
-    let Some(id) = submit(app, &due.backup, &due.copy, until).await? else { return Ok(false) };
+    let until = random_restore_time(app, &test.backup, &test.copy.storage).await?;
+    let Some(id) = submit(app, &test.backup, &test.copy, until).await? else { return Ok(false) };
     tracing::info!(
         "testing the restore of backup {} of {}: {} ({id})",
-        due.backup.id,
-        due.backup.cluster_name,
-        due.why
+        test.backup.id,
+        test.backup.cluster_name,
+        test.why
     );
     Ok(true)
 }
@@ -288,7 +299,7 @@ pub(crate) async fn test_now(app: &App, backup: &Backup) -> Result<()> {
     submit(app, backup, &copy, None).await.map(drop)
 }
 
-/// `None` if another operation is using the backup, or a scrub has just used the budget.
+/// Returns `None` if another operation is using the backup, or a scrub has just used the budget.
 async fn submit(
     app: &App,
     backup: &Backup,

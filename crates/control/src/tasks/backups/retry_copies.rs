@@ -14,14 +14,14 @@ use mainstay_model::{
 use mainstay_store::{self as store, Paging, storages::StorageRow};
 use std::{sync::Arc, time::Duration};
 
-const TRIES: u32 = 5;
+const MAX_TRIES: u32 = 5;
 /// How often this task runs, unless the first retry is due sooner.
-const LOOK_SECONDS: i64 = 20;
+const PERIOD_SECONDS: i64 = 20;
 /// How often an off-site storage that fails is checked while a copy waits for it.
 const CHECK_SECONDS: f64 = 15.0;
 
 pub(crate) fn period(app: &App) -> Duration {
-    Duration::from_secs((app.options.copy_retry_seconds / 3).clamp(1, LOOK_SECONDS) as u64)
+    Duration::from_secs((app.options.copy_retry_seconds / 3).clamp(1, PERIOD_SECONDS) as u64)
 }
 
 pub async fn all(app: &Arc<App>) -> Result<()> {
@@ -31,7 +31,7 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
     Ok(())
 }
 
-/// After an outage of the storage, as the attempts may have failed because of that.
+/// Resets the attempts of a storage's copies after an outage, which may have caused their failures.
 pub(super) async fn forget_attempts(app: &App, storage: &StorageId) -> Result<()> {
     for backup in &partial_backups(app).await? {
         if backup.copies.iter().any(|copy| copy.storage == *storage && copy.tried_at.is_some()) {
@@ -73,25 +73,29 @@ async fn partial_backups(app: &App) -> Result<Vec<Backup>> {
 }
 
 async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
-    let ended = backup.finished_at.unwrap_or(backup.created_at);
-    let mut ready = app.all_storages().await?;
-    ready.retain(|row| is_worth_trying(row, app.now()));
+    let finished_at = backup.finished_at.unwrap_or(backup.created_at);
+    let mut ready_storages = app.all_storages().await?;
+    ready_storages.retain(|row| is_worth_trying(row, app.now()));
     let first_seconds = |copy: &StoredCopy| {
-        let is_prompt = copy.tried_at.is_none() && ready.iter().any(|row| row.id == copy.storage);
+        let is_prompt =
+            copy.tried_at.is_none() && ready_storages.iter().any(|row| row.id == copy.storage);
         if is_prompt { 0 } else { app.options.copy_retry_seconds }
     };
-    let due: Vec<&StoredCopy> =
-        backup.copies.iter().filter(|c| is_due(c, ended, app.now(), first_seconds(c))).collect();
-    if due.is_empty() {
+    let due_copies: Vec<&StoredCopy> = backup
+        .copies
+        .iter()
+        .filter(|c| is_due(c, finished_at, app.now(), first_seconds(c)))
+        .collect();
+    if due_copies.is_empty() {
         return Ok(());
     }
     let others = app.cluster_backups(&backup.cluster).await?;
-    let Some(copy) = due.into_iter().find(|c| !is_superseded(c, backup, &others)) else {
+    let Some(copy) = due_copies.into_iter().find(|c| !is_superseded(c, backup, &others)) else {
         return Ok(());
     };
-    let needed =
+    let needed_bytes =
         preflight::room_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
-    if let Err(e) = complete(app, backup, copy, needed).await
+    if let Err(e) = start_copy(app, backup, copy, needed_bytes).await
         && !matches!(e.kind, ErrorKind::Conflict | ErrorKind::NotFound)
     {
         tracing::warn!(
@@ -111,24 +115,30 @@ fn is_worth_trying(row: &StorageRow, now: Time) -> bool {
         && check.is_none_or(|check| check.ok || now.seconds_since(check.at) >= CHECK_SECONDS)
 }
 
-fn is_due(copy: &StoredCopy, ended: Time, now: Time, first_seconds: i64) -> bool {
-    let wait = first_seconds * 4_i64.pow(copy.tries.min(TRIES));
-    let wanted = copy.expires_at.is_none_or(|t| t > now);
-    let open = wanted
+fn is_due(copy: &StoredCopy, finished_at: Time, now: Time, first_seconds: i64) -> bool {
+    let wait_seconds = first_seconds * 4_i64.pow(copy.tries.min(MAX_TRIES));
+    let is_wanted = copy.expires_at.is_none_or(|t| t > now);
+    let may_retry = is_wanted
         && copy.status == BackupStatus::Failed
         && copy.snapshot.is_none()
-        && copy.tries < TRIES;
-    open && now.seconds_since(copy.tried_at.unwrap_or(ended)) >= wait as f64
+        && copy.tries < MAX_TRIES;
+    may_retry && now.seconds_since(copy.tried_at.unwrap_or(finished_at)) >= wait_seconds as f64
 }
 
+/// Whether the copy's storage has a good copy of a newer backup.
 fn is_superseded(copy: &StoredCopy, backup: &Backup, others: &[Backup]) -> bool {
     let newer = others.iter().filter(|o| o.created_at > backup.created_at && o.is_good());
     newer.flat_map(|o| &o.copies).any(|c| c.storage == copy.storage && c.is_good())
 }
 
-/// The attempt is counted when it starts. Even a storage with little free space may have enough for
-/// this copy.
-async fn complete(app: &Arc<App>, backup: &Backup, copy: &StoredCopy, needed: u64) -> Result<()> {
+/// Starts the copy if its storage works and has `needed_bytes` bytes free. The attempt is counted when it
+/// starts. Even a storage with little free space may have enough for this copy.
+async fn start_copy(
+    app: &Arc<App>,
+    backup: &Backup,
+    copy: &StoredCopy,
+    needed_bytes: u64,
+) -> Result<()> {
     let row = app.storage(&copy.storage).await?;
     if !location::takes_backups(&row) {
         return Ok(());
@@ -137,7 +147,7 @@ async fn complete(app: &Arc<App>, backup: &Backup, copy: &StoredCopy, needed: u6
     if storages::is_broken(&report) {
         return Ok(());
     }
-    if report.free_bytes.is_some_and(|free| free < needed) {
+    if report.free_bytes.is_some_and(|free| free < needed_bytes) {
         if location::is_offsite(&row) {
             // Otherwise the storage would be checked again at once.
             let now = app.now();
@@ -148,8 +158,9 @@ async fn complete(app: &Arc<App>, backup: &Backup, copy: &StoredCopy, needed: u6
     let mut tx = app.store.begin_write().await?;
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
     services::backups::copies::may_add(&fresh, &row)?;
-    if let Some(counted) = fresh.copies.iter_mut().find(|c| c.storage == row.id) {
-        (counted.tries, counted.tried_at) = (counted.tries + 1, Some(app.now()));
+    if let Some(stored_copy) = fresh.copies.iter_mut().find(|c| c.storage == row.id) {
+        stored_copy.tries = stored_copy.tries + 1;
+        stored_copy.tried_at = Some(app.now());
     }
     store::backups::update(&mut tx, &fresh).await?;
     app.runner
@@ -196,7 +207,7 @@ mod tests {
         let once = failed(1, Some(minutes(10)));
         assert!(!due(&once, 49));
         assert!(due(&once, 50));
-        assert!(!due(&failed(TRIES, Some(minutes(10))), 1_000_000));
+        assert!(!due(&failed(MAX_TRIES, Some(minutes(10))), 1_000_000));
         let damaged = StoredCopy { snapshot: Some("x".into()), ..failed(0, None) };
         assert!(!due(&damaged, 1_000));
     }

@@ -24,47 +24,48 @@ pub(crate) const NAME: &str = "schedule";
 /// The longest pause between two checks, so that a changed clock is noticed.
 const PERIOD: Duration = Duration::from_secs(30);
 /// The shortest pause.
-const PAUSE: Duration = Duration::from_millis(200);
+const MIN_PAUSE: Duration = Duration::from_millis(200);
 /// How long a run that cannot start yet waits for the next attempt.
-const AGAIN_SECONDS: i64 = 30;
+const RETRY_SECONDS: i64 = 30;
 /// How many schedules are read at once.
-const BATCH: i64 = 200;
+const SCHEDULES_PER_READ: i64 = 200;
 /// How many runs start in one transaction. Each transaction has to be written to disk, and at 3
 /// a.m. there may be thousands of runs.
-const TOGETHER: usize = 50;
+const RUNS_PER_TRANSACTION: usize = 50;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     loop {
-        let wait =
-            activate(&app, NAME, tick(&app)).await.map_or(PERIOD, |next| until(app.now(), next));
+        let wait = activate(&app, NAME, tick(&app))
+            .await
+            .map_or(PERIOD, |next| pause_until(app.now(), next));
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
             // The change may not be committed yet.
-            () = app.signals.schedules_changed.notified() => tokio::time::sleep(PAUSE).await,
+            () = app.signals.schedules_changed.notified() => tokio::time::sleep(MIN_PAUSE).await,
         }
     }
 }
 
-fn until(now: Time, next: Option<Time>) -> Duration {
+fn pause_until(now: Time, next: Option<Time>) -> Duration {
     let seconds = next.map_or(PERIOD.as_secs_f64(), |at| at.seconds_since(now));
-    Duration::from_secs_f64(seconds.clamp(PAUSE.as_secs_f64(), PERIOD.as_secs_f64()))
+    Duration::from_secs_f64(seconds.clamp(MIN_PAUSE.as_secs_f64(), PERIOD.as_secs_f64()))
 }
 
 /// Starts everything that is due, and returns when the next run is due. An error in one schedule
 /// does not affect the others.
 pub async fn tick(app: &App) -> Result<Option<Time>> {
     loop {
-        let due = {
+        let due_ids = {
             let mut conn = app.store.read().await?;
-            store::schedules::due(&mut conn, app.now(), BATCH).await?
+            store::schedules::due(&mut conn, app.now(), SCHEDULES_PER_READ).await?
         };
-        for some in due.chunks(TOGETHER) {
-            if together(app, some).await.unwrap_or(false) {
+        for batch in due_ids.chunks(RUNS_PER_TRANSACTION) {
+            if run_together(app, batch).await.unwrap_or(false) {
                 continue;
             }
-            for id in some {
-                if let Err(e) = handle_alone(app, id).await {
+            for id in batch {
+                if let Err(e) = run_alone(app, id).await {
                     tracing::warn!(
                         inside = e.internal_detail,
                         "schedule {id} could not run, retrying: {e}"
@@ -73,7 +74,7 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
                 }
             }
         }
-        if due.is_empty() {
+        if due_ids.is_empty() {
             return store::schedules::next_at(&mut *app.store.read().await?).await;
         }
         app.runner.wake();
@@ -82,12 +83,12 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
 
 /// Starts several runs in one transaction. `false` if one of them has to wait or failed: then
 /// nothing was written, and each has to be started alone.
-async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
+async fn run_together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
     let mut tx = app.store.begin_write().await?;
     for id in ids {
-        match handle(app, &mut tx, id).await? {
+        match run_schedule(app, &mut tx, id).await? {
             ScheduleOutcome::Done => {}
-            ScheduleOutcome::Held(_) => return Ok(false),
+            ScheduleOutcome::Blocked(_) => return Ok(false),
         }
     }
     store::commit(tx).await?;
@@ -98,21 +99,21 @@ async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
 enum ScheduleOutcome {
     Done,
     /// The cluster is in use, or the previous backup is still running. Nothing was written.
-    Held(Message),
+    Blocked(Message),
 }
 
-async fn handle_alone(app: &App, id: &ScheduleId) -> Result<()> {
+async fn run_alone(app: &App, id: &ScheduleId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    match handle(app, &mut tx, id).await? {
+    match run_schedule(app, &mut tx, id).await? {
         ScheduleOutcome::Done => store::commit(tx).await,
-        ScheduleOutcome::Held(by) => {
+        ScheduleOutcome::Blocked(reason) => {
             drop(tx);
-            postpone(app, id, by).await
+            postpone(app, id, reason).await
         }
     }
 }
 
-async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutcome> {
+async fn run_schedule(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutcome> {
     let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else {
         return Ok(ScheduleOutcome::Done);
     };
@@ -126,22 +127,23 @@ async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutco
         );
         store::schedules::claim(
             tx,
-            &written(&schedule, scheduled_at, RunStatus::Missed, Some(why), now),
+            &run_record(&schedule, scheduled_at, RunStatus::Missed, Some(why), now),
         )
         .await?;
     }
     if let Some(scheduled_at) = decision.run
-        && let Some(by) = make(app, tx, &schedule, scheduled_at).await?
+        && let Some(reason) = start_run(app, tx, &schedule, scheduled_at).await?
     {
-        return Ok(ScheduleOutcome::Held(by));
+        return Ok(ScheduleOutcome::Blocked(reason));
     }
-    (schedule.done_until, schedule.next_at, schedule.waiting) =
-        (decision.done_until, decision.next_at, None);
+    schedule.done_until = decision.done_until;
+    schedule.next_at = decision.next_at;
+    schedule.waiting = None;
     store::schedules::update(tx, &schedule).await?;
     Ok(ScheduleOutcome::Done)
 }
 
-fn written(
+fn run_record(
     schedule: &Schedule,
     scheduled_at: Time,
     status: RunStatus,
@@ -161,29 +163,29 @@ fn written(
 
 /// Why a run cannot start.
 enum Obstacle {
-    LeftOut(String),
-    Waits(String),
+    Skip(String),
+    Wait(String),
 }
 
-/// Starts the backup, or records why not. Returns what it has to wait for, and then the transaction
-/// must be rolled back.
-async fn make(
+/// Starts the backup, or records why the run is skipped. Returns a reason if the run has to wait;
+/// the transaction must be rolled back then.
+async fn start_run(
     app: &App,
     tx: &mut Tx,
     schedule: &Schedule,
     scheduled_at: Time,
 ) -> Result<Option<Message>> {
-    let obstacle = match obstacle(app, tx, schedule).await? {
-        Some(Obstacle::Waits(why)) => return Ok(Some(why.into())),
-        Some(Obstacle::LeftOut(why)) => Some(why),
+    let obstacle = match find_obstacle(app, tx, schedule).await? {
+        Some(Obstacle::Wait(why)) => return Ok(Some(why.into())),
+        Some(Obstacle::Skip(why)) => Some(why),
         None => None,
     };
     let status = if obstacle.is_some() { RunStatus::Skipped } else { RunStatus::Started };
-    let mut run = written(schedule, scheduled_at, status, obstacle, app.now());
+    let mut run = run_record(schedule, scheduled_at, status, obstacle, app.now());
     if !store::schedules::claim(tx, &run).await? || status == RunStatus::Skipped {
         return Ok(None);
     }
-    match begin(app, tx, schedule, &mut run).await {
+    match start_backup(app, tx, schedule, &mut run).await {
         Ok(()) => {}
         Err(e) if e.kind == ErrorKind::Conflict => return Ok(Some(e.into())),
         Err(e) => return Err(e),
@@ -193,7 +195,12 @@ async fn make(
 }
 
 /// Starts the backup of a cluster, or those of all members of a group.
-async fn begin(app: &App, tx: &mut Tx, schedule: &Schedule, run: &mut ScheduleRun) -> Result<()> {
+async fn start_backup(
+    app: &App,
+    tx: &mut Tx,
+    schedule: &Schedule,
+    run: &mut ScheduleRun,
+) -> Result<()> {
     match &schedule.owner {
         ScheduleOwner::Cluster { cluster, .. } => {
             let cluster = store::clusters::get(tx, cluster).await?;
@@ -217,11 +224,11 @@ pub(super) async fn repeat_failed_run(app: &App, id: &ScheduleId) -> Result<bool
     };
     let Some(mut run) = store::schedules::last_started(&mut tx, id).await? else { return Ok(true) };
     if schedules::backup_status(&mut tx, &run).await? != Some(BackupStatus::Failed)
-        || obstacle(app, &mut tx, &schedule).await?.is_some()
+        || find_obstacle(app, &mut tx, &schedule).await?.is_some()
     {
         return Ok(true);
     }
-    match begin(app, &mut tx, &schedule, &mut run).await {
+    match start_backup(app, &mut tx, &schedule, &mut run).await {
         Err(e) if e.kind == ErrorKind::Conflict => return Ok(false),
         begun => begun?,
     }
@@ -231,42 +238,46 @@ pub(super) async fn repeat_failed_run(app: &App, id: &ScheduleId) -> Result<bool
     Ok(true)
 }
 
-/// Why a run is skipped or has to wait.
-async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<Obstacle>> {
-    if let Some(why) = absent(app, tx, &schedule.owner).await? {
-        return Ok(Some(Obstacle::LeftOut(why)));
+/// Returns why a run is skipped or has to wait.
+async fn find_obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<Obstacle>> {
+    if let Some(why) = unavailable_owner(app, tx, &schedule.owner).await? {
+        return Ok(Some(Obstacle::Skip(why)));
     }
     for id in &schedule.storages {
         match store::storages::get(tx, id).await {
             Err(e) if e.kind == ErrorKind::NotFound => {
-                return Ok(Some(Obstacle::LeftOut(format!(
+                return Ok(Some(Obstacle::Skip(format!(
                     "storage {id} was removed; change the storages of the schedule"
                 ))));
             }
-            found => found.map(drop)?,
+            result => result.map(drop)?,
         }
     }
-    let Some(before) = store::schedules::last_started(tx, &schedule.id).await? else {
+    let Some(last_run) = store::schedules::last_started(tx, &schedule.id).await? else {
         return Ok(None);
     };
-    let is_running = schedules::backup_status(tx, &before).await? == Some(BackupStatus::Running);
-    let id = before
+    let is_running = schedules::backup_status(tx, &last_run).await? == Some(BackupStatus::Running);
+    let id = last_run
         .backup
         .map(|b| b.to_string())
-        .or(before.group_backup.map(|b| b.to_string()))
+        .or(last_run.group_backup.map(|b| b.to_string()))
         .unwrap_or_default();
     let why = format!("its previous backup {id} was still running");
     let obstacle = match schedule.overlap {
-        OverlapPolicy::Skip => Obstacle::LeftOut(why),
-        OverlapPolicy::Queue => Obstacle::Waits(why),
+        OverlapPolicy::Skip => Obstacle::Skip(why),
+        OverlapPolicy::Queue => Obstacle::Wait(why),
     };
     Ok(is_running.then_some(obstacle))
 }
 
-/// A cluster, or a member of the group, that is not supposed to run, or whose data is still to be
-/// restored.
-async fn absent(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<Option<String>> {
-    let said = |cluster: &Cluster| match cluster.desired_state {
+/// Returns why no backup is possible if the cluster, or a member of the group, is not supposed to
+/// run or has no data yet.
+async fn unavailable_owner(
+    app: &App,
+    tx: &mut Tx,
+    owner: &ScheduleOwner,
+) -> Result<Option<String>> {
+    let unavailability = |cluster: &Cluster| match cluster.desired_state {
         DesiredState::Running => cluster
             .primary
             .as_ref()
@@ -277,15 +288,15 @@ async fn absent(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<Option<
     };
     match owner {
         ScheduleOwner::Cluster { cluster, .. } => {
-            Ok(said(&store::clusters::get(tx, cluster).await?)
-                .map(|how| format!("the cluster {how}")))
+            Ok(unavailability(&store::clusters::get(tx, cluster).await?)
+                .map(|state| format!("the cluster {state}")))
         }
         ScheduleOwner::Group { group, .. } => {
             for member in store::groups::get(tx, group).await?.members {
                 let cluster = store::clusters::get(tx, &member).await?;
-                if let Some(how) = said(&cluster) {
+                if let Some(state) = unavailability(&cluster) {
                     return Ok(Some(format!(
-                        "member {} {how}; start it, or remove it from the group",
+                        "member {} {state}; start it, or remove it from the group",
                         cluster.name
                     )));
                 }
@@ -295,13 +306,13 @@ async fn absent(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<Option<
     }
 }
 
-/// The run stays due and is tried again soon.
+/// Keeps the run due, and tries it again soon.
 async fn postpone(app: &App, id: &ScheduleId, why: Message) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     match store::schedules::get(&mut tx, id).await {
         Ok(mut schedule) if schedule.enabled => {
-            (schedule.next_at, schedule.waiting) =
-                (Some(app.now().plus_seconds(AGAIN_SECONDS)), Some(why.text));
+            schedule.next_at = Some(app.now().plus_seconds(RETRY_SECONDS));
+            schedule.waiting = Some(why.text);
             schedule.waiting_actions = why.actions;
             // A time in the future would be found again at once.
             schedule.done_until = schedule.done_until.min(app.now());

@@ -41,18 +41,18 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) const NAME: &str = "self_backup";
 /// How often changes are checked.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// Without a pause in the changes, a copy is made after this time.
-const AT_LAST_SECONDS: f64 = 600.0;
-/// The same if there is no copy yet.
-const FIRST_SECONDS: f64 = 60.0;
+const MAX_DELAY_SECONDS: f64 = 600.0;
+/// The same limit for a storage that has no copy yet.
+const FIRST_COPY_DELAY_SECONDS: f64 = 60.0;
 const DAY_SECONDS: f64 = 86_400.0;
-/// After a failure, unless the change is urgent or the storage has passed a check since.
-const AGAIN_SECONDS: f64 = 300.0;
+/// The pause after a failure, unless the change is urgent or the storage has passed a check since.
+const RETRY_SECONDS: f64 = 300.0;
 /// A copy that is this late causes an alert: two attempts have failed by then.
 const LATE_SECONDS: f64 = 3_600.0;
 /// How many of the latest operations are compared to notice a change.
-const RECENT: usize = 50;
+const RECENT_OPERATIONS: usize = 50;
 /// A recovery without these changes would lack a cluster, bring it back in another state, or could
 /// not log in to it. So they wait for no pause.
 const URGENT: &[&str] = &[
@@ -97,104 +97,111 @@ pub struct CopyView {
     pub error: Option<String>,
 }
 
-/// The known changes.
+/// The changes of the database that this task has seen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ObservedChanges {
     mark: String,
-    /// The latest change.
+    /// When the latest change was seen.
     at: Time,
-    /// The first change that may not have been copied yet.
+    /// When the first change was seen that may not have been copied yet.
     since: Time,
 }
 
 /// Runs until `shutdown`. Without `is_automatic` it makes only the copies that are asked for.
 pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken) {
     let Some(dir) = app.options.self_backup_dir.clone() else { return };
-    let mut seen: Option<ObservedChanges> = None;
+    let mut changes: Option<ObservedChanges> = None;
     if is_automatic {
         // After a recovery or take-over, the storages must learn at once which history is live.
-        activate(&app, NAME, check(&app, &dir, &mut seen, false)).await;
+        activate(&app, NAME, check(&app, &dir, &mut changes, false)).await;
     }
     loop {
-        let asked = tokio::select! {
+        let is_requested = tokio::select! {
             () = shutdown.cancelled() => return,
             () = app.signals.control_plane_changed.notified() => true,
-            () = tokio::time::sleep(LOOK), if is_automatic => false,
+            () = tokio::time::sleep(CHECK_PERIOD), if is_automatic => false,
         };
-        activate(&app, NAME, check(&app, &dir, &mut seen, asked)).await;
+        activate(&app, NAME, check(&app, &dir, &mut changes, is_requested)).await;
     }
 }
 
-/// Makes the copies that are due, by way of `dir`.
+/// Makes the copies that are due. `dir` holds the local copy while it is uploaded.
 pub async fn check(
     app: &App,
     dir: &Path,
-    seen: &mut Option<ObservedChanges>,
-    asked: bool,
+    changes: &mut Option<ObservedChanges>,
+    is_requested: bool,
 ) -> Result<()> {
-    let mark = mark(app).await?;
+    let mark = state_mark(app).await?;
     let now = app.now();
     let last =
-        seen.get_or_insert_with(|| ObservedChanges { mark: String::new(), at: now, since: now });
+        changes.get_or_insert_with(|| ObservedChanges { mark: String::new(), at: now, since: now });
     if last.mark != mark {
-        (last.mark, last.at) = (mark, now);
+        last.mark = mark;
+        last.at = now;
     }
-    let quiet = now.seconds_since(last.at) >= app.options.self_backup_delay_seconds;
-    let waited = now.seconds_since(last.since);
-    let ready = asked || quiet || waited >= AT_LAST_SECONDS;
+    let is_quiet = now.seconds_since(last.at) >= app.options.self_backup_delay_seconds;
+    let waited_seconds = now.seconds_since(last.since);
+    let is_ready = is_requested || is_quiet || waited_seconds >= MAX_DELAY_SECONDS;
     let urgent_at = last_urgent_change(app).await?;
     let valid_since = OwnHistory::load(&mut *app.store.read().await?).await?.valid_since;
     let valid_since = valid_since.filter(|at| *at <= now);
-    let mut due = Vec::new();
-    for row in taking(app).await? {
-        let standing = self_backup::standing(app, &row).await?;
-        let copied_at = standing.last.as_ref().map(|last| last.at);
-        let is_rested = |at: Time| now.seconds_since(at).abs() >= URGENT_SECONDS;
-        let has_returned = standing.error.is_some()
-            && row.last_check.as_ref().is_some_and(|c| c.ok && Some(c.at) > standing.tried_at);
+    let mut due_storages = Vec::new();
+    for row in target_storages(app).await? {
+        let status = self_backup::standing(app, &row).await?;
+        let copied_at = status.last.as_ref().map(|last| last.at);
+        let may_retry = |at: Time| now.seconds_since(at).abs() >= URGENT_SECONDS;
+        let has_returned = status.error.is_some()
+            && row.last_check.as_ref().is_some_and(|c| c.ok && Some(c.at) > status.tried_at);
         let is_urgent = location::is_offsite(&row)
-            && (valid_since > standing.tried_at
-                || urgent_at > copied_at && standing.tried_at.is_none_or(is_rested));
-        let is_time = ready || standing.last.is_none() && waited >= FIRST_SECONDS;
-        if asked || is_urgent || has_returned || (is_time && is_due(&standing, &last.mark, now)) {
-            due.push((row, standing));
+            && (valid_since > status.tried_at
+                || urgent_at > copied_at && status.tried_at.is_none_or(may_retry));
+        let is_time =
+            is_ready || status.last.is_none() && waited_seconds >= FIRST_COPY_DELAY_SECONDS;
+        if is_requested
+            || is_urgent
+            || has_returned
+            || (is_time && is_due(&status, &last.mark, now))
+        {
+            due_storages.push((row, status));
         }
     }
-    if due.is_empty() {
-        if ready {
+    if due_storages.is_empty() {
+        if is_ready {
             last.since = now;
         }
         return Ok(());
     }
     // A storage that has failed may keep the others waiting again.
-    due.sort_by_key(|(_, standing)| standing.error.is_some());
-    copy(app, dir, &last.mark.clone(), due).await
+    due_storages.sort_by_key(|(_, status)| status.error.is_some());
+    copy_to_storages(app, dir, &last.mark.clone(), due_storages).await
 }
 
-fn is_due(standing: &SelfBackupStatus, mark: &str, now: Time) -> bool {
-    let waits = standing.error.is_some()
-        && standing.tried_at.is_some_and(|t| now.seconds_since(t) < AGAIN_SECONDS);
-    let covered = standing
+fn is_due(status: &SelfBackupStatus, mark: &str, now: Time) -> bool {
+    let awaits_retry = status.error.is_some()
+        && status.tried_at.is_some_and(|t| now.seconds_since(t) < RETRY_SECONDS);
+    let is_covered = status
         .last
         .as_ref()
         .is_some_and(|l| l.covers == mark && now.seconds_since(l.at) < DAY_SECONDS);
-    let has_own_key = standing.last.as_ref().is_some_and(|l| l.repository.is_some());
-    !(waits || (covered && has_own_key))
+    let has_own_key = status.last.as_ref().is_some_and(|l| l.repository.is_some());
+    !(awaits_retry || (is_covered && has_own_key))
 }
 
-/// Identifies the current state. Reads and the copies themselves do not change it.
-async fn mark(app: &App) -> Result<String> {
-    let acts = store::audit::head(&mut *app.store.read().await?).await?.rows;
-    let recent = app.runner.list(OperationFilter::default(), None, RECENT).await?.items;
+/// Returns a text that identifies the database's current state. Reads and the copies themselves do
+/// not change it.
+async fn state_mark(app: &App) -> Result<String> {
+    let audit_rows = store::audit::head(&mut *app.store.read().await?).await?.rows;
+    let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let ended = recent.iter().filter_map(|o| o.finished_at).max().map_or(0, Time::micros);
     let newest = recent.first().map(|o| o.id.clone());
-    Ok(format!("{acts}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
+    Ok(format!("{audit_rows}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
 }
 
-/// When an [`URGENT`] operation last succeeded, a history began, a kit was saved, or the way to a
-/// storage changed.
+/// Returns when an [`URGENT`] operation last succeeded, a history began, a kit was saved, or a
+/// storage's address or login changed.
 async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
-    let recent = app.runner.list(OperationFilter::default(), None, RECENT).await?.items;
+    let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let urgent = recent.iter().filter(|operation| {
         operation.status == ExecutionStatus::Succeeded && URGENT.contains(&operation.kind.as_str())
     });
@@ -211,19 +218,19 @@ async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     Ok(times.into_iter().filter(|at| *at <= app.now()).max())
 }
 
-/// The storages that get new copies.
-async fn taking(app: &App) -> Result<Vec<StorageRow>> {
+/// Returns the storages that get new copies.
+async fn target_storages(app: &App) -> Result<Vec<StorageRow>> {
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::takes_backups);
     Ok(rows)
 }
 
 /// Makes a copy in each of the storages. An error in one does not affect the others.
-async fn copy(
+async fn copy_to_storages(
     app: &App,
     dir: &Path,
     mark: &str,
-    due: Vec<(StorageRow, SelfBackupStatus)>,
+    due_storages: Vec<(StorageRow, SelfBackupStatus)>,
 ) -> Result<()> {
     let id = BackupId::new();
     let made_at = app.now();
@@ -233,26 +240,26 @@ async fn copy(
         crate::services::storages::repositories::own_key(app, &cluster.id).await?;
     }
     let provenance = own_history::provenance(&mut *app.store.read().await?).await?;
-    let laid = lay(app, dir, &id).await;
-    for (row, mut standing) in due {
-        let stored = match &laid {
-            Ok(_) => put(app, &row, &id, made_at, provenance.clone()).await,
+    let local_copy = write_local_copy(app, dir, &id).await;
+    for (row, mut status) in due_storages {
+        let stored = match &local_copy {
+            Ok(_) => upload(app, &row, &id, made_at, provenance.clone()).await,
             Err(e) => Err(e.clone()),
         };
-        standing.tried_at = Some(made_at);
+        status.tried_at = Some(made_at);
         match stored {
             Ok(StoredControlPlane { stored, refusal }) => {
-                standing.stays = refusal;
+                status.stays = refusal;
                 let covers = mark.to_string();
                 let repository = Some(repository.clone());
-                standing.last = Some(LastSelfBackup {
+                status.last = Some(LastSelfBackup {
                     at: made_at,
                     snapshot: stored.snapshot,
                     data_bytes: stored.data_bytes,
                     covers,
                     repository,
                 });
-                standing.error = None;
+                status.error = None;
             }
             Err(e) => {
                 tracing::warn!(
@@ -260,36 +267,39 @@ async fn copy(
                     "Mainstay's own database was not backed up to storage {}: {e}",
                     row.name
                 );
-                standing.error = Some(e.message);
+                status.error = Some(e.message);
             }
         }
-        keep(app, &row, &standing).await?;
+        save_status(app, &row, &status).await?;
     }
     if control_plane_key::saved_at(app).await?.is_none() {
         // Raises the alert now.
         app.signals.backup_alerts_due.notify_one();
     }
     // Deletes the local copy, as it contains the key.
-    clear(dir).await
+    delete_local_copies(dir).await
 }
 
-async fn keep(app: &App, row: &StorageRow, standing: &SelfBackupStatus) -> Result<()> {
-    let text = serde_json::to_string(standing).map_err(Error::internal)?;
+async fn save_status(app: &App, row: &StorageRow, status: &SelfBackupStatus) -> Result<()> {
+    let text = serde_json::to_string(status).map_err(Error::internal)?;
     let mut tx = app.store.begin_write().await?;
     store::kv::put(&mut tx, &self_backup::standing_key(row), &text).await?;
     store::commit(tx).await
 }
 
 /// Writes the database and its key to a directory that only Mainstay can read, for the agent.
-async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
-    clear(dir).await?;
+async fn write_local_copy(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
+    delete_local_copies(dir).await?;
     let copy = dir.join(id.as_str());
-    let made = copy.clone();
+    let new_dir = copy.clone();
     let key = *app.store.sealer().reveal_key();
     blocking(move || {
-        DirBuilder::new().recursive(true).mode(0o700).create(&made)?;
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(made.join("key"))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&new_dir)?;
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(new_dir.join("key"))?;
         file.write_all(&key)
     })
     .await?;
@@ -305,7 +315,7 @@ async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
 }
 
 /// The directory may have been the user's before, so only the copies in it are deleted.
-async fn clear(dir: &Path) -> Result<()> {
+async fn delete_local_copies(dir: &Path) -> Result<()> {
     let dir: PathBuf = dir.into();
     blocking(move || {
         let entries = match std::fs::read_dir(&dir) {
@@ -329,7 +339,7 @@ async fn blocking(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -
     done.map_err(|e| Error::from(e).context("the copy of Mainstay's own database"))
 }
 
-async fn put(
+async fn upload(
     app: &App,
     row: &StorageRow,
     id: &BackupId,
@@ -351,43 +361,43 @@ async fn put(
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await
 }
 
-/// The copies in each storage of the default project.
+/// Returns the state of the copies in each storage of the default project.
 pub async fn list(app: &App) -> Result<Vec<CopyView>> {
-    let mark = mark(app).await?;
+    let mark = state_mark(app).await?;
     let now = app.now();
     let urgent_at = last_urgent_change(app).await?;
-    let mut all = Vec::new();
-    for row in taking(app).await? {
-        let standing = self_backup::standing(app, &row).await?;
-        let late = is_late(&standing, &mark, row.created_at, now)
-            || lacks_urgent_change(&row, &standing, urgent_at, now);
-        let SelfBackupStatus { last, tried_at, error, .. } = standing;
-        all.push(CopyView { storage_name: row.name.to_string(), last, late, tried_at, error });
+    let mut views = Vec::new();
+    for row in target_storages(app).await? {
+        let status = self_backup::standing(app, &row).await?;
+        let late = is_late(&status, &mark, row.created_at, now)
+            || lacks_urgent_change(&row, &status, urgent_at, now);
+        let SelfBackupStatus { last, tried_at, error, .. } = status;
+        views.push(CopyView { storage_name: row.name.to_string(), last, late, tried_at, error });
     }
-    Ok(all)
+    Ok(views)
 }
 
-/// A condition for each storage whose latest copy is late.
+/// Returns an alert condition for each storage whose latest copy is late.
 pub(crate) async fn late(app: &App) -> Result<Vec<AlertCondition>> {
     if app.options.self_backup_dir.is_none() {
         return Ok(vec![]);
     }
-    let mark = mark(app).await?;
+    let mark = state_mark(app).await?;
     let now = app.now();
     let urgent_at = last_urgent_change(app).await?;
-    let mut all = Vec::new();
-    for row in taking(app).await? {
-        let standing = self_backup::standing(app, &row).await?;
-        if is_late(&standing, &mark, row.created_at, now)
-            || lacks_urgent_change(&row, &standing, urgent_at, now)
+    let mut conditions = Vec::new();
+    for row in target_storages(app).await? {
+        let status = self_backup::standing(app, &row).await?;
+        if is_late(&status, &mark, row.created_at, now)
+            || lacks_urgent_change(&row, &status, urgent_at, now)
         {
-            all.push(condition(&row, &standing));
+            conditions.push(late_condition(&row, &status));
         }
     }
-    Ok(all)
+    Ok(conditions)
 }
 
-/// A condition while there are copies, and no administrator has saved their key.
+/// Returns an alert condition while there are copies, and no administrator has saved their key.
 pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
     if app.options.self_backup_dir.is_none() || control_plane_key::saved_at(app).await?.is_some() {
         return Ok(None);
@@ -412,12 +422,12 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
     Ok(None)
 }
 
-fn condition(row: &StorageRow, standing: &SelfBackupStatus) -> AlertCondition {
-    let last = standing
+fn late_condition(row: &StorageRow, status: &SelfBackupStatus) -> AlertCondition {
+    let last = status
         .last
         .as_ref()
         .map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
-    let why = standing.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
+    let why = status.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
     let sentence = format!(
         "storage {} should have a newer backup of Mainstay's own database, but {last}{why}",
         row.name
@@ -431,23 +441,23 @@ fn condition(row: &StorageRow, standing: &SelfBackupStatus) -> AlertCondition {
 }
 
 /// Whether the latest copy is too old. For a new storage, the time counts from when it was added.
-fn is_late(standing: &SelfBackupStatus, mark: &str, added: Time, now: Time) -> bool {
-    let newest = standing.last.as_ref().map_or(added, |l| l.at);
+fn is_late(status: &SelfBackupStatus, mark: &str, added_at: Time, now: Time) -> bool {
+    let newest = status.last.as_ref().map_or(added_at, |l| l.at);
     let age = now.seconds_since(newest);
-    let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark);
-    age >= DAY_SECONDS + LATE_SECONDS || (!covered && age >= LATE_SECONDS)
+    let is_covered = status.last.as_ref().is_some_and(|l| l.covers == mark);
+    age >= DAY_SECONDS + LATE_SECONDS || (!is_covered && age >= LATE_SECONDS)
 }
 
 /// Whether an off-site storage has failed to take an urgent change for a while.
 fn lacks_urgent_change(
     row: &StorageRow,
-    standing: &SelfBackupStatus,
+    status: &SelfBackupStatus,
     urgent_at: Option<Time>,
     now: Time,
 ) -> bool {
     location::is_offsite(row)
-        && standing.error.is_some()
-        && urgent_at > standing.last.as_ref().map(|last| last.at)
+        && status.error.is_some()
+        && urgent_at > status.last.as_ref().map(|last| last.at)
         && urgent_at.is_some_and(|at| now.seconds_since(at) >= URGENT_LATE_SECONDS)
 }
 

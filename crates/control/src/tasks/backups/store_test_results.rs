@@ -34,7 +34,7 @@ pub async fn all(app: &App) -> Result<()> {
         let mut is_stored = true;
         let backups = app.cluster_backups(&cluster.id).await?;
         for (storage, tests) in by_storage(&backups) {
-            if let Err(e) = keep(app, cluster, &storage, &tests).await {
+            if let Err(e) = store_if_changed(app, cluster, &storage, &tests).await {
                 is_stored = false;
                 let name = &cluster.name;
                 tracing::warn!(
@@ -51,19 +51,19 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// The results for the good copies in each storage.
-fn by_storage(all: &[Backup]) -> BTreeMap<StorageId, TestVerdicts> {
-    let mut places: BTreeMap<StorageId, TestVerdicts> = BTreeMap::new();
-    for backup in all {
+fn by_storage(backups: &[Backup]) -> BTreeMap<StorageId, TestVerdicts> {
+    let mut verdicts: BTreeMap<StorageId, TestVerdicts> = BTreeMap::new();
+    for backup in backups {
         for copy in backup.copies.iter().filter(|c| StoredCopy::is_good(c)) {
-            let tests = places.entry(copy.storage.clone()).or_default();
-            tests.extend(shown(backup).map(|tested| (backup.id.clone(), tested)));
+            let tests = verdicts.entry(copy.storage.clone()).or_default();
+            tests.extend(verdict(backup).map(|tested| (backup.id.clone(), tested)));
         }
     }
-    places
+    verdicts
 }
 
-/// Only what a backup in a storage does not show by itself.
-fn shown(backup: &Backup) -> Option<TestVerdict> {
+/// Returns the verdict that a backup in a storage does not show by itself.
+fn verdict(backup: &Backup) -> Option<TestVerdict> {
     let why = || backup.error.clone().unwrap_or_else(|| "its restore test found damage".into());
     match (&backup.restore_test, backup.verification) {
         (Some(drill), _) if !drill.ok => Some(TestVerdict::Damaged(why())),
@@ -77,7 +77,8 @@ fn shown(backup: &Backup) -> Option<TestVerdict> {
     }
 }
 
-async fn keep(
+/// Uploads the results, unless the storage has the same ones.
+async fn store_if_changed(
     app: &App,
     cluster: &Cluster,
     storage: &StorageId,
@@ -85,8 +86,8 @@ async fn keep(
 ) -> Result<()> {
     let key = format!("{KEY_PREFIX}{}/{storage}", cluster.id);
     let text = serde_json::to_string(tests).map_err(Error::internal)?;
-    let known = app.stored_value(&key).await?;
-    if known.as_ref().map_or(tests.is_empty(), |known| *known == text) {
+    let last_stored = app.stored_value(&key).await?;
+    if last_stored.as_ref().map_or(tests.is_empty(), |last_stored| *last_stored == text) {
         return Ok(());
     }
     let Some(repository) = repositories::repository_there(app, cluster, storage).await? else {
@@ -130,7 +131,7 @@ mod tests {
             ..backup(1, BackupMetadata::default())
         };
         assert_eq!(
-            (shown(&small), shown(&backup(1, BackupMetadata::default()))),
+            (verdict(&small), verdict(&backup(1, BackupMetadata::default()))),
             (Some(TestVerdict::Doubtful("half is gone".into())), None)
         );
     }

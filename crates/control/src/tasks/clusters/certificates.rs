@@ -19,24 +19,24 @@ pub async fn all(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let facts = app.first_host_description().await?.engine_properties;
     let hosts = hosts::all(app).await?;
-    let mut known: HashSet<NodeId> = HashSet::new();
+    let mut current_nodes: HashSet<NodeId> = HashSet::new();
     for topology in cache.not_deleting() {
         let cluster = &topology.cluster;
         if facts.get(&cluster.engine).is_some_and(|facts| facts.has_node_certificates) {
-            known.extend(topology.nodes.iter().map(|node| node.id.clone()));
+            current_nodes.extend(topology.nodes.iter().map(|node| node.id.clone()));
             let nodes: Vec<&Node> =
-                topology.nodes.iter().filter(|node| can_take_one(app, cluster, node)).collect();
+                topology.nodes.iter().filter(|node| can_install(app, cluster, node)).collect();
             certificates::install_on(app, cluster, &nodes, &hosts).await;
         }
     }
-    app.node_certificates.retain(|node| known.contains(node));
+    app.node_certificates.retain(|node| current_nodes.contains(node));
     Ok(())
 }
 
-/// A stopped node gets one too, so that it does not start with one that has expired.
-fn can_take_one(app: &App, cluster: &Cluster, node: &Node) -> bool {
-    let seen = app.observed(&node.id);
+/// A stopped node gets a certificate too, so that it does not start with an expired one.
+fn can_install(app: &App, cluster: &Cluster, node: &Node) -> bool {
+    let observation = app.observed(&node.id);
     let is_settled = cluster.desired_state == DesiredState::Stopped
-        || matches!(seen.state, EngineState::Ready | EngineState::Stopped);
-    node.phase.is_none() && !seen.missing && is_settled
+        || matches!(observation.state, EngineState::Ready | EngineState::Stopped);
+    node.phase.is_none() && !observation.missing && is_settled
 }

@@ -45,12 +45,12 @@ pub async fn all(app: &App) -> Result<()> {
             continue;
         }
         // Backups that somebody made of the copy go to the recycle bin with it.
-        let how = Deletion {
+        let deletion = Deletion {
             skip_final_backup: true,
             confirm: Some(cluster.name.to_string()),
             ..Deletion::default()
         };
-        match clusters::delete(app, &Actor::mainstay(), cluster, how).await {
+        match clusters::delete(app, &Actor::mainstay(), cluster, deletion).await {
             Ok(_) => {
                 tracing::info!(cluster = %cluster.name, "the copy has expired and is being deleted")
             }

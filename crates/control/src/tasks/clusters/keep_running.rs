@@ -38,7 +38,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const NAME: &str = "keep_running";
-const EVERY: Duration = Duration::from_secs(3);
+const PERIOD: Duration = Duration::from_secs(3);
 /// How many clusters are worked on at once.
 const AT_ONCE: usize = 256;
 /// The pause after the first failure. It doubles after each further one.
@@ -58,22 +58,23 @@ struct StartAttempt {
 
 impl StartAttempts {
     fn begin(&self, cluster: &ClusterId) -> bool {
-        let mut all = self.0.lock();
-        let one = all.entry(cluster.clone()).or_default();
-        let may = !one.busy && one.due.is_none_or(|due| due <= Instant::now());
-        one.busy |= may;
-        may
+        let mut attempts = self.0.lock();
+        let attempt = attempts.entry(cluster.clone()).or_default();
+        let may_begin = !attempt.busy && attempt.due.is_none_or(|due| due <= Instant::now());
+        attempt.busy |= may_begin;
+        may_begin
     }
 
-    fn end(&self, cluster: &ClusterId, good: bool) {
-        let mut all = self.0.lock();
-        if good {
-            all.remove(cluster);
-        } else if let Some(one) = all.get_mut(cluster) {
-            let pause = FIRST_PAUSE.saturating_mul(1 << one.failures.min(10)).min(LONGEST_PAUSE);
-            *one = StartAttempt {
+    fn end(&self, cluster: &ClusterId, is_healthy: bool) {
+        let mut attempts = self.0.lock();
+        if is_healthy {
+            attempts.remove(cluster);
+        } else if let Some(attempt) = attempts.get_mut(cluster) {
+            let pause =
+                FIRST_PAUSE.saturating_mul(1 << attempt.failures.min(10)).min(LONGEST_PAUSE);
+            *attempt = StartAttempt {
                 busy: false,
-                failures: one.failures + 1,
+                failures: attempt.failures + 1,
                 due: Some(Instant::now() + pause),
             };
         }
@@ -81,13 +82,13 @@ impl StartAttempts {
 }
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    let turns = Arc::new(Semaphore::new(AT_ONCE));
+    let permits = Arc::new(Semaphore::new(AT_ONCE));
     let attempts = Arc::new(StartAttempts::default());
     loop {
-        activate(&app, NAME, check_clusters(&app, &turns, &attempts)).await;
+        activate(&app, NAME, check_clusters(&app, &permits, &attempts)).await;
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(PERIOD) => {}
         }
     }
 }
@@ -95,46 +96,47 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 /// Starts with every cluster that does not run as it should. A slow one does not delay the others.
 async fn check_clusters(
     app: &Arc<App>,
-    turns: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
     attempts: &Arc<StartAttempts>,
 ) -> Result<()> {
     let routes = polling::routes(app, None).await?;
-    for topology in wanted(app).await? {
+    for topology in clusters_to_run(app).await? {
         let id = &topology.cluster.id;
         let route = routes.clusters.get(id);
         if !attempts.begin(id) {
             continue;
         }
-        if is_well(app, &topology, route) {
+        if needs_no_work(app, &topology, route) {
             attempts.end(id, true);
             continue;
         }
         let app = app.clone();
         let route = route.cloned();
-        let turn = turns.clone().acquire_owned().await;
+        let permit = permits.clone().acquire_owned().await;
         let attempts = attempts.clone();
         tokio::spawn(async move {
             let cluster = &topology.cluster;
-            let _turn = turn;
-            let kept = catch_panic(&app, NAME, keep(&app, cluster, route.as_ref())).await;
-            if let Err(e) = &kept {
+            let _permit = permit;
+            let result =
+                catch_panic(&app, NAME, ensure_running(&app, cluster, route.as_ref())).await;
+            if let Err(e) = &result {
                 tracing::warn!(
                     inside = e.internal_detail,
                     "cluster {} is not running correctly, retrying: {e}",
                     cluster.name
                 );
             }
-            attempts.end(&cluster.id, kept.is_ok_and(|good| good));
+            attempts.end(&cluster.id, result.is_ok_and(|is_healthy| is_healthy));
         });
     }
     Ok(())
 }
 
-/// Handles every cluster once, and waits for everything that needs no operation.
+/// Handles every cluster once, and waits for the work that needs no operation.
 pub async fn once(app: &App) -> Result<()> {
     let routes = polling::routes(app, None).await?;
-    for topology in wanted(app).await? {
-        keep(app, &topology.cluster, routes.clusters.get(&topology.cluster.id)).await?;
+    for topology in clusters_to_run(app).await? {
+        ensure_running(app, &topology.cluster, routes.clusters.get(&topology.cluster.id)).await?;
     }
     Ok(())
 }
@@ -142,35 +144,35 @@ pub async fn once(app: &App) -> Result<()> {
 /// Works until no client waits at an endpoint any more, and the operations that paused them have
 /// ended. For a control plane that was started only for this.
 pub async fn until_let_in(app: &Arc<App>, shutdown: &CancellationToken) -> Result<()> {
-    let waits = |(id, route): (String, RouteStatus)| route.held.then_some(id);
-    let held: Vec<String> =
-        app.agent.call(&ListRouteStatuses {}).await?.into_iter().filter_map(waits).collect();
+    let id_if_paused = |(id, route): (String, RouteStatus)| route.held.then_some(id);
+    let paused_clusters: Vec<String> =
+        app.agent.call(&ListRouteStatuses {}).await?.into_iter().filter_map(id_if_paused).collect();
     let done = shutdown.child_token();
     let runner = app.runner.start(done.clone()).await;
     tokio::spawn(run(app.clone(), done.clone()));
-    while !(shutdown.is_cancelled() || are_let_in(app, &held).await?) {
+    while !(shutdown.is_cancelled() || are_endpoints_open(app, &paused_clusters).await?) {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     done.cancel();
     runner.await.map_err(Error::internal)
 }
 
-async fn are_let_in(app: &App, held: &[String]) -> Result<bool> {
+async fn are_endpoints_open(app: &App, paused_clusters: &[String]) -> Result<bool> {
     let routes = app.agent.call(&ListRouteStatuses {}).await?;
-    for cluster in held {
-        let works = app
+    for cluster in paused_clusters {
+        let has_operation = app
             .runner
             .lock_holder(cluster)
             .await?
             .is_some_and(|h| h.status != ExecutionStatus::Stuck);
-        if works || routes.get(cluster).is_some_and(|r| r.held) {
+        if has_operation || routes.get(cluster).is_some_and(|r| r.held) {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
+async fn clusters_to_run(app: &App) -> Result<Vec<Arc<Topology>>> {
     Ok(cached_clusters(app)
         .await?
         .all()
@@ -179,8 +181,8 @@ async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
         .collect())
 }
 
-/// Whether [`keep`] would find nothing to do, by the latest probes.
-fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
+/// Whether the latest probes show nothing for [`ensure_running`] to do.
+fn needs_no_work(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
     let is_served = !topology.cluster.is_multi_primary()
         || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
     is_served
@@ -195,15 +197,16 @@ fn is_start_due(app: &App, cluster: &Cluster) -> bool {
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
-    let runs = |seen: &NodeObservation| {
-        seen.post_start_problem.is_none()
-            && (seen.is_serving() || seen.state == EngineState::Starting)
+    let is_running = |observation: &NodeObservation| {
+        observation.post_start_problem.is_none()
+            && (observation.is_serving() || observation.state == EngineState::Starting)
     };
-    topology.nodes.iter().all(|n| n.is_fenced() || app.with_observed(&n.id, runs))
+    topology.nodes.iter().all(|n| n.is_fenced() || app.with_observed(&n.id, is_running))
 }
 
-/// Returns whether the cluster runs as it should.
-async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Result<bool> {
+/// Starts the nodes that are down, and the cluster if that is not enough. Returns whether the
+/// cluster runs as it should.
+async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Result<bool> {
     let topology = topology::load(app, &cluster.id).await?;
     if cluster.is_multi_primary() && !is_served(app, &topology).await? {
         if cluster.phase.is_some() {
@@ -214,17 +217,19 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
             if is_down_for_good(app, &topology) {
                 interrupt::make_way_for_start(app, cluster).await?;
             }
-        } else if is_worked_on(app, cluster).await? {
-            // It may be starting one node, which waits for a majority.
-            futures::future::join_all(down(app, &topology).await?.iter().map(|n| resume(app, n)))
-                .await;
+        } else if has_active_operation(app, cluster).await? {
+            // The operation may be starting one node, which waits for a majority.
+            futures::future::join_all(
+                nodes_to_start(app, &topology).await?.iter().map(|n| resume(app, n)),
+            )
+            .await;
         }
-        // Which node has the newest data and starts first is for an operation to find out.
+        // Only an operation can find out which node has the newest data and starts first.
         return start(app, cluster).await.map(|()| false);
     }
-    let ended = down(app, &topology).await?;
-    let resumed = futures::future::join_all(ended.iter().map(|n| resume(app, n))).await;
-    let mut good = true;
+    let down_nodes = nodes_to_start(app, &topology).await?;
+    let resumed = futures::future::join_all(down_nodes.iter().map(|n| resume(app, n))).await;
+    let mut is_healthy = true;
     // A cluster with a phase is handled by its operation.
     // Nothing can be started on a host that does not answer, or without data. The attempt would be
     // in the way of a promotion or a restore.
@@ -241,26 +246,37 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
         .primary
         .as_ref()
         .is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
-    let is_led = app.failover.leader_record(&cluster.id).is_some_and(|value| !value.record.paused)
-        && route.is_some_and(|r| r.held || !primary_is_ready);
+    let is_led_by_agents =
+        app.failover.leader_record(&cluster.id).is_some_and(|value| !value.record.paused)
+            && route.is_some_and(|r| r.held || !primary_is_ready);
     let is_due = is_start_due(app, cluster);
-    if cluster.phase.is_none() && !is_lost && (is_due || !is_led) && !cluster.setup.attached {
+    if cluster.phase.is_none()
+        && !is_lost
+        && (is_due || !is_led_by_agents)
+        && !cluster.setup.attached
+    {
         // A node that was left stopped needs an operation. One that keeps crashing is started again
         // later; an operation could not do more.
-        let is_left =
-            |seen: &NodeObservation| seen.state == EngineState::Stopped && seen.is_startable();
-        let left = !ended.is_empty()
-            && down(app, &topology).await?.iter().any(|n| app.with_observed(&n.id, is_left));
+        let is_stopped = |observation: &NodeObservation| {
+            observation.state == EngineState::Stopped && observation.is_startable()
+        };
+        let has_stopped_node = !down_nodes.is_empty()
+            && nodes_to_start(app, &topology)
+                .await?
+                .iter()
+                .any(|n| app.with_observed(&n.id, is_stopped));
         // Failover opens the endpoint of a primary that is held back.
         let is_held_back =
             cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).is_held_back())
                 && !cluster.is_sharded();
-        if left || !is_held_back && (is_due || leads_nowhere(app, cluster, route).await?) {
+        if has_stopped_node
+            || !is_held_back && (is_due || is_endpoint_closed(app, cluster, route).await?)
+        {
             start(app, cluster).await?;
-            good = false;
+            is_healthy = false;
         }
     }
-    resumed.into_iter().collect::<Result<()>>().map(|()| good)
+    resumed.into_iter().collect::<Result<()>>().map(|()| is_healthy)
 }
 
 /// Whether no node has served for longer than a restart or an election takes.
@@ -274,29 +290,29 @@ fn is_down_for_good(app: &App, topology: &Topology) -> bool {
 }
 
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
-    let any = || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
-    if !any() {
+    let any_serves = || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
+    if !any_serves() {
         probe::probe_cluster(app, topology).await?;
     }
-    Ok(any())
+    Ok(any_serves())
 }
 
-/// Nodes without a process, and those with trouble that a start may mend.
-async fn down(app: &App, topology: &Topology) -> Result<Vec<Node>> {
+/// Returns the nodes without a process, and those with a problem that a start may fix.
+async fn nodes_to_start(app: &App, topology: &Topology) -> Result<Vec<Node>> {
     let state = |n: &Node| app.observed(&n.id).state;
     if all_run(app, topology) {
         return Ok(vec![]);
     }
     probe::probe_cluster(app, topology).await?;
     let has_trouble = |n: &Node| app.observed(&n.id).post_start_problem.is_some();
-    let gone = |n: &&Node| {
+    let needs_start = |n: &&Node| {
         !n.is_fenced()
             && (has_trouble(n) || matches!(state(n), EngineState::Stopped | EngineState::Crashed))
     };
-    Ok(topology.nodes.iter().filter(gone).cloned().collect())
+    Ok(topology.nodes.iter().filter(needs_start).cloned().collect())
 }
 
-async fn is_worked_on(app: &App, cluster: &Cluster) -> Result<bool> {
+async fn has_active_operation(app: &App, cluster: &Cluster) -> Result<bool> {
     Ok(app
         .runner
         .lock_holder(cluster.id.as_str())
@@ -309,9 +325,13 @@ async fn resume(app: &App, node: &Node) -> Result<()> {
 }
 
 /// Whether the endpoint is closed or paused, and no operation will open it.
-async fn leads_nowhere(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Result<bool> {
+async fn is_endpoint_closed(
+    app: &App,
+    cluster: &Cluster,
+    route: Option<&RouteState>,
+) -> Result<bool> {
     let Some(route) = route else { return Ok(true) };
-    if !route.held || is_worked_on(app, cluster).await? {
+    if !route.held || has_active_operation(app, cluster).await? {
         return Ok(false);
     }
     // The endpoint may have been opened just before the operation ended.

@@ -12,7 +12,7 @@ use mainstay_model::{
     cluster::{Cluster, PlannedMaintenance},
 };
 
-/// Nothing begins when less of the window is left.
+/// No work begins if less than this time is left of the window.
 const EXPECTED_SECONDS: f64 = 300.0;
 
 pub async fn all(app: &App) -> Result<()> {
@@ -20,7 +20,9 @@ pub async fn all(app: &App) -> Result<()> {
     alerts::settle(
         app,
         &[AlertKind::MaintenanceRefused],
-        &Vec::from_iter(cache.not_deleting().filter_map(|topology| refusal(&topology.cluster))),
+        &Vec::from_iter(
+            cache.not_deleting().filter_map(|topology| refusal_condition(&topology.cluster)),
+        ),
     )
     .await?;
     for cluster in cache.expected_running().map(|topology| &topology.cluster) {
@@ -30,7 +32,7 @@ pub async fn all(app: &App) -> Result<()> {
         {
             continue;
         }
-        match begin(app, cluster, planned).await {
+        match start_planned(app, cluster, planned).await {
             Ok(()) => resize::set_maintenance(app, cluster, None).await?,
             Err(e)
                 if e.code == ErrorCode::OperationInProgress
@@ -49,7 +51,7 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// A size is checked again, as the data may have grown.
-async fn begin(app: &App, cluster: &Cluster, planned: &PlannedMaintenance) -> Result<()> {
+async fn start_planned(app: &App, cluster: &Cluster, planned: &PlannedMaintenance) -> Result<()> {
     let by = Actor { name: planned.requested_by.clone(), ..Actor::mainstay() };
     match planned.size.clone() {
         Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?)
@@ -59,7 +61,7 @@ async fn begin(app: &App, cluster: &Cluster, planned: &PlannedMaintenance) -> Re
     }
 }
 
-fn refusal(cluster: &Cluster) -> Option<AlertCondition> {
+fn refusal_condition(cluster: &Cluster) -> Option<AlertCondition> {
     let planned = cluster.setup.maintenance.as_ref()?;
     let (verb, cancel) = match planned.size {
         Some(_) => ("resize", ActionKind::CancelResize),

@@ -60,8 +60,8 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
         return Ok(());
     }
     outcome::settle_alerts(app, &cache).await?;
-    let (due, next_window) = due(&cache, now);
-    if due.is_empty() {
+    let (due_clusters, next_window) = clusters_in_window(&cache, now);
+    if due_clusters.is_empty() {
         *memory =
             Memory { idle: Some((Arc::downgrade(&cache), now..next_window)), ..Memory::default() };
         return Ok(());
@@ -74,7 +74,7 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     let mut round =
         Round { app, description: app.first_host_description().await?, memory, is_busy: false };
     let mut waiting = vec![];
-    for (topology, span) in due {
+    for (topology, span) in due_clusters {
         if round.follow(&topology.cluster).await? {
             waiting.push((topology, span));
         }
@@ -98,8 +98,8 @@ fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
 
 /// The clusters with work under way or with a window that has begun, and when the next other window
 /// begins. Work under way comes first, then the clusters that have waited longest.
-fn due(cache: &ClusterCache, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
-    let mut due = vec![];
+fn clusters_in_window(cache: &ClusterCache, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
+    let mut due_clusters = vec![];
     let mut next_window = Time(i64::MAX);
     for topology in cache.not_deleting() {
         let cluster = &topology.cluster;
@@ -112,19 +112,19 @@ fn due(cache: &ClusterCache, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time
         });
         let begun = span.filter(|span| span.begins <= now);
         if begun.is_some() || run_of(cluster).is_some() {
-            due.push((&**topology, begun));
+            due_clusters.push((&**topology, begun));
         } else if let Some(span) = span {
             next_window = next_window.min(span.begins);
         }
     }
-    due.sort_by_key(|(topology, _)| {
+    due_clusters.sort_by_key(|(topology, _)| {
         let cluster = &topology.cluster;
         (
             run_of(cluster).is_none(),
             cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in),
         )
     });
-    (due, next_window)
+    (due_clusters, next_window)
 }
 
 struct Round<'a> {
@@ -136,8 +136,8 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Looks at the cluster's operation, if it has one. Returns whether the cluster waits for its
-    /// next.
+    /// Checks the cluster's operation, if it has one. Returns whether the cluster waits for its
+    /// next operation.
     async fn follow(&mut self, cluster: &Cluster) -> Result<bool> {
         let Some(run) = run_of(cluster) else { return Ok(true) };
         let outcome = match self.app.runner.get(&run.operation).await.optional()? {
@@ -163,7 +163,7 @@ impl Round<'_> {
         self.finish(cluster, outcome, run.ends).await.map(|()| false)
     }
 
-    /// Starts the next operation of the cluster, or records what came of its window.
+    /// Starts the next operation of the cluster, or records the outcome of its window.
     async fn visit(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
         let app = self.app;
         let cluster = &topology.cluster;
@@ -183,7 +183,7 @@ impl Round<'_> {
         if obstacle.is_some_and(|(_, retry_at)| app.now() < retry_at) {
             return Ok(());
         }
-        if let Some(why) = unready(app, topology) {
+        if let Some(why) = why_not_ready(app, topology) {
             self.postpone(cluster, why);
             return Ok(());
         }
@@ -238,8 +238,9 @@ impl Round<'_> {
     }
 }
 
-/// By the latest probes. What waits for a node that does not run is not known.
-fn unready(app: &App, topology: &Topology) -> Option<String> {
+/// Returns why the cluster is not ready, by the latest probes. The pending updates of a node that
+/// does not run are unknown.
+fn why_not_ready(app: &App, topology: &Topology) -> Option<String> {
     let cluster = &topology.cluster;
     if cluster.desired_state == DesiredState::Stopped {
         return Some("the cluster is stopped".into());
@@ -255,9 +256,11 @@ fn unready(app: &App, topology: &Topology) -> Option<String> {
     topology.nodes.iter().find_map(|node| {
         let role = as_seen.role_of(&node.id);
         let seen = app.observed(&node.id);
-        let of_server = status::node_status(node, role, cluster.desired_state, &seen, app.now());
-        let (found, why) = status::with_verification(node, role, of_server);
+        let server_status =
+            status::node_status(node, role, cluster.desired_state, &seen, app.now());
+        let (node_status, why) = status::with_verification(node, role, server_status);
         let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
-        (found != NodeStatus::Running).then(|| format!("node {} is not healthy{why}", node.name))
+        (node_status != NodeStatus::Running)
+            .then(|| format!("node {} is not healthy{why}", node.name))
     })
 }

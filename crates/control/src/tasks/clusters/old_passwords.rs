@@ -12,10 +12,10 @@ use mainstay_model::{
 use mainstay_operations::Operation;
 use std::collections::HashMap;
 
-/// After a refusal, as while a host does not answer.
+/// The pause after a refusal, for example while a host does not answer.
 const RETRY_SECONDS: i64 = 30;
-/// After an operation that did not remove the password, so that such operations do not fill the
-/// history.
+/// The pause after an operation that did not remove the password, so that such operations do not
+/// fill the history.
 const REPEAT_SECONDS: i64 = 600;
 
 /// For a cluster, a user and the end of its overlap: when the next attempt is due.

@@ -15,34 +15,34 @@ pub async fn all(app: &App) -> Result<()> {
             .nodes
             .iter()
             .filter(|node| node.phase.is_none() && !app.agent.is_unreachable(node.host.as_ref()));
-        let sized: Vec<_> = nodes
+        let nodes_with_plan: Vec<_> = nodes
             .filter_map(|node| Some((node, cluster.setup.plan_for_node(&node.id)?)))
             .filter(|_| !cluster.setup.is_resizing)
             .collect();
-        let verbs: Vec<_> = sized
+        let verbs: Vec<_> = nodes_with_plan
             .iter()
             .map(|(node, plan)| LimitNode { node: node.id.clone(), limits: limits(Some(plan)) })
             .collect();
         let answers = join_all(
-            sized
+            nodes_with_plan
                 .iter()
                 .zip(&verbs)
                 .map(|((node, _), verb)| app.agent.on(node.host.as_ref()).call(verb)),
         )
         .await;
-        let refused = sized
+        let first_refusal = nodes_with_plan
             .iter()
             .zip(answers)
             .find_map(|((node, plan), answer)| Some((&node.name, &plan.name, answer.err()?)));
-        let problem = refused.map(|(node, plan, why)| {
+        let problem = first_refusal.map(|(node, plan, why)| {
             format!("node {node} is not limited to the plan {plan}: {why}")
         });
-        let with_plan = topology
+        let planned_count = topology
             .nodes
             .iter()
             .filter(|node| cluster.setup.plan_for_node(&node.id).is_some())
             .count();
-        if problem.is_some() || (with_plan > 0 && sized.len() == with_plan) {
+        if problem.is_some() || (planned_count > 0 && nodes_with_plan.len() == planned_count) {
             problems.insert(cluster.id.clone(), problem);
         }
     }

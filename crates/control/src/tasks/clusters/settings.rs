@@ -12,7 +12,7 @@ use crate::{
 use mainstay_model::{Error, ErrorKind, Result, engine::RefusedSettings};
 use mainstay_operations::Operation;
 
-/// Uses the latest probes.
+/// Finds refused settings in the latest probes.
 pub async fn all(app: &App) -> Result<()> {
     for topology in cached_clusters(app).await?.expected_running() {
         let refused = topology

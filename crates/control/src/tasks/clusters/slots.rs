@@ -28,14 +28,14 @@ use std::collections::HashMap;
 
 const KINDS: [AlertKind; 2] = [AlertKind::SlotBehind, AlertKind::SlotLost];
 
-/// What one check of a cluster has found.
+/// The result of one check of a cluster.
 #[derive(Default)]
 struct Findings {
     listed: Vec<ReplicationSlot>,
     conditions: Vec<AlertCondition>,
     /// The slots that are new since the last check.
     created: Vec<String>,
-    /// What the next check compares with, if that has changed.
+    /// The state for the next check to compare with, if it has changed.
     seen: Option<SeenSlots>,
 }
 
@@ -46,26 +46,27 @@ pub async fn all(app: &App) -> Result<()> {
         .filter(|topology| topology.accounts.has_replication_user())
         .map(|t| &**t)
         .collect();
-    let found = join_all(clusters.iter().map(|topology| check(app, topology))).await;
-    let open = app.active_alerts().await?;
-    let mut holding = vec![];
+    let results = join_all(clusters.iter().map(|topology| check(app, topology))).await;
+    let active_alerts = app.active_alerts().await?;
+    let mut conditions = vec![];
     let mut listed = HashMap::new();
-    for (topology, findings) in clusters.iter().zip(&found) {
+    for (topology, findings) in clusters.iter().zip(&results) {
         let findings = findings.as_ref().ok();
-        holding.extend(
-            open.iter()
-                .filter(|alert| stays(alert, &topology.cluster, findings))
+        conditions.extend(
+            active_alerts
+                .iter()
+                .filter(|alert| stays_open(alert, &topology.cluster, findings))
                 .map(|alert| alert.condition.clone()),
         );
-        holding.extend(findings.map(|findings| findings.conditions.clone()).unwrap_or_default());
+        conditions.extend(findings.map(|findings| findings.conditions.clone()).unwrap_or_default());
         listed.extend(
             findings.map(|findings| (topology.cluster.id.clone(), findings.listed.clone())),
         );
     }
     app.slots.replace_all(listed);
     // The alerts come first, so that a loss is found again after a crash.
-    alerts::settle(app, &KINDS, &holding).await?;
-    for (topology, findings) in clusters.iter().zip(found) {
+    alerts::settle(app, &KINDS, &conditions).await?;
+    for (topology, findings) in clusters.iter().zip(results) {
         if let Some(seen) = findings.ok().and_then(|findings| findings.seen) {
             slots::remember(app, &topology.cluster.id, &seen).await?;
         }
@@ -75,16 +76,16 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// Whether this alert stays open although it was not found again. There are no findings if the
 /// primary did not answer.
-fn stays(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> bool {
-    let known = &alert.condition;
-    let is_about = |slot: &String| object(cluster, slot) == known.object;
+fn stays_open(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> bool {
+    let condition = &alert.condition;
+    let is_about = |slot: &String| alert_object(cluster, slot) == condition.object;
     let is_outdated = |findings: &Findings| {
         findings.created.iter().any(is_about)
-            || findings.conditions.iter().any(|c| c.is_about(known.kind, &known.object))
+            || findings.conditions.iter().any(|c| c.is_about(condition.kind, &condition.object))
     };
-    match known.kind {
-        _ if known.cluster.as_ref() != Some(&cluster.id) => false,
-        // Unknown is not resolved.
+    match condition.kind {
+        _ if condition.cluster.as_ref() != Some(&cluster.id) => false,
+        // Without an answer, the alert does not count as resolved.
         AlertKind::SlotBehind => findings.is_none(),
         AlertKind::SlotLost => {
             alert.acknowledged_at.is_none() && !findings.is_some_and(is_outdated)
@@ -100,20 +101,21 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     let cluster = &topology.cluster;
     let listed = app.agent.call(&EnableSlotFailover { plan: topology.primary_plan()? }).await?;
     let mut conditions: Vec<AlertCondition> =
-        listed.iter().filter_map(|slot| behind(cluster, slot)).collect();
+        listed.iter().filter_map(|slot| lag_condition(cluster, slot)).collect();
     let is_busy = app.runner.blocker(cluster.id.as_str(), LockMode::Shared).await?.is_some();
-    let now = with_data(app, cluster, usable(&listed)).await?;
+    let current = with_data_origin(app, cluster, usable(&listed)).await?;
     let Some(before) = slots::last_seen(app, &cluster.id).await? else {
-        return Ok(Findings { listed, conditions, created: vec![], seen: Some(now) });
+        return Ok(Findings { listed, conditions, created: vec![], seen: Some(current) });
     };
-    let has_new_primary = before.primary != now.primary && !now.names.is_empty();
-    let copied = if has_new_primary {
+    let has_new_primary = before.primary != current.primary && !current.names.is_empty();
+    let synced = if has_new_primary {
         Some(app.agent.call(&ListSyncedSlots { plan: topology.primary_plan()? }).await?)
     } else {
         None
     };
-    let losses = lost(cluster.name.as_str(), &before, &now, copied.as_deref());
-    let created = now.names.iter().filter(|name| !before.names.contains(name)).cloned().collect();
+    let losses = lost(cluster.name.as_str(), &before, &current, synced.as_deref());
+    let created =
+        current.names.iter().filter(|name| !before.names.contains(name)).cloned().collect();
     // An operation does not replace the data at the moment at which it records that. Until it ends,
     // a missing slot is not taken as dropped.
     let is_settled = !is_busy || !losses.is_empty();
@@ -122,11 +124,12 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
             condition(cluster, AlertKind::SlotLost, &slot, sentence.into())
         }),
     );
-    let seen = (is_settled && now != before).then_some(now);
+    let seen = (is_settled && current != before).then_some(current);
     Ok(Findings { listed, conditions, created, seen })
 }
 
-async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<SeenSlots> {
+/// Adds the facts that show whether the cluster's data was replaced.
+async fn with_data_origin(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<SeenSlots> {
     let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
     let paging = Paging { limit: 10, cursor: None };
     let latest = store::restores::list(&mut *app.store.read().await?, &filter, &paging).await?;
@@ -139,7 +142,7 @@ async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<S
     })
 }
 
-fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
+fn lag_condition(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
     let name = &slot.name;
     let delete = ActionKind::DeleteSlot.on(&cluster.name).target(name);
     let sentence = match slot.retained_bytes.zip(slot.limit_bytes) {
@@ -165,11 +168,11 @@ fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
 fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: Message) -> AlertCondition {
     AlertCondition {
         object_kind: "slot".into(),
-        object: object(cluster, slot),
+        object: alert_object(cluster, slot),
         ..AlertCondition::for_cluster(cluster, kind, sentence)
     }
 }
 
-fn object(cluster: &Cluster, slot: &str) -> String {
+fn alert_object(cluster: &Cluster, slot: &str) -> String {
     format!("{}/{slot}", cluster.id)
 }

@@ -9,7 +9,7 @@ use mainstay_model::{Result, cluster::Cluster};
 pub async fn all(app: &App) -> Result<()> {
     for topology in cached_clusters(app).await?.expected_running() {
         let cluster = &topology.cluster;
-        if let Err(e) = begin(app, cluster).await {
+        if let Err(e) = start_if_due(app, cluster).await {
             tracing::warn!(cluster = %cluster.name, inside = e.internal_detail, "the planned upgrade could not start and is tried again: {e}");
         }
     }
@@ -18,14 +18,14 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// While another operation works on the cluster, the upgrade waits, if necessary for the next
 /// window. It also waits for that if it would not end in this one.
-async fn begin(app: &App, cluster: &Cluster) -> Result<()> {
-    let Some(wanted) = &cluster.setup.planned_upgrade else { return Ok(()) };
+async fn start_if_due(app: &App, cluster: &Cluster) -> Result<()> {
+    let Some(scheduled) = &cluster.setup.planned_upgrade else { return Ok(()) };
     let has_time =
-        schedule::has_time(&wanted.window, app.now(), wanted.pause_seconds.unwrap_or(0.0))?;
+        schedule::has_time(&scheduled.window, app.now(), scheduled.pause_seconds.unwrap_or(0.0))?;
     if !has_time || app.runner.lock_holder(cluster.id.as_str()).await?.is_some() {
         return Ok(());
     }
-    let planned = upgrades::plan(app, cluster, Some(&wanted.version)).await?;
-    let by = Actor { name: wanted.requested_by.clone(), ..Actor::mainstay() };
+    let planned = upgrades::plan(app, cluster, Some(&scheduled.version)).await?;
+    let by = Actor { name: scheduled.requested_by.clone(), ..Actor::mainstay() };
     upgrades::upgrade(app, &by, cluster, planned, false).await.map(drop)
 }

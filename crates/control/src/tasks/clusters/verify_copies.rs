@@ -29,13 +29,13 @@ pub(crate) type Retries = HashMap<ClusterId, Time>;
 pub(crate) async fn all(app: &App, retries: &mut Retries) -> Result<()> {
     let now = app.now();
     retries.retain(|_, at| *at > now);
-    let mut due = vec![];
+    let mut due_clusters = vec![];
     for cluster in cached_clusters(app).await?.clusters() {
-        if unfinished(cluster).is_some() && !retries.contains_key(&cluster.id) {
-            due.push(cluster.id.clone());
+        if unfinished_verification(cluster).is_some() && !retries.contains_key(&cluster.id) {
+            due_clusters.push(cluster.id.clone());
         }
     }
-    for id in due {
+    for id in due_clusters {
         if let Err(e) = verify(app, &id).await {
             tracing::warn!(cluster = %id, inside = e.internal_detail, "the copy could not be verified, which is tried again: {e}");
             retries.insert(id.clone(), app.now().plus_seconds(RETRY_SECONDS));
@@ -46,7 +46,7 @@ pub(crate) async fn all(app: &App, retries: &mut Retries) -> Result<()> {
 }
 
 /// A copy that is stopped or being deleted is verified too: its final backup waits for that.
-fn unfinished(cluster: &Cluster) -> Option<&CopyVerification> {
+fn unfinished_verification(cluster: &Cluster) -> Option<&CopyVerification> {
     let has_data = cluster.phase != Some(ClusterStatus::Creating) && cluster.deleted_at.is_none();
     cluster.pending_verification().filter(|verification| {
         has_data && !matches!(verification.state, VerificationState::Damaged { .. })
@@ -56,18 +56,18 @@ fn unfinished(cluster: &Cluster) -> Option<&CopyVerification> {
 async fn verify(app: &App, id: &ClusterId) -> Result<()> {
     // The copy may have been refreshed or deleted while others were verified.
     let Some(topology) = topology::load(app, id).await.optional()? else { return Ok(()) };
-    let Some(verification) = unfinished(&topology.cluster) else { return Ok(()) };
+    let Some(verification) = unfinished_verification(&topology.cluster) else { return Ok(()) };
     if verification.state != VerificationState::Pending {
         record(app, id, Some(VerificationState::Pending)).await?;
     }
-    let reference = reference(app, &verification.backup).await?;
+    let reference = reference_backup(app, &verification.backup).await?;
     let verb = VerifyClone { plan: topology.primary_plan()?, reference };
     let damage = app.agent.call(&verb).await?;
     record(app, id, damage.map(|damage| VerificationState::Damaged { damage })).await
 }
 
 /// Without the backup, a page of zeros would pass, so the data then stays unverified.
-async fn reference(app: &App, id: &BackupId) -> Result<ReferenceBackup> {
+async fn reference_backup(app: &App, id: &BackupId) -> Result<ReferenceBackup> {
     let missing = || {
         let sentence = format!(
             "backup {id}, with which the data is compared, has been deleted or has failed; undelete the backup, or refresh the copy"
@@ -83,7 +83,8 @@ async fn reference(app: &App, id: &BackupId) -> Result<ReferenceBackup> {
     Ok(ReferenceBackup { repository, snapshot, began_at })
 }
 
-/// With `None`, the data is verified. Nothing changes if a refresh has replaced it meanwhile.
+/// Stores the state; `None` means that the data is verified. Nothing changes if a refresh has
+/// replaced the data meanwhile.
 async fn record(app: &App, id: &ClusterId, state: Option<VerificationState>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let Some(mut cluster) = store::clusters::get(&mut tx, id).await.optional()? else {

@@ -5,8 +5,8 @@ use mainstay_model::Result;
 use mainstay_operations::{ExecutionStatus, OperationFilter};
 use std::time::Duration;
 
-/// Every use of a storage checks it. These periods are for an idle one, and for one that a long
-/// backup or prune is using.
+/// Every use of a storage checks its claim. These periods are for an idle storage, and for one that
+/// a long backup or prune is using.
 const WHEN_IDLE: Duration = Duration::from_secs(600);
 const DURING_OPERATIONS: Duration = Duration::from_secs(60);
 

@@ -28,7 +28,7 @@ use std::{collections::HashMap, time::Duration};
 
 /// A host that has just failed must not delay the others.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The alert tells of an event, so nothing else ends it.
+/// The alert reports an event, so it ends only after this time.
 const ALERT_DAYS: i64 = 1;
 
 /// When the limits were last applied on each host.
@@ -50,7 +50,7 @@ pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
     join_all(rounds)
         .await
         .into_iter()
-        .filter(|done| !matches!(done, Err(e) if e.code == ErrorCode::HostOutdated))
+        .filter(|result| !matches!(result, Err(e) if e.code == ErrorCode::HostOutdated))
         .collect()
 }
 
@@ -76,21 +76,21 @@ async fn limit_if_due(
         return Ok(());
     }
     *last = Some(round);
-    let short = limit(app, clusters, host, CleanupLevel::Routine).await?;
-    if short.is_empty() {
+    let nodes_short_of_space = apply_limits(app, clusters, host, CleanupLevel::Routine).await?;
+    if nodes_short_of_space.is_empty() {
         return Ok(());
     }
-    if let Err(e) = delete_replaced_data(app, clusters, host, short).await {
+    if let Err(e) = delete_replaced_data(app, clusters, host, nodes_short_of_space).await {
         tracing::warn!(
             inside = e.internal_detail,
             "replaced data could not be deleted from a disk that is almost full: {e}"
         );
     }
-    limit(app, clusters, host, CleanupLevel::Emergency).await.map(drop)
+    apply_limits(app, clusters, host, CleanupLevel::Emergency).await.map(drop)
 }
 
 /// Returns the nodes whose disk is still almost full.
-async fn limit(
+async fn apply_limits(
     app: &App,
     clusters: &[&Topology],
     host: Option<&HostId>,
@@ -103,7 +103,7 @@ async fn limit(
     let limited = app.agent.on(host).call(&LimitDiskUse { nodes, goal }).await?;
     for e in &limited.failures {
         match limited.short_of_space.is_empty() {
-            // A node that is starting or down is no news.
+            // A failure is expected for a node that is starting or down.
             true => tracing::debug!(
                 inside = e.internal_detail,
                 "the limits of disk space were not applied: {e}"
@@ -115,35 +115,38 @@ async fn limit(
         }
     }
     for reclaimed in &limited.forced_cleanups {
-        report(app, clusters, reclaimed).await;
+        raise_alert(app, clusters, reclaimed).await;
     }
     Ok(limited.short_of_space)
 }
 
-/// One at a time, until the nodes in `short` have space again.
+/// Deletes replaced data piece by piece, until the nodes in `nodes_short_of_space` have space again.
 async fn delete_replaced_data(
     app: &App,
     clusters: &[&Topology],
     host: Option<&HostId>,
-    mut short: Vec<NodeId>,
+    mut nodes_short_of_space: Vec<NodeId>,
 ) -> Result<()> {
     for topology in clusters {
-        if !topology.nodes.iter().any(|node| short.contains(&node.id)) {
+        if !topology.nodes.iter().any(|node| nodes_short_of_space.contains(&node.id)) {
             continue;
         }
         for replaced in replaced_data::of_cluster(app, &topology.cluster).await? {
-            let Some(node) = replaced.nodes().into_iter().find(|node| short.contains(node)) else {
+            let Some(node) =
+                replaced.nodes().into_iter().find(|node| nodes_short_of_space.contains(node))
+            else {
                 continue;
             };
             let Some(sentence) = replaced.early_deletion(app).await? else { continue };
             if replaced.delete(app).await? {
-                report(
+                raise_alert(
                     app,
                     clusters,
                     &ForcedCleanup { node, kind: DiskUseKind::ReplacedData, sentence },
                 )
                 .await;
-                short = limit(app, clusters, host, CleanupLevel::Routine).await?;
+                nodes_short_of_space =
+                    apply_limits(app, clusters, host, CleanupLevel::Routine).await?;
             }
         }
     }
@@ -151,7 +154,7 @@ async fn delete_replaced_data(
 }
 
 /// An alert that cannot be stored must not keep more space from being freed.
-async fn report(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanup) {
+async fn raise_alert(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanup) {
     let Some(topology) = clusters.iter().find(|topology| topology.node(&reclaimed.node).is_ok())
     else {
         return;

@@ -19,58 +19,73 @@ use mainstay_rpc::verbs::{CheckEtcd, ListLeaders, SetCoordination};
 use mainstay_store as store;
 use std::collections::BTreeSet;
 
-/// A host that has just failed must not delay the news of it.
-const ANSWERS: std::time::Duration = std::time::Duration::from_secs(2);
+/// A host that has just failed must not delay the report of its failure.
+const CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub async fn all(app: &App) -> Result<()> {
     let mut stored = leaders::stored(app).await?;
     if app.agent.is_single_host() && !stored.coordination.has_etcd() {
         return Ok(());
     }
-    let all = hosts::all(app).await?;
-    join_all(all.iter().map(|host| check(app, host))).await;
-    let able: Vec<&Host> = all
+    let all_hosts = hosts::all(app).await?;
+    join_all(all_hosts.iter().map(|host| check_member(app, host))).await;
+    let hosts_with_etcd: Vec<&Host> = all_hosts
         .iter()
         .filter(|host| app.failover.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed))
         .collect();
-    let now = &stored.coordination;
-    let is_whole = now.etcd.iter().all(|id| {
-        all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id))
+    let current = &stored.coordination;
+    let has_all_members = current.etcd.iter().all(|id| {
+        all_hosts
+            .iter()
+            .any(|host| host.id == *id && host.address.as_ref() == current.hosts.get(id))
     });
-    let can_begin = !now.has_etcd() && !etcd_members(&able, &[]).is_empty();
-    let is_due = stored.is_rebuilding || !is_whole || can_begin || now.external != external(app);
-    if is_due && all.iter().all(|host| app.failover.etcd.lock().contains_key(&host.id)) {
-        rebuild(app, &all, &able, &stored).await?;
+    let can_begin = !current.has_etcd() && !etcd_members(&hosts_with_etcd, &[]).is_empty();
+    let is_due = stored.is_rebuilding
+        || !has_all_members
+        || can_begin
+        || current.external != external_members(app);
+    if is_due && all_hosts.iter().all(|host| app.failover.etcd.lock().contains_key(&host.id)) {
+        rebuild(app, &all_hosts, &hosts_with_etcd, &stored).await?;
         stored = leaders::stored(app).await?;
     }
     if stored.is_rebuilding {
         return Ok(());
     }
     let answering =
-        all.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()));
-    join_all(answering.map(|host| tell(app, host, &all, &stored))).await.into_iter().collect()
+        all_hosts.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()));
+    join_all(answering.map(|host| send_coordination(app, host, &all_hosts, &stored)))
+        .await
+        .into_iter()
+        .collect()
 }
 
-fn external(app: &App) -> Vec<String> {
+fn external_members(app: &App) -> Vec<String> {
     app.options.external_etcd.as_ref().map(|(members, _)| members.clone()).unwrap_or_default()
 }
 
-async fn check(app: &App, host: &Host) {
+async fn check_member(app: &App, host: &Host) {
     let health = tokio::time::timeout(
-        ANSWERS,
+        CHECK_TIMEOUT,
         app.agent.on(host.id_unless_first().as_ref()).call(&CheckEtcd {}),
     )
     .await;
-    let mut all = app.failover.etcd.lock();
-    all.retain(|id, _| {
+    let mut health_by_host = app.failover.etcd.lock();
+    health_by_host.retain(|id, _| {
         *id != host.id && (host.member.is_some() || app.agent.joined_host(id).is_some())
     });
-    all.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
+    health_by_host.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
 }
 
-async fn tell(app: &App, host: &Host, all: &[Host], stored: &StoredFailover) -> Result<()> {
-    let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let first = all.first().and_then(|first| first.address);
+/// Sends the host the coordination settings, unless it has them.
+async fn send_coordination(
+    app: &App,
+    host: &Host,
+    all_hosts: &[Host],
+    stored: &StoredFailover,
+) -> Result<()> {
+    let hosts =
+        all_hosts.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+    let first = all_hosts.first().and_then(|first| first.address);
     let removed = stored.removed.keys().cloned().collect();
     let coordination = CoordinationConfig {
         hosts,
@@ -84,7 +99,7 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &StoredFailover) -> 
         .last_sent
         .lock()
         .get(&host.id)
-        .is_some_and(|told| told.coordination.as_ref() == Some(&coordination))
+        .is_some_and(|sent| sent.coordination.as_ref() == Some(&coordination))
     {
         return Ok(());
     }
@@ -106,22 +121,25 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &StoredFailover) -> 
     Ok(())
 }
 
-/// Takes in the keys of the latest life that any host is in. Returns that life, and the primaries
-/// of clusters without a row, which are newer than Mainstay's own database and must keep serving.
-async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
-    let life_of =
+/// Caches the leader records of the latest incarnation of etcd that any host is in. Returns that
+/// incarnation, and the primaries of clusters without a row, which are newer than Mainstay's own
+/// database and must keep serving.
+async fn collect_leader_records(app: &App, all_hosts: &[Host]) -> Result<(i64, Vec<NodeId>)> {
+    let incarnation_of =
         |host: &Host| app.failover.etcd.lock().get(&host.id).and_then(|etcd| etcd.incarnation);
-    let last_life = all.iter().filter_map(life_of).max().unwrap_or(0);
-    // A first host that takes over again has missed a life. Its keys are older, although their
-    // revisions may be higher.
-    let current: Vec<&Host> =
-        all.iter().filter(|host| life_of(host).is_none_or(|life| life == last_life)).collect();
-    let seen = try_join_all(current.iter().map(|host| async {
+    let last_incarnation = all_hosts.iter().filter_map(incarnation_of).max().unwrap_or(0);
+    // A first host that takes over again has missed an incarnation. Its keys are older, although
+    // their revisions may be higher.
+    let current: Vec<&Host> = all_hosts
+        .iter()
+        .filter(|host| incarnation_of(host).is_none_or(|number| number == last_incarnation))
+        .collect();
+    let records = try_join_all(current.iter().map(|host| async {
         app.agent.on(host.id_unless_first().as_ref()).call(&ListLeaders {}).await
     }))
     .await?;
     let mut clusters = BTreeSet::new();
-    for (cluster, value) in seen.into_iter().flatten() {
+    for (cluster, value) in records.into_iter().flatten() {
         app.failover.cache_record(&cluster, value);
         clusters.insert(cluster);
     }
@@ -133,10 +151,15 @@ async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
             );
         }
     }
-    Ok((last_life, primaries))
+    Ok((last_incarnation, primaries))
 }
 
-async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &StoredFailover) -> Result<()> {
+async fn rebuild(
+    app: &App,
+    all_hosts: &[Host],
+    hosts_with_etcd: &[&Host],
+    before: &StoredFailover,
+) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
     let stopped = StoredFailover {
         coordination: CoordinationConfig {
@@ -146,19 +169,19 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &StoredFailove
         },
         ..before.clone()
     };
-    join_all(all.iter().map(|host| tell(app, host, all, &stopped)))
+    join_all(all_hosts.iter().map(|host| send_coordination(app, host, all_hosts, &stopped)))
         .await
         .into_iter()
         .collect::<Result<()>>()?;
-    let (last_life, mut unknown) = collect_keys(app, all).await?;
+    let (last_incarnation, mut unknown_primaries) = collect_leader_records(app, all_hosts).await?;
     let clusters = app.live_clusters().await?;
     for cluster in &clusters {
-        let _turn = app.failover.locks.acquire(&cluster.id).await;
+        let _lock = app.failover.locks.acquire(&cluster.id).await;
         if let Some(value) =
             app.failover.leader_record(&cluster.id).filter(|value| !value.record.paused)
         {
             // Mainstay's own database may be an old copy, which does not have that node.
-            unknown.extend(
+            unknown_primaries.extend(
                 leaders::record(app, &cluster.id, &value.record)
                     .await
                     .optional()?
@@ -167,10 +190,13 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &StoredFailove
             );
         }
     }
-    let external = external(app);
-    let etcd =
-        if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
-    let hosts = all
+    let external = external_members(app);
+    let etcd = if external.is_empty() {
+        etcd_members(hosts_with_etcd, &before.coordination.etcd)
+    } else {
+        vec![]
+    };
+    let hosts = all_hosts
         .iter()
         .filter(|host| etcd.contains(&host.id))
         .filter_map(|host| Some((host.id.clone(), host.address?)))
@@ -180,13 +206,14 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &StoredFailove
     } else {
         before.coordination.lease_ms
     };
-    let incarnation = app.now().micros().max(before.coordination.incarnation.max(last_life) + 1);
+    let incarnation =
+        app.now().micros().max(before.coordination.incarnation.max(last_incarnation) + 1);
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx)
         .await?
         .into_iter()
         .filter_map(|cluster| cluster.primary)
-        .chain(unknown)
+        .chain(unknown_primaries)
         .collect();
     let begin = |stored: &mut StoredFailover| {
         let lease_ms = stored.next_lease_ms.take().or(lease_ms);

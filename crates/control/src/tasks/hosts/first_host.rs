@@ -22,19 +22,19 @@ use mainstay_store as store;
 use sqlx::AnyConnection;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// So many hosts get the logins of the notification channels.
+/// The number of hosts that get the logins of the notification channels.
 const WATCHERS: usize = 2;
 const MOST_NAMED: usize = 20;
 
 /// Gives the hosts that watch the first one the channels for their alert, and takes them from all
 /// others.
 pub async fn appoint_watchers(app: &App) -> Result<()> {
-    let mut able = app.agent.joined_hosts();
-    able.retain(|known| {
-        known.last_seen.health_error.is_none()
-            && known.last_seen.protocol() >= Some(min_protocol(SetFirstHostWatch::NAME))
+    let mut candidates = app.agent.joined_hosts();
+    candidates.retain(|entry| {
+        entry.last_seen.health_error.is_none()
+            && entry.last_seen.protocol() >= Some(min_protocol(SetFirstHostWatch::NAME))
     });
-    if able.is_empty() {
+    if candidates.is_empty() {
         return Ok(());
     }
     let first = hosts::first(app).await?.name;
@@ -44,30 +44,34 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
         let wants_resolved = row.events.includes_kind(NotificationKind::AlertCleared);
         channels.push(WatchChannel { project: row.project, spec, wants_resolved });
     }
-    let watchers = &able[..able.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
-    let watch = |(rank, known): (usize, &HostEntry)| {
+    let watchers =
+        &candidates[..candidates.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
+    let watch = |(rank, entry): (usize, &HostEntry)| {
         let partner = watchers
             .iter()
-            .find(|other| other.host.id != known.host.id)
+            .find(|other| other.host.id != entry.host.id)
             .map(|other| (other.host.id.clone(), rank > 0));
         (rank < watchers.len()).then(|| FirstHostWatch {
             first: first.clone(),
-            own: known.host.name.clone(),
+            own: entry.host.name.clone(),
             partner,
             channels: channels.clone(),
         })
     };
-    let told = able.iter().enumerate().map(|(rank, known)| tell(app, known, watch((rank, known))));
-    futures::future::join_all(told).await.into_iter().collect()
+    let sends = candidates
+        .iter()
+        .enumerate()
+        .map(|(rank, entry)| send_watch(app, entry, watch((rank, entry))));
+    futures::future::join_all(sends).await.into_iter().collect()
 }
 
-async fn tell(app: &App, known: &HostEntry, watch: Option<FirstHostWatch>) -> Result<()> {
-    if known.last_seen.watch.as_ref() != Some(&watch) {
+async fn send_watch(app: &App, entry: &HostEntry, watch: Option<FirstHostWatch>) -> Result<()> {
+    if entry.last_seen.watch.as_ref() != Some(&watch) {
         app.agent
-            .on(Some(&known.host.id))
+            .on(Some(&entry.host.id))
             .call(&SetFirstHostWatch { watch: watch.clone() })
             .await?;
-        app.agent.update_observation(&known.host.id, |seen| seen.watch = Some(watch));
+        app.agent.update_observation(&entry.host.id, |seen| seen.watch = Some(watch));
     }
     Ok(())
 }
@@ -94,26 +98,27 @@ impl UsedStorages {
     }
 }
 
-/// On one machine everything depends on it, and each cluster's page says so.
+/// Raises an alert for backups that are only on the first host. With one host there is no alert:
+/// each cluster's page says it.
 pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let mut exposed = BTreeMap::<&ProjectId, Vec<&Cluster>>::new();
     used.0.retain(|id, _| cache.get(id).is_some());
     if !app.agent.is_single_host() {
         let has_standby = app.options.standby_secret.is_some()
-            && app.agent.joined_hosts().iter().any(|known| known.host.standby);
+            && app.agent.joined_hosts().iter().any(|entry| entry.host.standby);
         let mut conn = app.store.read().await?;
         let directories = store::storages::all(&mut conn)
             .await?
             .into_iter()
             .filter(|row| place_of(row).is_ok_and(|p| p.directory().is_some()));
         let directories: BTreeSet<StorageId> = directories.map(|row| row.id).collect();
-        let are_here = |storages: &[StorageId]| {
+        let are_on_first_host = |storages: &[StorageId]| {
             !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage))
         };
         let mut schedules =
             if has_standby { store::schedules::of_all(&mut conn).await? } else { vec![] };
-        schedules.retain(|schedule| schedule.enabled && are_here(&schedule.storages));
+        schedules.retain(|schedule| schedule.enabled && are_on_first_host(&schedule.storages));
         let scheduled_here: BTreeSet<&ClusterId> =
             schedules.iter().filter_map(|schedule| schedule.owner.cluster()).collect();
         for cluster in cache
@@ -121,8 +126,8 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
             .map(|topology| &topology.cluster)
             .filter(|cluster| !cluster.setup.attached)
         {
-            if are_here(used.get(app, &mut conn, &cluster.id).await?)
-                || cluster.pitr.as_ref().is_some_and(|log| are_here(&log.storages))
+            if are_on_first_host(used.get(app, &mut conn, &cluster.id).await?)
+                || cluster.pitr.as_ref().is_some_and(|log| are_on_first_host(&log.storages))
                 || scheduled_here.contains(&cluster.id)
             {
                 exposed.entry(&cluster.project).or_default().push(cluster);
@@ -130,9 +135,9 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
         }
     }
     let first = if exposed.is_empty() { String::new() } else { hosts::first(app).await?.name };
-    let holding: Vec<_> =
+    let conditions: Vec<_> =
         exposed.iter().map(|(project, clusters)| condition(project, &first, clusters)).collect();
-    alerts::settle(app, &[AlertKind::BackupsOnFirstHost], &holding).await
+    alerts::settle(app, &[AlertKind::BackupsOnFirstHost], &conditions).await
 }
 
 fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> AlertCondition {
@@ -152,7 +157,7 @@ fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> AlertCo
         names.into_iter().take(MOST_NAMED).collect::<Vec<_>>().join(", ")
     );
     let sentence = Message::new(sentence, [add, pitr]);
-    let of_host = AlertCondition::for_object(
+    let host_condition = AlertCondition::for_object(
         project,
         AlertKind::BackupsOnFirstHost,
         ("host", project.as_str(), first),
@@ -160,6 +165,6 @@ fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> AlertCo
     );
     AlertCondition {
         clusters: clusters.iter().map(|cluster| cluster.id.clone()).collect(),
-        ..of_host
+        ..host_condition
     }
 }

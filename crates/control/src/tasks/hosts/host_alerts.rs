@@ -22,39 +22,40 @@ const CLONE_SECONDS: f64 = 45.0;
 
 pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) -> Result<()> {
     pending.forget(app.now());
-    let open = app.active_alerts().await?;
+    let active_alerts = app.active_alerts().await?;
     let others = app.agent.joined_hosts();
-    let has_alert = open.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable);
+    let has_alert =
+        active_alerts.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable);
     if others.is_empty() && !has_alert {
         return Ok(());
     }
     let cache = cached_clusters(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
-    let mut holding = vec![];
-    for known in others {
-        let key = known.host.id_unless_first();
-        let seen = known.last_seen;
+    let mut conditions = vec![];
+    for entry in others {
+        let key = entry.host.id_unless_first();
+        let observation = entry.last_seen;
         // A host that answers can only end an alert, or the wait for one.
-        if seen.health_error.is_none() && pending.is_empty() && !has_alert {
+        if observation.health_error.is_none() && pending.is_empty() && !has_alert {
             continue;
         }
-        let there: Vec<_> = cache
+        let clusters_on_host: Vec<_> = cache
             .not_deleting()
-            .filter(|of| of.nodes.iter().any(|node| node.host == key))
-            .map(|of| &of.cluster)
+            .filter(|topology| topology.nodes.iter().any(|node| node.host == key))
+            .map(|topology| &topology.cluster)
             .collect();
-        let is_silent = (seen.health_error.is_some() || seen.answered_at.is_some())
-            .then_some(seen.health_error.is_some());
-        let heard = (is_silent, seen.answered_at);
-        holding.extend(health::host_unreachable(
-            &known.host,
+        let is_silent = (observation.health_error.is_some() || observation.answered_at.is_some())
+            .then_some(observation.health_error.is_some());
+        let heard = (is_silent, observation.answered_at);
+        conditions.extend(health::host_unreachable(
+            &entry.host,
             heard,
-            &there,
+            &clusters_on_host,
             &project,
-            (&open, &mut *pending, app.now()),
+            (&active_alerts, &mut *pending, app.now()),
         ));
     }
-    alerts::settle(app, &[AlertKind::HostUnreachable], &holding).await
+    alerts::settle(app, &[AlertKind::HostUnreachable], &conditions).await
 }
 
 pub async fn check_clones(app: &App) -> Result<()> {
@@ -63,7 +64,7 @@ pub async fn check_clones(app: &App) -> Result<()> {
         .lock()
         .retain(|_, (_, heard_at)| app.now().seconds_since(*heard_at).abs() < CLONE_SECONDS);
     let clones = app.leadership.clones.lock().clone();
-    let mut holding = vec![];
+    let mut conditions = vec![];
     for host in if clones.is_empty() { vec![] } else { hosts::all(app).await? } {
         let Some((address, _)) = clones.get(&host.id) else { continue };
         let project = projects::resolve(app, projects::DEFAULT).await?.id;
@@ -72,21 +73,21 @@ pub async fn check_clones(app: &App) -> Result<()> {
              data and the keys of that host. On that machine, run `mainstay down --engines` and delete the data directory",
             host.name
         );
-        holding.push(AlertCondition::for_object(
+        conditions.push(AlertCondition::for_object(
             &project,
             AlertKind::HostCloned,
             ("host", host.id.as_str(), &host.name),
             sentence,
         ));
     }
-    alerts::settle(app, &[AlertKind::HostCloned], &holding).await
+    alerts::settle(app, &[AlertKind::HostCloned], &conditions).await
 }
 
 /// Such nodes are left when Mainstay's own database was lost, or set back to an older copy.
 pub async fn check_unknown_nodes(app: &App) -> Result<()> {
-    let open = app.active_alerts().await?;
+    let active_alerts = app.active_alerts().await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
-    let mut holding = vec![];
+    let mut conditions = vec![];
     let was_recovered = app.stored_value(RECOVERED_AT).await?.is_some();
     let cause = match was_recovered {
         true => "They are newer than the backup from which Mainstay was recovered",
@@ -95,12 +96,13 @@ pub async fn check_unknown_nodes(app: &App) -> Result<()> {
         }
     };
     for host in hosts::all(app).await? {
-        let before = open
+        let before = active_alerts
             .iter()
             .map(|alert| &alert.condition)
             .find(|c| c.is_about(AlertKind::UnknownNodes, host.id.as_str()));
-        let Ok(Ok(Some(names))) = tokio::time::timeout(TIMEOUT, strangers(app, &host)).await else {
-            holding.extend(before.cloned());
+        let Ok(Ok(Some(names))) = tokio::time::timeout(TIMEOUT, unknown_nodes(app, &host)).await
+        else {
+            conditions.extend(before.cloned());
             continue;
         };
         let sentence = format!(
@@ -112,17 +114,18 @@ pub async fn check_unknown_nodes(app: &App) -> Result<()> {
             names.join(", ")
         );
         let object = ("host", host.id.as_str(), host.name.as_str());
-        holding.extend((!names.is_empty()).then(|| {
+        conditions.extend((!names.is_empty()).then(|| {
             AlertCondition::for_object(&project, AlertKind::UnknownNodes, object, sentence)
         }));
     }
-    alerts::settle(app, &[AlertKind::UnknownNodes], &holding).await
+    alerts::settle(app, &[AlertKind::UnknownNodes], &conditions).await
 }
 
-/// `None` if they may be those of an operation.
-async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
+/// Returns the running nodes on the host that have no row, or `None` if they may belong to an
+/// operation.
+async fn unknown_nodes(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     let key = host.id_unless_first();
-    let there = app.agent.on(key.as_ref()).call(&GetAgentRecords {}).await?.nodes;
+    let agent_nodes = app.agent.on(key.as_ref()).call(&GetAgentRecords {}).await?.nodes;
     let cache = cached_clusters(app).await?;
     let expected: HashSet<&str> = cache
         .all()
@@ -130,7 +133,7 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
         .filter(|node| node.host == key)
         .map(|node| node.id.as_str())
         .collect();
-    let unexpected: Vec<NodeId> = there
+    let unexpected: Vec<NodeId> = agent_nodes
         .keys()
         .filter(|id| !expected.contains(id.as_str()))
         .filter_map(|id| NodeId::parse(id))
@@ -156,6 +159,9 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     let running =
         app.agent.on(key.as_ref()).call(&MeasureNodes { nodes, with_traffic: false }).await?.nodes;
     Ok(Some(
-        running.keys().filter_map(|id| Some(format!("{} (nodes/{id})", there.get(id)?))).collect(),
+        running
+            .keys()
+            .filter_map(|id| Some(format!("{} (nodes/{id})", agent_nodes.get(id)?)))
+            .collect(),
     ))
 }

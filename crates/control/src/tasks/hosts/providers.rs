@@ -18,34 +18,34 @@ use mainstay_model::{
     provider::ProviderAccount,
 };
 
-/// A new machine may wait so long for its first node.
+/// How long a new machine may wait for its first node.
 const UNUSED_SECONDS: f64 = 3600.0;
 
 pub async fn sync_firewalls(app: &App) -> Result<()> {
     let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
-    let mut holding = vec![];
+    let mut conditions = vec![];
     for (provider, e) in
         results.into_iter().filter_map(|(provider, result)| Some((provider, result.err()?)))
     {
         let account = providers::resolve(app, provider.as_str()).await?;
-        let project = project(app).await?;
+        let project = default_project(app).await?;
         let sentence = format!(
             "the firewall at {} may not match the hosts and allow-lists: {e}",
             account.name
         );
-        holding.push(condition(&project, AlertKind::FirewallOutdated, &account, sentence));
+        conditions.push(condition(&project, AlertKind::FirewallOutdated, &account, sentence));
     }
-    holding.dedup_by(|a, b| a.object == b.object);
-    alerts::settle(app, &[AlertKind::FirewallOutdated], &holding).await
+    conditions.dedup_by(|a, b| a.object == b.object);
+    alerts::settle(app, &[AlertKind::FirewallOutdated], &conditions).await
 }
 
 /// A drained host is meant to have no nodes.
 pub async fn check_unused_machines(app: &App) -> Result<()> {
     let machines = providers::machines(app).await?;
-    let mut holding = vec![];
+    let mut conditions = vec![];
     let hosts = hosts::all(app).await?;
     let cache = cached_clusters(app).await?;
-    let project = project(app).await?;
+    let project = default_project(app).await?;
     for machine in machines
         .iter()
         .filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS)
@@ -55,7 +55,7 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
                 .all()
                 .any(|cluster| cluster.nodes.iter().any(|node| node.host == host.id_unless_first()))
         };
-        let way_out = match hosts.iter().find(|host| host.id == machine.host) {
+        let advice = match hosts.iter().find(|host| host.id == machine.host) {
             Some(host) if host.drained || host.member.is_none() || has_nodes(host) => continue,
             Some(Host { name, .. }) => {
                 let remove = ActionKind::RemoveHostAndMachine.target(name);
@@ -68,37 +68,42 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
             }
         };
         let sentence = format!(
-            "machine {} has no nodes, and costs {}; {way_out}",
+            "machine {} has no nodes, and costs {}; {advice}",
             machine.name,
             machine.format_cost()
         );
-        let sentence = Message::new(sentence, way_out.actions);
-        holding.push(AlertCondition::for_object(
+        let sentence = Message::new(sentence, advice.actions);
+        conditions.push(AlertCondition::for_object(
             &project,
             AlertKind::MachineUnused,
             ("provider", machine.id.as_str(), &machine.name),
             sentence,
         ));
     }
-    alerts::settle(app, &[AlertKind::MachineUnused], &holding).await
+    alerts::settle(app, &[AlertKind::MachineUnused], &conditions).await
 }
 
 pub async fn check_unknown_machines(app: &App) -> Result<()> {
     let open = app.active_alerts().await?;
-    let project = project(app).await?;
-    let mut holding = vec![];
+    let project = default_project(app).await?;
+    let mut conditions = vec![];
     for account in providers::all(app).await? {
         let name = &account.name;
-        match strangers(app, &account).await {
-            Ok(found) if found.is_empty() => {}
-            Ok(found) => {
+        match unknown_resources(app, &account).await {
+            Ok(listed) if listed.is_empty() => {}
+            Ok(listed) => {
                 let sentence = format!(
                     "provider {name} has {} with the label of this installation, but Mainstay has \
                      no record of them. They are paid for, and Mainstay never deletes them; delete \
                      them at the provider if they are not needed",
-                    found.join(", ")
+                    listed.join(", ")
                 );
-                holding.push(condition(&project, AlertKind::UnknownMachines, &account, sentence));
+                conditions.push(condition(
+                    &project,
+                    AlertKind::UnknownMachines,
+                    &account,
+                    sentence,
+                ));
             }
             Err(e) => {
                 let before = open
@@ -107,7 +112,7 @@ pub async fn check_unknown_machines(app: &App) -> Result<()> {
                     .find(|c| c.is_about(AlertKind::UnknownMachines, account.id.as_str()));
                 let sentence = format!("the machines at {name} could not be checked: {e}");
                 let sentence = Message::new(sentence, e.actions.clone());
-                holding.extend(before.cloned().into_iter().chain([condition(
+                conditions.extend(before.cloned().into_iter().chain([condition(
                     &project,
                     AlertKind::ProviderUnreachable,
                     &account,
@@ -116,28 +121,28 @@ pub async fn check_unknown_machines(app: &App) -> Result<()> {
             }
         }
     }
-    alerts::settle(app, &[AlertKind::UnknownMachines, AlertKind::ProviderUnreachable], &holding)
+    alerts::settle(app, &[AlertKind::UnknownMachines, AlertKind::ProviderUnreachable], &conditions)
         .await
 }
 
-async fn strangers(app: &App, account: &ProviderAccount) -> Result<Vec<String>> {
-    // Before and after the question, as machines come and go meanwhile.
+async fn unknown_resources(app: &App, account: &ProviderAccount) -> Result<Vec<String>> {
+    // The rows are read before and after the provider is asked, as machines come and go meanwhile.
     let mut rows = providers::machines(app).await?;
     let provider = providers::open(app, &account.id).await?;
-    let mut found = provider.list_machines(None).await?;
+    let mut listed = provider.list_machines(None).await?;
     let leftovers = provider.orphaned_resources().await?;
     rows.extend(providers::machines(app).await?);
-    found.retain(|found| {
-        !rows.iter().any(|row| row.matches(found.machine.as_ref(), &found.remote_id))
+    listed.retain(|listed| {
+        !rows.iter().any(|row| row.matches(listed.machine.as_ref(), &listed.remote_id))
     });
-    Ok(found
+    Ok(listed
         .iter()
-        .map(|found| format!("machine {} ({})", found.name, found.remote_id))
+        .map(|listed| format!("machine {} ({})", listed.name, listed.remote_id))
         .chain(leftovers)
         .collect())
 }
 
-async fn project(app: &App) -> Result<ProjectId> {
+async fn default_project(app: &App) -> Result<ProjectId> {
     Ok(projects::resolve(app, projects::DEFAULT).await?.id)
 }
 

@@ -29,11 +29,11 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const NAME: &str = "deliver";
 const PERIOD: Duration = Duration::from_secs(1);
 /// Longer than the time limit of any channel.
-const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a notifier waits after a failure that could not be recorded with its time for a retry.
 const UNRECORDED_RETRY: Duration = Duration::from_secs(30);
 /// How long finished notifications are kept.
-const REMEMBERED_DAYS: i64 = 14;
+const DELIVERY_HISTORY_DAYS: i64 = 14;
 const CLEARED_ALERTS_DAYS: i64 = 90;
 
 /// Notifications that were delivered while the store could not be written.
@@ -42,7 +42,7 @@ pub struct UnsavedDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     let unsaved = UnsavedDeliveries::default();
-    let mut at_work: HashMap<NotifierId, JoinHandle<()>> = HashMap::new();
+    let mut senders: HashMap<NotifierId, JoinHandle<()>> = HashMap::new();
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -50,20 +50,20 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
             () = shutdown.cancelled() => break,
             _ = tick.tick() => {}
         }
-        at_work.retain(|_, task| !task.is_finished());
-        for id in activate(&app, NAME, due(&app)).await.unwrap_or_default() {
-            at_work
+        senders.retain(|_, task| !task.is_finished());
+        for id in activate(&app, NAME, due_notifiers(&app)).await.unwrap_or_default() {
+            senders
                 .entry(id.clone())
                 .or_insert_with(|| tokio::spawn(drain(app.clone(), unsaved.clone(), id)));
         }
     }
-    // They are sent again after the next start.
-    at_work.into_values().for_each(|task| task.abort());
+    // Notifications that are cut off here are sent again after the next start.
+    senders.into_values().for_each(|task| task.abort());
 }
 
 /// Sends everything that is due now.
 pub async fn once(app: &Arc<App>, unsaved: &UnsavedDeliveries) -> Result<()> {
-    let tasks: Vec<_> = due(app)
+    let tasks: Vec<_> = due_notifiers(app)
         .await?
         .into_iter()
         .map(|id| tokio::spawn(drain(app.clone(), unsaved.clone(), id)))
@@ -77,12 +77,12 @@ pub async fn once(app: &Arc<App>, unsaved: &UnsavedDeliveries) -> Result<()> {
 /// Deletes old notifications.
 pub async fn prune_deliveries(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    store::outbox::prune(&mut tx, app.now().plus_days(-REMEMBERED_DAYS)).await?;
+    store::outbox::prune(&mut tx, app.now().plus_days(-DELIVERY_HISTORY_DAYS)).await?;
     store::alerts::prune(&mut tx, app.now().plus_days(-CLEARED_ALERTS_DAYS)).await?;
     store::commit(tx).await
 }
 
-async fn due(app: &App) -> Result<Vec<NotifierId>> {
+async fn due_notifiers(app: &App) -> Result<Vec<NotifierId>> {
     let waiting = store::notifiers::waiting(&mut *app.store.read().await?).await?;
     Ok(waiting.into_iter().filter(|row| is_due(app, row)).map(|row| row.id).collect())
 }
@@ -93,7 +93,7 @@ fn is_due(app: &App, row: &NotifierRow) -> bool {
 
 async fn drain(app: Arc<App>, unsaved: UnsavedDeliveries, id: NotifierId) {
     loop {
-        match catch_panic(&app, NAME, next(&app, &unsaved, &id)).await {
+        match catch_panic(&app, NAME, send_next(&app, &unsaved, &id)).await {
             Ok(true) => {}
             Ok(false) => return,
             // The notifier was deleted in the meantime.
@@ -108,8 +108,8 @@ async fn drain(app: Arc<App>, unsaved: UnsavedDeliveries, id: NotifierId) {
     }
 }
 
-/// Sends the notifier's next notification. `false` if there is none.
-async fn next(app: &App, unsaved: &UnsavedDeliveries, id: &NotifierId) -> Result<bool> {
+/// Sends the notifier's next notification. Returns `false` if there is none.
+async fn send_next(app: &App, unsaved: &UnsavedDeliveries, id: &NotifierId) -> Result<bool> {
     let delivered = save_remembered(app, unsaved, id).await;
     let (row, head) = {
         let mut conn = app.store.read().await?;
@@ -119,13 +119,12 @@ async fn next(app: &App, unsaved: &UnsavedDeliveries, id: &NotifierId) -> Result
         )
     };
     let Some(delivery) = head.filter(|_| is_due(app, &row)) else { return Ok(false) };
-    let sent =
-        tokio::time::timeout(GIVEN_UP_AFTER, notifiers::send(app, id, &delivery.notice)).await;
+    let sent = tokio::time::timeout(SEND_TIMEOUT, notifiers::send(app, id, &delivery.notice)).await;
     let sent = sent.unwrap_or_else(|_| {
-        Err(Error::timed_out(format!("no result within {} s", GIVEN_UP_AFTER.as_secs())))
+        Err(Error::timed_out(format!("no result within {} s", SEND_TIMEOUT.as_secs())))
     });
     let is_delivered = sent.is_ok();
-    match note(app, delivery.clone(), sent).await {
+    match record_attempt(app, delivery.clone(), sent).await {
         Err(e) if e.kind != ErrorKind::NotFound && is_delivered => {
             tracing::warn!(
                 inside = e.internal_detail,
@@ -151,26 +150,28 @@ async fn save_remembered(
 ) -> Vec<NotificationId> {
     let remembered: Vec<Delivery> =
         unsaved.0.lock().iter().filter(|d| d.notifier == *id).cloned().collect();
-    let mut left = vec![];
+    let mut still_unsaved = vec![];
     for delivery in remembered {
-        match note(app, delivery.clone(), Ok(String::new())).await {
-            Err(e) if e.kind != ErrorKind::NotFound => left.push(delivery.notice.id),
+        match record_attempt(app, delivery.clone(), Ok(String::new())).await {
+            Err(e) if e.kind != ErrorKind::NotFound => still_unsaved.push(delivery.notice.id),
             _ => unsaved.0.lock().retain(|other| *other != delivery),
         }
     }
-    left
+    still_unsaved
 }
 
-async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result<()> {
+async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     let mut row = store::notifiers::get(&mut tx, &delivery.notifier).await?;
     delivery.tries += 1;
     match sent {
         Ok(_) => {
-            (delivery.status, delivery.ended_at, delivery.error) =
-                (DeliveryStatus::Delivered, Some(now), None);
-            (row.delivered_at, row.failing) = (Some(now), None);
+            delivery.status = DeliveryStatus::Delivered;
+            delivery.ended_at = Some(now);
+            delivery.error = None;
+            row.delivered_at = Some(now);
+            row.failing = None;
             alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
         }
         Err(e) => {
@@ -185,7 +186,8 @@ async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result
             ) {
                 RetryDecision::Again(at) => at,
                 RetryDecision::GiveUp => {
-                    (delivery.status, delivery.ended_at) = (DeliveryStatus::Dead, Some(now));
+                    delivery.status = DeliveryStatus::Dead;
+                    delivery.ended_at = Some(now);
                     now
                 }
             };

@@ -36,10 +36,10 @@ use mainstay_operations::{ExecutionStatus, Operation, OperationFilter, Operation
 use std::{collections::HashMap, slice};
 use tokio::task::coop::consume_budget;
 
-/// The others get an alert when these are resolved.
-const MOST_STUCK: usize = 100;
+/// The most stuck operations with an alert. The others get one when these are resolved.
+const MAX_STUCK_ALERTS: usize = 100;
 /// A part of the reserved disk space, so that Mainstay can record that the disk is full.
-const SPACE_TO_TELL: u64 = 8 << 20;
+const SPACE_FOR_ALERT: u64 = 8 << 20;
 
 #[derive(Default)]
 pub(crate) struct Memory {
@@ -52,7 +52,7 @@ pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     match check(app, memory).await {
         Err(e)
             if e.kind == ErrorKind::NoSpace
-                && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 =>
+                && disks::release(app, Some(SPACE_FOR_ALERT)).await? > 0 =>
         {
             check(app, memory).await
         }
@@ -61,15 +61,16 @@ pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
 }
 
 async fn check(app: &App, memory: &mut Memory) -> Result<()> {
-    let open = app.active_alerts().await?;
-    let clusters = clusters(app).await?;
+    let active_alerts = app.active_alerts().await?;
+    let clusters = health_of_clusters(app).await?;
     note_crashes(app, &clusters, memory).await?;
-    let found = disks::list(app).await?;
-    let mut holding = disk_alerts::conditions(&found, |kind, object| {
-        open.iter().any(|a| a.condition.is_about(kind, object))
+    let disk_usage = disks::list(app).await?;
+    let mut conditions = disk_alerts::conditions(&disk_usage, |kind, object| {
+        active_alerts.iter().any(|a| a.condition.is_about(kind, object))
     });
-    holding.extend(stuck(app).await?);
-    holding.extend(lasting(app, &clusters, &open, &mut memory.pending).await?);
+    conditions.extend(stuck_conditions(app).await?);
+    conditions
+        .extend(lasting_conditions(app, &clusters, &active_alerts, &mut memory.pending).await?);
     let kinds = [
         &health::KINDS[..],
         &disk_alerts::KINDS,
@@ -89,11 +90,11 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     .concat();
     // The verification of a copy may have raised an alert about damage since `open` was read.
     let was_open =
-        |c: &AlertCondition| open.iter().any(|a| a.condition.is_about(c.kind, &c.object));
+        |c: &AlertCondition| active_alerts.iter().any(|a| a.condition.is_about(c.kind, &c.object));
     alerts::settle_where(
         app,
         |c: &AlertCondition| kinds.contains(&c.kind) || (damaged_nodes::decides(c) && was_open(c)),
-        &holding,
+        &conditions,
     )
     .await?;
     disks::keep_reserve(app).await
@@ -126,12 +127,12 @@ async fn note_crashes(
     Ok(())
 }
 
-/// The conditions of clusters, machines, etcd and certificates. Most must last for a while before
-/// they are an alert.
-async fn lasting(
+/// Returns the conditions of clusters, machines, etcd and certificates. Most must last for a while
+/// before they are an alert.
+async fn lasting_conditions(
     app: &App,
     clusters: &[health::ClusterHealth],
-    open: &[Alert],
+    active_alerts: &[Alert],
     pending: &mut PendingAlerts,
 ) -> Result<Vec<AlertCondition>> {
     let (thresholds, project) = {
@@ -139,21 +140,21 @@ async fn lasting(
         (AllThresholds::read(&mut conn).await?, projects::resolve(app, projects::DEFAULT).await?.id)
     };
     let hosts = hosts::all(app).await?;
-    let held: Vec<_> = clusters
+    let with_thresholds: Vec<_> = clusters
         .iter()
         .map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id))))
         .collect();
     let etcd = if app.agent.is_single_host() { None } else { Some(coordination::show(app).await?) };
     let stored = leaders::stored(app).await?;
     let mut open_by_cluster = HashMap::<_, Vec<Alert>>::new();
-    for alert in open {
+    for alert in active_alerts {
         open_by_cluster.entry(alert.condition.cluster.as_ref()).or_default().push(alert.clone());
     }
     let now = app.now();
-    let mut all = vec![];
+    let mut conditions = vec![];
     let mut by_host = HashMap::<_, Vec<usage_alerts::Held<'_>>>::new();
-    for one in &held {
-        let health = one.0;
+    for entry in &with_thresholds {
+        let health = entry.0;
         let outlook = leaders::outlook(
             app,
             &stored,
@@ -161,53 +162,60 @@ async fn lasting(
             health.nodes.iter().map(|n| &n.node).collect(),
         )
         .await?;
-        let own = open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
-        all.extend(cluster_conditions(one, outlook, own, pending, now));
+        let cluster_alerts =
+            open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
+        conditions.extend(cluster_conditions(entry, outlook, cluster_alerts, pending, now));
         for node in &health.nodes {
-            let there = by_host.entry(node.node.host.clone()).or_default();
-            if there.last().is_none_or(|(last, _)| last.cluster.id != health.cluster.id) {
-                there.push(one.clone());
+            let on_host = by_host.entry(node.node.host.clone()).or_default();
+            if on_host.last().is_none_or(|(last, _)| last.cluster.id != health.cluster.id) {
+                on_host.push(entry.clone());
             }
         }
         consume_budget().await;
     }
     for host in &hosts {
-        let there = by_host.remove(&host.id_unless_first()).unwrap_or_default();
-        all.extend(usage_alerts::machine(
-            &there,
+        let on_host = by_host.remove(&host.id_unless_first()).unwrap_or_default();
+        conditions.extend(usage_alerts::machine(
+            &on_host,
             &host.name,
             app.host_usage.current(&host.id_unless_first(), now),
-            open,
+            active_alerts,
             pending,
             now,
         ));
     }
-    all.extend(etcd.and_then(|etcd| {
-        health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))
+    conditions.extend(etcd.and_then(|etcd| {
+        health::etcd_unwell(
+            etcd.is_unwell,
+            etcd.sentence,
+            &project,
+            (active_alerts, &mut *pending, now),
+        )
     }));
     pending.forget(now);
     let days = thresholds.holding(&project, None).get_or_default(Threshold::CertificateDays);
-    all.extend(
+    conditions.extend(
         app.options
             .certificate
             .as_ref()
             .and_then(|c| certificate::expiring(c, &project, days, now)),
     );
-    all.extend(public_certificate::show(app).and_then(|public| public.condition(&project, now)));
-    Ok(all)
+    conditions
+        .extend(public_certificate::show(app).and_then(|public| public.condition(&project, now)));
+    Ok(conditions)
 }
 
-/// `open` has only the alerts of this cluster, because each check of each node searches it.
+/// `active_alerts` has only the alerts of this cluster, because each check of each node searches it.
 fn cluster_conditions(
-    held: &usage_alerts::Held<'_>,
+    with_thresholds: &usage_alerts::Held<'_>,
     outlook: Option<FailoverForecast>,
-    open: &[Alert],
+    active_alerts: &[Alert],
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let &(health, ref thresholds) = held;
+    let &(health, ref thresholds) = with_thresholds;
     let cluster = &health.cluster;
-    let mut all = health::nodes_down(slice::from_ref(health), open, pending, now);
+    let mut conditions = health::nodes_down(slice::from_ref(health), active_alerts, pending, now);
     let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
     match outlook
         .filter(|outlook| !cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes))
@@ -215,35 +223,42 @@ fn cluster_conditions(
         Some(outlook) => {
             // The advice for a primary that is down would mislead.
             if let Some(primary) = cluster.primary.as_ref().filter(|_| outlook.is_blocked) {
-                all.retain(|down| down.object != primary.as_str());
+                conditions.retain(|down| down.object != primary.as_str());
             }
-            all.extend(health::writes_blocked(
+            conditions.extend(health::writes_blocked(
                 cluster,
                 outlook.is_blocked.then_some(&outlook.sentence),
-                (open, &mut *pending, now),
+                (active_alerts, &mut *pending, now),
             ));
         }
-        None => all.extend(health::writes_refused(health, (open, &mut *pending, now))),
+        None => {
+            conditions.extend(health::writes_refused(health, (active_alerts, &mut *pending, now)))
+        }
     }
-    all.extend(single_copy::condition(health, (open, &mut *pending, now)));
-    all.extend(health::nodes_slow(slice::from_ref(health), open, pending, now));
-    all.extend(node_limits::conditions(health, open, pending, now));
-    all.extend(kernel::conditions(health, open, pending, now));
-    all.extend(usage_alerts::lagging(slice::from_ref(held), open, pending, now));
-    all.extend(transactions::conditions(health, thresholds, open, pending, now));
+    conditions.extend(single_copy::condition(health, (active_alerts, &mut *pending, now)));
+    conditions.extend(health::nodes_slow(slice::from_ref(health), active_alerts, pending, now));
+    conditions.extend(node_limits::conditions(health, active_alerts, pending, now));
+    conditions.extend(kernel::conditions(health, active_alerts, pending, now));
+    conditions.extend(usage_alerts::lagging(
+        slice::from_ref(with_thresholds),
+        active_alerts,
+        pending,
+        now,
+    ));
+    conditions.extend(transactions::conditions(health, thresholds, active_alerts, pending, now));
     let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
-    all.extend(collations::condition(cluster, &nodes, open));
-    all.extend(damaged_nodes::conditions(health, open));
-    all.extend(engine_warnings::conditions(health, open, pending, now));
+    conditions.extend(collations::condition(cluster, &nodes, active_alerts));
+    conditions.extend(damaged_nodes::conditions(health, active_alerts));
+    conditions.extend(engine_warnings::conditions(health, active_alerts, pending, now));
     // The sentences quote what the nodes have reported.
     let reported: Vec<_> = health.nodes.iter().flat_map(|n| n.seen.all_actions()).collect();
-    for condition in &mut all {
+    for condition in &mut conditions {
         condition.actions = condition.message().with_quoted(&reported).actions;
     }
-    all
+    conditions
 }
 
-async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
+async fn health_of_clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
     let mut all = vec![];
     for topology in cached_clusters(app).await?.not_deleting() {
         all.push(cluster_health(app, topology.cluster.clone(), topology.nodes.clone()).await?);
@@ -263,28 +278,28 @@ async fn cluster_health(
         node,
     };
     let nodes: Vec<_> = nodes.into_iter().map(health).collect();
-    let all_are_well = nodes.iter().all(|n| {
+    let are_all_healthy = nodes.iter().all(|n| {
         n.seen.state == EngineState::Ready
             && n.seen.post_start_problem.is_none()
             && n.seen.blocked.is_none()
             && n.seen.health.warnings().is_empty()
     });
-    let is_worked_on = !all_are_well
+    let is_worked_on = !are_all_healthy
         && app.runner.lock_holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
     Ok(health::ClusterHealth { nodes, is_worked_on, cluster })
 }
 
 /// Operations of users may stop nodes for a while. Mainstay's own attempts to start a node do not
 /// delay the alert.
-fn stops_nodes(o: &OperationView) -> bool {
+fn stops_nodes(operation: &OperationView) -> bool {
     const NEVER: [&str; 3] = [BackUp::KIND, Extract::KIND, RehearseUpgrade::KIND];
-    o.status != ExecutionStatus::Stuck
-        && !NEVER.contains(&o.kind.as_str())
-        && o.requested_by != Actor::mainstay().name
+    operation.status != ExecutionStatus::Stuck
+        && !NEVER.contains(&operation.kind.as_str())
+        && operation.requested_by != Actor::mainstay().name
 }
 
-async fn stuck(app: &App) -> Result<Vec<AlertCondition>> {
-    let stuck =
+async fn stuck_conditions(app: &App) -> Result<Vec<AlertCondition>> {
+    let filter =
         OperationFilter { status: Some(ExecutionStatus::Stuck), ..OperationFilter::default() };
-    Ok(health::stuck(&app.runner.list(stuck, None, MOST_STUCK).await?.items))
+    Ok(health::stuck(&app.runner.list(filter, None, MAX_STUCK_ALERTS).await?.items))
 }

@@ -38,7 +38,8 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
     let mut row = store::notifiers::get(&mut tx, &row.id).await?;
     match sent {
         Ok(_) => {
-            (row.delivered_at, row.failing) = (Some(now), None);
+            row.delivered_at = Some(now);
+            row.failing = None;
             alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
         }
         Err(e) => {

@@ -15,7 +15,7 @@ use mainstay_store as store;
 
 /// How long operations, restores, and group backups without parts are listed.
 pub const KEPT_DAYS: i64 = 90;
-/// These stay however old they are, also if the clock is wrong.
+/// This many of the latest operations stay however old they are, also if the clock is wrong.
 pub const KEPT_OPERATIONS: u32 = 200;
 /// How long a deleted disposable copy can still be found by its ID.
 const DELETED_COPY_DAYS: i64 = 1;

@@ -15,7 +15,7 @@ use mainstay_rpc::verbs::HostMeasurement;
 use mainstay_store as store;
 use std::collections::HashMap;
 
-/// What the gateway of each host had counted at the last measurement.
+/// The traffic counters of each host's gateway at the last measurement.
 pub(crate) type Meters = HashMap<Option<HostId>, (Time, Counted)>;
 
 pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
@@ -27,7 +27,7 @@ pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
             measure(app, nodes, meters).await?;
         }
     }
-    record(app).await
+    store_averages(app).await
 }
 
 async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()> {
@@ -37,8 +37,8 @@ async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()
     app.host_usage.record(None, now, host);
     let traffic = traffic_rates(meters, now, traffic);
     for Node { id: node, address, .. } in nodes {
-        if let Some(found) = measured.get(node.as_str()) {
-            let sample = app.with_observed(node, |seen| NodeSample::new(now, found, seen));
+        if let Some(measurement) = measured.get(node.as_str()) {
+            let sample = app.with_observed(node, |seen| NodeSample::new(now, measurement, seen));
             app.metrics
                 .record(node.clone(), sample.with_traffic(traffic.get(&address.to_string())));
         }
@@ -61,11 +61,11 @@ fn traffic_rates(
         };
         for (address, traffic) in counted {
             let Some(before) = before.get(address) else { continue };
-            let grown = traffic
+            let increase = traffic
                 .received
                 .checked_sub(before.received)
                 .zip(traffic.sent.checked_sub(before.sent));
-            let Some((received, sent)) = grown else { continue };
+            let Some((received, sent)) = increase else { continue };
             let sum = sums.entry(address.clone()).or_default();
             sum.iter_mut()
                 .zip([received, sent])
@@ -76,8 +76,9 @@ fn traffic_rates(
     sums
 }
 
-/// One write for all nodes every five minutes. What could not be written is with the next one.
-async fn record(app: &App) -> Result<()> {
+/// Stores the averages of all nodes in one write every five minutes. Those that could not be
+/// written go with the next write.
+async fn store_averages(app: &App) -> Result<()> {
     let now = app.now().micros().div_euclid(1_000_000);
     let until = now.div_euclid(BUCKET_SECONDS) * BUCKET_SECONDS;
     let buckets = app.metrics.unstored_buckets(until);

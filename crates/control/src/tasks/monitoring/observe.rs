@@ -14,17 +14,17 @@ use std::collections::{HashMap, HashSet};
 
 /// How many nodes a host is asked about in one call, and how many such calls may be under way: a
 /// node that hangs delays only those of its own call.
-const TOGETHER: usize = 12;
-const CALLS: usize = 3;
+const NODES_PER_CALL: usize = 12;
+const CONCURRENT_CALLS: usize = 3;
 
 pub async fn all(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let batches = batches(&cache);
-    let mut looks = vec![];
+    let mut probes = vec![];
     for batch in &batches {
-        looks.push(probe::probe_clusters(app, batch));
+        probes.push(probe::probe_clusters(app, batch));
     }
-    stream::iter(looks).buffer_unordered(CALLS).collect::<()>().await;
+    stream::iter(probes).buffer_unordered(CONCURRENT_CALLS).collect::<()>().await;
     // Each of these nodes has a result now, so further results are those of other nodes.
     let nodes = || cache.not_deleting().flat_map(|topology| &topology.nodes);
     if app.probes.count() > nodes().count() {
@@ -42,7 +42,7 @@ fn batches(cache: &ClusterCache) -> Vec<Vec<ProbeTarget<'_>>> {
         .with_versions()
         .filter(|(topology, _)| topology.cluster.desired_state != DesiredState::Deleted)
     {
-        if on_host.values().any(|nodes| *nodes >= TOGETHER) {
+        if on_host.values().any(|nodes| *nodes >= NODES_PER_CALL) {
             on_host.clear();
             batches.push(std::mem::take(&mut batch));
         }

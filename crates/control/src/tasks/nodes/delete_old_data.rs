@@ -20,27 +20,27 @@ use mainstay_model::{
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
     let cache = cached_clusters(app).await?;
-    let mut holding: Vec<AlertCondition> = vec![];
-    for aside in &stored.replaced_data {
-        let until = aside.since.plus_days(app.options.replaced_data_days);
-        if until <= app.now() && expire(app, aside).await? {
+    let mut conditions: Vec<AlertCondition> = vec![];
+    for old_data in &stored.replaced_data {
+        let until = old_data.since.plus_days(app.options.replaced_data_days);
+        if until <= app.now() && delete_if_backed_up(app, old_data).await? {
             continue;
         }
-        let topology = cache.get(&aside.cluster);
-        let (Some(topology), Some(risk)) = (topology, &aside.risk) else { continue };
-        let Ok(node) = topology.node(&aside.node) else { continue };
+        let topology = cache.get(&old_data.cluster);
+        let (Some(topology), Some(risk)) = (topology, &old_data.risk) else { continue };
+        let Ok(node) = topology.node(&old_data.node) else { continue };
         let sentence = format!(
             "the old data of {risk}. It is kept in the directory {} next to the data of the node until {until}; copy what you need from it",
-            aside.label
+            old_data.label
         );
-        match holding.iter_mut().find(|condition| condition.object == node.id.as_str()) {
+        match conditions.iter_mut().find(|condition| condition.object == node.id.as_str()) {
             Some(condition) => {
                 condition.sentence = format!(
                     "{}. The directory {} is kept until {until}",
-                    condition.sentence, aside.label
+                    condition.sentence, old_data.label
                 )
             }
-            None => holding.push(AlertCondition::for_node(
+            None => conditions.push(AlertCondition::for_node(
                 &topology.cluster,
                 node,
                 AlertKind::DataKeptAside,
@@ -48,22 +48,22 @@ pub async fn all(app: &App) -> Result<()> {
             )),
         }
     }
-    alerts::settle(app, &[AlertKind::DataKeptAside], &holding).await
+    alerts::settle(app, &[AlertKind::DataKeptAside], &conditions).await
 }
 
-/// Returns whether it is gone.
-async fn expire(app: &App, aside: &ReplacedNodeData) -> Result<bool> {
-    let node = app.node(&aside.node).await.optional()?;
+/// Deletes the data if a newer backup exists. Returns whether the data is gone.
+async fn delete_if_backed_up(app: &App, old_data: &ReplacedNodeData) -> Result<bool> {
+    let node = app.node(&old_data.node).await.optional()?;
     if let Some(node) = node {
-        let newest = app.last_good_backup(&aside.cluster).await?;
+        let newest = app.last_good_backup(&old_data.cluster).await?;
         let is_busy = app.agent.is_unreachable(node.host.as_ref())
-            || app.runner.lock_holder(aside.cluster.as_str()).await?.is_some();
-        if is_busy || newest.is_none_or(|backup| backup.created_at < aside.since) {
+            || app.runner.lock_holder(old_data.cluster.as_str()).await?.is_some();
+        if is_busy || newest.is_none_or(|backup| backup.created_at < old_data.since) {
             return Ok(false);
         }
-        destroy::drop_expired(app, None, &node.id, &aside.label).await?;
+        destroy::drop_expired(app, None, &node.id, &old_data.label).await?;
     }
-    leaders::change(app, |stored| stored.replaced_data.retain(|other| other != aside))
+    leaders::change(app, |stored| stored.replaced_data.retain(|other| other != old_data))
         .await
         .map(|()| true)
 }

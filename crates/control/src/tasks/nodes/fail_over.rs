@@ -30,8 +30,10 @@ use mainstay_store as store;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 
-/// How many clusters whose primary is not known to be ready are looked at together.
+/// How many clusters whose primary is not known to be ready are checked at the same time.
 const AT_ONCE: usize = 64;
+/// How long the alert about a failover in a shard stays open.
+const SHARD_ALERT_SECONDS: f64 = 3600.0;
 
 /// What the alerts say about a cluster's primary.
 enum PrimaryAlert {
@@ -54,7 +56,7 @@ impl Outages {
 }
 
 /// The primary, if the cluster should serve and no operation is working on it.
-fn serving(cluster: &Cluster) -> Option<&NodeId> {
+fn expected_primary(cluster: &Cluster) -> Option<&NodeId> {
     cluster
         .primary
         .as_ref()
@@ -63,21 +65,22 @@ fn serving(cluster: &Cluster) -> Option<&NodeId> {
 
 pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     let cache = cached_clusters(app).await?;
-    let open = app.active_alerts().await?;
-    let primaries: HashSet<&NodeId> = cache.clusters().filter_map(serving).collect();
+    let active_alerts = app.active_alerts().await?;
+    let primaries: HashSet<&NodeId> = cache.clusters().filter_map(expected_primary).collect();
     outages.0.lock().retain(|node, _| primaries.contains(node));
-    let mut holding = vec![];
-    let mut looks = vec![];
+    let mut conditions = vec![];
+    let mut checks = vec![];
     for topology in cache.all() {
-        holding.extend(taken_over(app, topology));
-        if let Some(primary) = in_doubt(app, outages, &topology.cluster) {
-            looks.push(Box::pin(async move {
+        conditions.extend(failover_condition(app, topology));
+        if let Some(primary) = doubtful_primary(app, outages, &topology.cluster) {
+            checks.push(Box::pin(async move {
                 (&topology.cluster, check_cluster(app, outages, &topology.cluster, primary).await)
             }));
         }
     }
-    for (cluster, told) in stream::iter(looks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
-        let told = told.unwrap_or_else(|e| {
+    for (cluster, alert) in stream::iter(checks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await
+    {
+        let alert = alert.unwrap_or_else(|e| {
             tracing::warn!(
                 inside = e.internal_detail,
                 "could not find out whether cluster {} needs a failover: {e}",
@@ -85,9 +88,9 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
             );
             PrimaryAlert::AsBefore
         });
-        match told {
+        match alert {
             PrimaryAlert::Nothing => {}
-            PrimaryAlert::Lost(sentence) => holding.push(condition(
+            PrimaryAlert::Lost(sentence) => conditions.push(condition(
                 cluster,
                 "cluster",
                 cluster.id.as_str(),
@@ -95,20 +98,20 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
                 sentence,
             )),
             PrimaryAlert::AsBefore => {
-                let before = open
+                let before = active_alerts
                     .iter()
                     .map(|a| &a.condition)
                     .find(|c| c.is_about(AlertKind::PrimaryLost, cluster.id.as_str()));
-                holding.extend(before.cloned());
+                conditions.extend(before.cloned());
             }
         }
     }
-    alerts::settle(app, &[AlertKind::PrimaryLost], &holding).await
+    alerts::settle(app, &[AlertKind::PrimaryLost], &conditions).await
 }
 
 /// The primary, if it should serve and is not known to be ready.
-fn in_doubt<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
-    let primary = serving(cluster).filter(|_| !cluster.is_sharded())?;
+fn doubtful_primary<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
+    let primary = expected_primary(cluster).filter(|_| !cluster.is_sharded())?;
     let now = app.now();
     let noted = app
         .with_observed(primary, |seen| seen.is_serving().then(|| outages.note(primary, seen, now)));
@@ -127,9 +130,9 @@ async fn check_cluster(
     }
     probe::probe_cluster(app, &topology).await?;
     if cluster.is_multi_primary() {
-        return send_past(app, &topology, primary).await.map(|()| PrimaryAlert::Nothing);
+        return redirect_clients(app, &topology, primary).await.map(|()| PrimaryAlert::Nothing);
     }
-    // The agents replace it.
+    // With a leader record, the agents replace the primary.
     if app.failover.leader_record(&cluster.id).is_some_and(|value| {
         !value.record.paused
             && (value.record.allows_takeover() || value.record.last_primary != *primary)
@@ -137,11 +140,11 @@ async fn check_cluster(
         return Ok(PrimaryAlert::AsBefore);
     }
     let seen = app.observed(primary);
-    // Where its host does not answer, it may have started again and take writes.
+    // A primary whose host does not answer may have started again and take writes.
     if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {
         return Ok(PrimaryAlert::AsBefore);
     }
-    let facts = facts(app, &topology, outages.note(primary, &seen, app.now())).await?;
+    let facts = failover_facts(app, &topology, outages.note(primary, &seen, app.now())).await?;
     match decide(&facts) {
         FailoverDecision::Wait if seen.is_serving() => Ok(PrimaryAlert::Nothing),
         FailoverDecision::Wait => Ok(PrimaryAlert::AsBefore),
@@ -169,7 +172,7 @@ fn is_running_failover(kind: &str, status: ExecutionStatus) -> bool {
 
 /// All nodes are primaries, so clients are sent to another one at once. The operation also starts
 /// the one that failed.
-async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
+async fn redirect_clients(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
     let next = multi_primary::successor(app, topology, failed)
         .filter(|next| multi_primary::serves(app, next));
     let Some(next) = next.filter(|_| !app.observed(failed).is_serving()) else { return Ok(()) };
@@ -196,11 +199,16 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
     Ok(())
 }
 
-async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<FailoverFacts<'a>> {
+async fn failover_facts<'a>(
+    app: &App,
+    topology: &'a Topology,
+    outage: Outage,
+) -> Result<FailoverFacts<'a>> {
     let cluster = &topology.cluster;
     let primary = topology.primary()?;
     let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
-    // Only beside the old primary can a replica get what it lacks.
+    // With synchronous replication, only a replica on the old primary's host can get the writes
+    // that it lacks.
     let is_sync = app.failover.leader_record(&cluster.id).is_some_and(|value| {
         !value.record.paused && value.record.replication != ReplicationMode::Async
     });
@@ -256,11 +264,14 @@ async fn promote(app: &App, topology: &Topology, node: &Node, cause: &str) -> Re
     Ok(())
 }
 
-/// The alert stays open until the old primary is a replica or deleted. That of a shard becomes one
-/// by itself, so it stays for an hour.
-fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<AlertCondition> {
+/// Returns the alert about a finished failover. It stays open until the old primary is a replica or
+/// deleted. The old primary of a shard becomes a replica by itself, so its alert stays for an hour.
+fn failover_condition(
+    app: &App,
+    Topology { cluster, nodes, .. }: &Topology,
+) -> Option<AlertCondition> {
     let LastFailover { at, from, outcome } = cluster.failover.as_ref()?;
-    let is_recent = cluster.is_sharded() && app.now().seconds_since(*at) < 3600.0;
+    let is_recent = cluster.is_sharded() && app.now().seconds_since(*at) < SHARD_ALERT_SECONDS;
     let old = nodes.iter().find(|n| &n.id == from && (n.is_fenced() || is_recent))?;
     Some(condition(cluster, "node", old.id.as_str(), &old.name, outcome.clone()?))
 }

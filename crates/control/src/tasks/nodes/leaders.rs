@@ -39,72 +39,76 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A host that has just failed must not delay the news of it.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
-/// After so long the other clusters wait for the next round, so that new takeovers are recorded
+/// A host that has just failed must not delay the report of its failure.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this time the other clusters wait for the next round, so that new takeovers are recorded
 /// first.
-const ROUND: Duration = Duration::from_secs(3);
-/// Every host tells of every cluster. The first one is heard in each round, and of the others as
-/// many as stay within this number.
-const HEARD_A_ROUND: usize = 5_000;
+const MAX_ROUND_TIME: Duration = Duration::from_secs(3);
+/// Every host reports on every cluster. The first host is polled in each round, and as many others
+/// as stay within this number of reports.
+const REPORTS_PER_ROUND: usize = 5_000;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
     if app.agent.is_single_host() && stored.agent_managed.is_empty() || stored.is_rebuilding {
         return Ok(());
     }
-    let all = hosts::all(app).await?;
+    let all_hosts = hosts::all(app).await?;
     app.failover.last_sent.lock().retain(|id, _| {
-        all.iter().any(|host| {
+        all_hosts.iter().any(|host| {
             host.id == *id && !app.agent.is_unreachable(host.id_unless_first().as_ref())
         })
     });
-    let is_told = |host: &&Host| {
+    let is_configured = |host: &&Host| {
         app.failover
             .last_sent
             .lock()
             .get(&host.id)
-            .and_then(|told| told.coordination.as_ref())
-            .is_some_and(|told| told.incarnation == stored.coordination.incarnation)
+            .and_then(|configured_hosts| configured_hosts.coordination.as_ref())
+            .is_some_and(|configured_hosts| {
+                configured_hosts.incarnation == stored.coordination.incarnation
+            })
     };
-    let told: Vec<&Host> = all.iter().filter(is_told).collect();
+    let configured_hosts: Vec<&Host> = all_hosts.iter().filter(is_configured).collect();
     let routes = polling::routes(app, None).await?;
     let cache = cached_clusters(app).await?;
-    let told = hear_in_turn(app, told, &cache).await;
-    note_hosts(app, &all, &told);
+    let configured_hosts = poll_in_turn(app, configured_hosts, &cache).await;
+    note_hosts(app, &all_hosts, &configured_hosts);
     forget_deleted(app, &cache);
-    let mut open = vec![];
+    let mut to_sync = vec![];
     for topology in cache.all().filter(|topology| !topology.cluster.setup.attached) {
         let id = &topology.cluster.id;
         let route = routes.clusters.get(id);
         let record = app.failover.leader_record(id).map(|value| value.record);
-        let standing = SyncedCluster {
+        let cluster_state = SyncedCluster {
             topology: topology.clone(),
             record,
             route: route.map(|route| (route.generation, route.held)),
-            outdated: without_clients(app, topology),
+            outdated: nodes_without_clients(app, topology),
             leaving: shutdowns::leaving(app, topology),
         };
         if stored.to_back_up.contains(id)
-            || app.failover.synced.lock().clusters.get(id) != Some(&standing)
+            || app.failover.synced.lock().clusters.get(id) != Some(&cluster_state)
         {
-            open.push((id, route, standing));
+            to_sync.push((id, route, cluster_state));
         }
     }
-    // In any order, or those that are never settled could take up every round.
-    open.shuffle(&mut rand::rng());
-    open.sort_by_key(|(_, _, standing)| {
-        standing.record.as_ref().is_none_or(|record| {
-            standing.topology.cluster.primary.as_ref() == Some(&record.last_primary)
+    // The order is random, or clusters that never get in sync could take up every round.
+    to_sync.shuffle(&mut rand::rng());
+    to_sync.sort_by_key(|(_, _, cluster_state)| {
+        cluster_state.record.as_ref().is_none_or(|record| {
+            cluster_state.topology.cluster.primary.as_ref() == Some(&record.last_primary)
         })
     });
-    let began = Instant::now();
-    for (id, route, standing) in open.into_iter().take_while(|_| began.elapsed() < ROUND) {
-        match keep(app, id, (&all, &told), route).await {
-            Ok(true) => drop(app.failover.synced.lock().clusters.insert(id.clone(), standing)),
+    let started_at = Instant::now();
+    for (id, route, cluster_state) in
+        to_sync.into_iter().take_while(|_| started_at.elapsed() < MAX_ROUND_TIME)
+    {
+        match sync_cluster(app, id, (&all_hosts, &configured_hosts), route).await {
+            Ok(true) => drop(app.failover.synced.lock().clusters.insert(id.clone(), cluster_state)),
             Ok(false) => drop(app.failover.synced.lock().clusters.remove(id)),
             Err(e) => {
-                let name = &standing.topology.cluster.name;
+                let name = &cluster_state.topology.cluster.name;
                 tracing::warn!(
                     inside = e.internal_detail,
                     "failover and endpoints of {name} are not up to date, retrying: {e}"
@@ -118,43 +122,50 @@ pub async fn all(app: &App) -> Result<()> {
 /// An entry of a deleted cluster only takes memory, so the entries are searched only when there are
 /// too many.
 fn forget_deleted(app: &App, cache: &ClusterCache) {
-    let mut settled = app.failover.synced.lock();
-    if settled.clusters.len() > cache.all().len() {
-        settled.clusters.retain(|id, _| cache.get(id).is_some());
+    let mut synced = app.failover.synced.lock();
+    if synced.clusters.len() > cache.all().len() {
+        synced.clusters.retain(|id, _| cache.get(id).is_some());
     }
 }
 
-/// Returns the hosts without those that did not answer in time.
-async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, cache: &ClusterCache) -> Vec<&'a Host> {
+/// Polls the hosts whose turn it is. Returns all hosts but those that did not answer in time.
+async fn poll_in_turn<'a>(
+    app: &App,
+    configured_hosts: Vec<&'a Host>,
+    cache: &ClusterCache,
+) -> Vec<&'a Host> {
     let round = {
-        let mut settled = app.failover.synced.lock();
-        settled.round += 1;
-        settled.round
+        let mut synced = app.failover.synced.lock();
+        synced.round += 1;
+        synced.round
     };
-    let rounds = (told.len() * cache.all().len()).div_ceil(HEARD_A_ROUND).max(1);
-    let mut heard = vec![];
-    for (n, host) in told.into_iter().enumerate() {
+    let rounds = (configured_hosts.len() * cache.all().len()).div_ceil(REPORTS_PER_ROUND).max(1);
+    let mut polls = vec![];
+    for (n, host) in configured_hosts.into_iter().enumerate() {
         let is_due = host.id_unless_first().is_none() || (n + round).is_multiple_of(rounds);
-        heard.push(async move {
-            (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, cache)).await.is_ok())
-                .then_some(host)
+        polls.push(async move {
+            (!is_due
+                || tokio::time::timeout(POLL_TIMEOUT, poll_host(app, host, cache)).await.is_ok())
+            .then_some(host)
         });
     }
-    join_all(heard).await.into_iter().flatten().collect()
+    join_all(polls).await.into_iter().flatten().collect()
 }
 
-/// All clusters are gone through again for a host that has changed, or is new or back.
-fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
-    let mut settled = app.failover.synced.lock();
-    if settled.hosts != all || told.iter().any(|host| !settled.synced_hosts.contains(&host.id)) {
-        settled.clusters.clear();
-        settled.hosts = all.to_vec();
+/// Marks all clusters as out of sync if a host has changed, or is new or back.
+fn note_hosts(app: &App, all_hosts: &[Host], configured_hosts: &[&Host]) {
+    let mut synced = app.failover.synced.lock();
+    if synced.hosts != all_hosts
+        || configured_hosts.iter().any(|host| !synced.synced_hosts.contains(&host.id))
+    {
+        synced.clusters.clear();
+        synced.hosts = all_hosts.to_vec();
     }
-    settled.synced_hosts = told.iter().map(|host| host.id.clone()).collect();
+    synced.synced_hosts = configured_hosts.iter().map(|host| host.id.clone()).collect();
 }
 
-/// Takes in the keys that a host has seen, and closes its endpoints of clusters that were deleted.
-async fn hear(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
+/// Caches the leader records that a host has seen, and closes its endpoints of deleted clusters.
+async fn poll_host(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
     polling::update_keys(app, host).await?;
     if host.id_unless_first().is_none() {
         return Ok(());
@@ -175,7 +186,7 @@ async fn hear(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
             }));
             continue;
         }
-        // One that is unknown may be missing because Mainstay's own database is an old copy.
+        // An unknown cluster may be missing only because Mainstay's own database is an old copy.
         let cluster = app.cluster(id).await.optional()?;
         if cluster.is_some_and(|cluster| cluster.deleted_at.is_some()) {
             app.agent.on(Some(&host.id)).call(&RemoveRoute { cluster: id.clone() }).await?;
@@ -185,18 +196,23 @@ async fn hear(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
-async fn keep(
+/// Brings one cluster's leader record, members and routes up to date. Returns whether nothing is
+/// left to do until the cluster, its leader record, its route or a host changes.
+async fn sync_cluster(
     app: &App,
     id: &ClusterId,
-    (all, told): (&[Host], &[&Host]),
+    (all_hosts, configured_hosts): (&[Host], &[&Host]),
     route: Option<&RouteState>,
 ) -> Result<bool> {
-    let turn = app.failover.locks.acquire(id).await;
-    let key = app.failover.leader_record(id).map(|value| value.record).filter(|key| !key.paused);
+    let cluster_lock = app.failover.locks.acquire(id).await;
+    let leader_record = app
+        .failover
+        .leader_record(id)
+        .map(|value| value.record)
+        .filter(|leader_record| !leader_record.paused);
     let stored = leaders::stored(app).await?;
-    if let Some(key) = &key {
-        leaders::record(app, id, key).await?;
+    if let Some(leader_record) = &leader_record {
+        leaders::record(app, id, leader_record).await?;
         if !stored.agent_managed.contains(id) {
             leaders::change(app, |stored| _ = stored.agent_managed.insert(id.clone())).await?;
         }
@@ -206,47 +222,60 @@ async fn keep(
     let cluster = &topology.cluster;
     let nodes = topology.nodes.iter().collect::<Vec<&Node>>();
     if is_idle {
-        let_in_again(app, &topology).await?;
+        readmit_primary(app, &topology).await?;
     }
     let route = route.filter(|_| {
         is_idle && cluster.phase.is_none() && cluster.desired_state != DesiredState::Deleted
     });
-    // A route that an operation left paused is mended by starting the cluster; one that the key
-    // pauses is not meant here.
+    // A route that an operation left paused is fixed by starting the cluster. That does not apply
+    // to a route that the leader record pauses.
     let Some(generation) =
-        route.filter(|route| !route.held || key.is_some()).map(|route| route.generation)
+        route.filter(|route| !route.held || leader_record.is_some()).map(|route| route.generation)
     else {
         return Ok(false);
     };
-    let lead = if cluster.desired_state == DesiredState::Running {
-        RoutingMode::ByRole { without: without_clients(app, &topology) }
+    let routing = if cluster.desired_state == DesiredState::Running {
+        RoutingMode::ByRole { without: nodes_without_clients(app, &topology) }
     } else {
         RoutingMode::Closed
     };
     let members = Arc::new(
-        replication::members(app, &topology, all, cluster.desired_state == DesiredState::Running)
-            .await?,
+        replication::members(
+            app,
+            &topology,
+            all_hosts,
+            cluster.desired_state == DesiredState::Running,
+        )
+        .await?,
     );
-    let route = Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms));
-    let are_told =
-        join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
-    let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
+    let route = Arc::new(routes::route(&topology, &routing, generation, app.options.hold_ms));
+    let are_sent = join_all(
+        configured_hosts
+            .iter()
+            .map(|host| send_members_and_route(app, host, cluster, &members, &route)),
+    )
+    .await;
+    let are_sent = !are_sent.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
     // A backup would be interrupted with the first host.
     if stored.to_back_up.contains(id)
-        && serves(app, &topology)
+        && is_primary_serving(app, &topology)
         && !shutdowns::is_under_way(app, &None)
     {
         back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
     let replication = leaders::replication(app, cluster).await?;
     let is_wanted = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
-    let is_told = |node: &&Node| told.iter().any(|host| host.id_unless_first() == node.host);
-    match key {
-        Some(key) if key.replication != replication || !is_wanted => {
-            drop(turn);
+    let is_configured =
+        |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
+    match leader_record {
+        Some(leader_record) if leader_record.replication != replication || !is_wanted => {
+            drop(cluster_lock);
             leaders::pause(app, &topology, false).await.map(|()| false)
         }
-        None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) => {
+        None if is_wanted
+            && is_primary_serving(app, &topology)
+            && is_configured(&topology.primary()?) =>
+        {
             leaders::change(app, |stored| _ = stored.agent_managed.insert(id.clone())).await?;
             let value = app
                 .agent
@@ -255,8 +284,8 @@ async fn keep(
             value.into_iter().for_each(|value| app.failover.cache_record(id, value));
             Ok(false)
         }
-        Some(_) => Ok(are_told),
-        None => Ok(are_told
+        Some(_) => Ok(are_sent),
+        None => Ok(are_sent
             && !is_wanted
             && app
                 .failover
@@ -265,8 +294,8 @@ async fn keep(
     }
 }
 
-/// A primary that was shut out for a promotion which was then undone.
-async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
+/// Readmits a primary that was shut out for a promotion which was then undone.
+async fn readmit_primary(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster.id;
     let primary = topology.primary()?;
     let is_shut_out = app.failover.leader_record(cluster).is_some_and(|v| {
@@ -288,10 +317,10 @@ async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
-/// The outdated nodes, and those whose host is shutting down if another node can take their
+/// Returns the outdated nodes, and those whose host is shutting down if another node can take their
 /// clients.
-fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
-    let mut nodes = outdated(app, topology);
+fn nodes_without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
+    let mut nodes = outdated_nodes(app, topology);
     let leaving = shutdowns::leaving(app, topology);
     if leaving.is_empty() || topology.cluster.is_sharded() {
         return nodes;
@@ -314,7 +343,7 @@ fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
     nodes
 }
 
-fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
+fn outdated_nodes(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
         ClusterMode::MultiPrimary => crate::plan::nodes::multi_primary::absent(
             &crate::services::nodes::shards::latest_probes(app, &topology.nodes),
@@ -339,16 +368,16 @@ fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
     }
 }
 
-fn serves(app: &App, topology: &Topology) -> bool {
+fn is_primary_serving(app: &App, topology: &Topology) -> bool {
     topology
         .primary()
         .map(|node| app.observed(&node.id))
         .is_ok_and(|seen| seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary))
 }
 
-/// What the host has not confirmed of the cluster's nodes and route. Returns whether it has them
-/// now.
-async fn tell(
+/// Sends the host the cluster's members and route, unless it has confirmed them. Returns whether it
+/// has them now.
+async fn send_members_and_route(
     app: &App,
     host: &Host,
     cluster: &Cluster,
@@ -356,15 +385,15 @@ async fn tell(
     route: &Arc<ClusterRoute>,
 ) -> Result<bool> {
     let id = &cluster.id;
-    let key = host.id_unless_first();
+    let host_key = host.id_unless_first();
     let route = (route.clone(), host.address);
-    let agent = app.agent.on(key.as_ref());
+    let agent = app.agent.on(host_key.as_ref());
     let is_new = app
         .failover
         .last_sent
         .lock()
         .get(&host.id)
-        .is_none_or(|told| told.members.get(id) != Some(members));
+        .is_none_or(|sent| sent.members.get(id) != Some(members));
     if is_new {
         agent.call(&SetMembers { members: ClusterMembers::clone(members), primary: None }).await?;
     }
@@ -374,7 +403,7 @@ async fn tell(
             .last_sent
             .lock()
             .get(&host.id)
-            .is_none_or(|told| told.routes.get(id) != Some(&route))
+            .is_none_or(|sent| sent.routes.get(id) != Some(&route))
     {
         match agent
             .call(&SetRoute {
@@ -388,9 +417,9 @@ async fn tell(
             set => drop(set?),
         }
     }
-    if let Some(told) = app.failover.last_sent.lock().get_mut(&host.id) {
-        told.members.insert(id.clone(), members.clone());
-        told.routes.insert(id.clone(), route);
+    if let Some(sent) = app.failover.last_sent.lock().get_mut(&host.id) {
+        sent.members.insert(id.clone(), members.clone());
+        sent.routes.insert(id.clone(), route);
     }
     Ok(true)
 }

@@ -41,7 +41,7 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// `None` if the route needs no change.
+/// Returns the nodes that must get no reads, or `None` if the route needs no change.
 fn without_reads(app: &App, topology: &Topology, status: &RouteStatus) -> Option<Vec<NodeId>> {
     let cluster = &topology.cluster;
     // The gateway reports traffic for exactly those nodes that it sends clients to.
@@ -63,12 +63,16 @@ fn without_reads(app: &App, topology: &Topology, status: &RouteStatus) -> Option
 
 /// An operation that works on the cluster owns its route, and one that began since `status` was
 /// read has a newer generation.
-async fn update_route(app: &App, known: &Topology, status: &RouteStatus) -> Result<()> {
-    if app.runner.blocker(known.cluster.id.as_str(), LockMode::ExclusiveWithShared).await?.is_some()
+async fn update_route(app: &App, cached: &Topology, status: &RouteStatus) -> Result<()> {
+    if app
+        .runner
+        .blocker(cached.cluster.id.as_str(), LockMode::ExclusiveWithShared)
+        .await?
+        .is_some()
     {
         return Ok(());
     }
-    let topology = topology::load(app, &known.cluster.id).await?;
+    let topology = topology::load(app, &cached.cluster.id).await?;
     let Some(without) = without_reads(app, &topology, status) else { return Ok(()) };
     let route = routes::route(
         &topology,

@@ -15,16 +15,16 @@ use mainstay_model::{
 use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::GetNodeUsage;
 
-/// After an attempt that may have failed, or found no room.
-const AGAIN_SECONDS: i64 = 600;
+/// The pause after an attempt, which may have failed or found no room.
+const RETRY_SECONDS: i64 = 600;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
     for (id, _) in stored.to_rejoin.iter().filter(|(_, due)| **due <= app.now()) {
-        match find(app, id).await?.filter(|node| node.is_fenced() || node.damage().is_some()) {
+        match find_node(app, id).await?.filter(|node| node.is_fenced() || node.damage().is_some()) {
             None => leaders::change(app, |stored| _ = stored.to_rejoin.remove(id)).await?,
             Some(node) if !app.agent.is_unreachable(node.host.as_ref()) => {
-                attempt(app, &node).await?
+                try_rejoin(app, &node).await?
             }
             Some(_) => {}
         }
@@ -32,31 +32,31 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-async fn find(app: &App, id: &NodeId) -> Result<Option<Node>> {
+async fn find_node(app: &App, id: &NodeId) -> Result<Option<Node>> {
     app.node(id).await.optional()
 }
 
-async fn attempt(app: &App, node: &Node) -> Result<()> {
+async fn try_rejoin(app: &App, node: &Node) -> Result<()> {
     let topology = topology::load(app, &node.cluster).await?;
     let cluster = &topology.cluster;
     let primary = topology.primary()?;
-    let is_there = |node: &Node| {
+    let has_known_data = |node: &Node| {
         !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown
     };
-    let serves = cluster.desired_state == DesiredState::Running
+    let is_serving = cluster.desired_state == DesiredState::Running
         && cluster.phase.is_none()
         && app.observed(&primary.id).state == EngineState::Ready;
-    if !serves
+    if !is_serving
         || primary.id == node.id
-        || !is_there(node)
+        || !has_known_data(node)
         || app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await?.is_some()
     {
         return Ok(());
     }
     // A rewind that fails is followed by a copy, which must not fill the disk while nobody watches.
-    let needed = app.agent.call(&GetNodeUsage { node: primary.id.clone() }).await?.data_bytes;
+    let needed_bytes = app.agent.call(&GetNodeUsage { node: primary.id.clone() }).await?.data_bytes;
     if app.agent.call(&GetNodeUsage { node: node.id.clone() }).await?.disk_free_bytes
-        > needed + needed / 4
+        > needed_bytes + needed_bytes / 4
     {
         let state =
             resync_node::State { rewinds: true, ..resync_node::State::new(&cluster.id, &node.id) };
@@ -74,7 +74,7 @@ async fn attempt(app: &App, node: &Node) -> Result<()> {
         }
     }
     leaders::change(app, |stored| {
-        _ = stored.to_rejoin.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))
+        _ = stored.to_rejoin.insert(node.id.clone(), app.now().plus_seconds(RETRY_SECONDS))
     })
     .await
 }

@@ -28,7 +28,7 @@ use mainstay_rpc::verbs::{EndMove, ForgetNodes};
 use mainstay_store as store;
 use std::collections::HashMap;
 
-/// How long a replica must have been fit before it is promoted, in case its host fails again.
+/// How long a replica must have been ready before it is promoted, in case its host fails again.
 const SPREAD_DELAY_SECONDS: f64 = 30.0;
 /// The operations that move slots. They promote no node.
 const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
@@ -38,7 +38,7 @@ pub(crate) type Unspread = HashMap<ClusterId, Time>;
 
 pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
     let cache = cached_clusters(app).await?;
-    let mut holding = vec![];
+    let mut conditions = vec![];
     unspread.retain(|cluster, _| cache.get(cluster).is_some());
     for topology in cache.all().filter(|t| {
         t.cluster.is_sharded()
@@ -48,14 +48,14 @@ pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
         let cluster = shards::as_seen(app, topology.cluster.clone());
         let holder = app.runner.lock_holder(cluster.id.as_str()).await?;
         let is_idle = holder.is_none();
-        if let Err(e) = keep(app, topology, &cluster, holder.as_ref(), unspread).await {
+        if let Err(e) = reconcile(app, topology, &cluster, holder.as_ref(), unspread).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "the shards of {} are not looked after, retrying: {e}",
                 cluster.name
             );
         }
-        holding.extend(crowded(app, &cluster, &topology.nodes, is_idle).await?);
+        conditions.extend(crowded_host_condition(app, &cluster, &topology.nodes, is_idle).await?);
     }
     let open = app.active_alerts().await?;
     for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
@@ -68,10 +68,10 @@ pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
             store::commit(tx).await?;
         }
     }
-    alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &holding).await
+    alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &conditions).await
 }
 
-async fn keep(
+async fn reconcile(
     app: &App,
     topology: &Topology,
     seen: &Cluster,
@@ -79,28 +79,28 @@ async fn keep(
     unspread: &mut Unspread,
 ) -> Result<()> {
     let is_idle = holder.is_none();
-    let working = holder
+    let active_kind = holder
         .filter(|holder| holder.status != ExecutionStatus::Stuck)
         .map(|holder| holder.kind.as_str());
-    let is_moving = working.is_some_and(|kind| MOVES.contains(&kind));
+    let is_moving = active_kind.is_some_and(|kind| MOVES.contains(&kind));
     if *seen != topology.cluster {
-        let may_promote = !is_moving && working.is_some_and(|kind| kind != BackUp::KIND);
+        let may_promote = !is_moving && active_kind.is_some_and(|kind| kind != BackUp::KIND);
         shards::record(app, &seen.id, may_promote).await?;
     }
-    let looks = shards::latest_probes(app, &topology.nodes);
-    let unreset = looks.iter().find(|(_, seen)| {
+    let probes = shards::latest_probes(app, &topology.nodes);
+    let with_move_settings = probes.iter().find(|(_, seen)| {
         !is_moving && seen.shard.as_ref().is_some_and(|state| state.has_move_settings)
     });
-    if let Some((node, _)) = unreset {
+    if let Some((node, _)) = with_move_settings {
         app.agent.call(&EndMove { plan: topology.plan(node)? }).await?;
     }
-    for (node, _) in looks.iter().filter(|(_, seen)| {
+    for (node, _) in probes.iter().filter(|(_, seen)| {
         is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)
     }) {
         app.agent.call(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
     let may_move = is_idle && crate::services::hosts::shutdowns::leaving(app, topology).is_empty();
-    let Some(node) = plan::nodes::shards::to_spread(seen, &looks).filter(|_| may_move) else {
+    let Some(node) = plan::nodes::shards::to_spread(seen, &probes).filter(|_| may_move) else {
         unspread.remove(&seen.id);
         return Ok(());
     };
@@ -121,18 +121,19 @@ async fn keep(
     }
 }
 
-/// An operation such as a restart moves primaries for a moment, which raises no alert.
-async fn crowded(
+/// Returns an alert condition if one host has most of the primaries. An operation such as a restart
+/// moves primaries for a moment, which raises no alert.
+async fn crowded_host_condition(
     app: &App,
     cluster: &Cluster,
     nodes: &[Node],
     is_idle: bool,
 ) -> Result<Option<AlertCondition>> {
-    let looks = shards::latest_probes(app, nodes);
+    let probes = shards::latest_probes(app, nodes);
     let count = cluster.setup.shards.len();
     let name = &cluster.name;
-    let Some((key, most)) =
-        plan::nodes::shards::fullest_host(cluster, &looks).filter(|(_, most)| most * 2 > count)
+    let Some((key, primaries_on_host)) = plan::nodes::shards::fullest_host(cluster, &probes)
+        .filter(|(_, primaries_on_host)| primaries_on_host * 2 > count)
     else {
         return Ok(None);
     };
@@ -151,7 +152,7 @@ async fn crowded(
         .map_or("unknown".into(), |host| host.name);
     let add = ActionKind::AddNode.on(name).with_args("--shard NUMBER --host HOST");
     let sentence = format!(
-        "host {host} has {most} of the {count} primaries of cluster {name}. If it is lost, no \
+        "host {host} has {primaries_on_host} of the {count} primaries of cluster {name}. If it is lost, no \
          replica takes over and the cluster is down. Mainstay promotes a replica as soon as one \
          runs on a host with fewer primaries; if there is none, bring the other hosts back, or add \
          one with {add}"

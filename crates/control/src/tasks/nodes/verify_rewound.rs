@@ -85,9 +85,9 @@ pub async fn all(app: &App, verifications: &mut PageVerifications) -> Result<()>
             };
             let verification = earlier
                 .remove(&node.id)
-                .filter(|known| known.since == data.since && known.primary == *primary)
+                .filter(|previous| previous.since == data.since && previous.primary == *primary)
                 .unwrap_or_else(|| PageVerification::new(data.since, primary.clone(), app.now()));
-            rounds.push(verification.advanced(app, topology, node));
+            rounds.push(verification.run_round(app, topology, node));
         }
     }
     verifications.0 = join_all(rounds).await.into_iter().collect();
@@ -128,7 +128,7 @@ impl PageVerification {
         *self = PageVerification::new(self.since, self.primary.take(), app.now());
     }
 
-    async fn advanced(mut self, app: &App, topology: &Topology, node: &Node) -> (NodeId, Self) {
+    async fn run_round(mut self, app: &App, topology: &Topology, node: &Node) -> (NodeId, Self) {
         if let Err(e) = self.advance(app, topology, node).await {
             tracing::warn!("the verification of {} is tried again: {e}", node.name);
         }
@@ -138,14 +138,14 @@ impl PageVerification {
     async fn advance(&mut self, app: &App, topology: &Topology, node: &Node) -> Result<()> {
         if node.damage().is_some() && !topology.is_primary(node) {
             // It may have been the primary when the damage was found.
-            let is_listed = leaders::stored(app).await?.to_rejoin.contains_key(&node.id);
-            return if is_listed { Ok(()) } else { request_copy(app, node).await };
+            let awaits_rejoin = leaders::stored(app).await?.to_rejoin.contains_key(&node.id);
+            return if awaits_rejoin { Ok(()) } else { request_copy(app, node).await };
         }
-        if self.yields(app, node).await? || app.now() < self.due || !is_ready(app, node) {
+        if self.restart_if_busy(app, node).await? || app.now() < self.due || !is_ready(app, node) {
             return Ok(());
         }
         let outcome = self.read_parts(app, topology, node).await;
-        if self.yields(app, node).await? {
+        if self.restart_if_busy(app, node).await? {
             return Ok(());
         }
         let mut data = UnverifiedData::new(self.since);
@@ -180,7 +180,7 @@ impl PageVerification {
     }
 
     /// An operation may replace the data that was read, so the verification starts over after it.
-    async fn yields(&mut self, app: &App, node: &Node) -> Result<bool> {
+    async fn restart_if_busy(&mut self, app: &App, node: &Node) -> Result<bool> {
         let is_busy = is_worked_on(app, node).await?;
         if is_busy {
             self.restart(app);
@@ -194,7 +194,7 @@ impl PageVerification {
         topology: &Topology,
         node: &Node,
     ) -> Result<ScanOutcome> {
-        let reference = reference(app, topology, node)?;
+        let reference = reference_node(app, topology, node)?;
         if self.lacked_reference && reference.is_some() {
             self.restart(app);
         }
@@ -204,12 +204,12 @@ impl PageVerification {
             return Ok(ScanOutcome::Unfinished);
         }
         self.awaited = None;
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             let part = timeout(PART_TIMEOUT, self.read_part(app, topology, node, reference)).await;
             let outcome = part.map_err(|_| Error::timed_out("a host did not answer in time"))??;
             let goes_on = matches!(outcome, ScanOutcome::Unfinished) && self.may_scan();
-            if !goes_on || began.elapsed() >= ROUND {
+            if !goes_on || started_at.elapsed() >= ROUND {
                 return Ok(outcome);
             }
         }
@@ -337,7 +337,7 @@ fn has_replayed(app: &App, replica: &Node, bytes: u64) -> bool {
 
 /// The verified node whose pages are compared. `None` for a primary that has no verified replica:
 /// only its checksums can be verified then.
-fn reference<'t>(app: &App, topology: &'t Topology, node: &Node) -> Result<Option<&'t Node>> {
+fn reference_node<'t>(app: &App, topology: &'t Topology, node: &Node) -> Result<Option<&'t Node>> {
     let others: Vec<&Node> = if topology.is_primary(node) {
         topology.replicas().filter(|other| other.phase.is_none() && other.is_verified()).collect()
     } else {

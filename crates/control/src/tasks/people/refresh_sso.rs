@@ -15,7 +15,7 @@ const AT_ONCE: usize = 8;
 const WITHDRAWN: &str = "the identity provider no longer confirms the user, who is disabled there \
     or whose session there has ended";
 
-/// What a failed check is put down to.
+/// The likely cause of a failed check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cause {
     /// The provider works for nobody, so the last confirmation counts until it expires.

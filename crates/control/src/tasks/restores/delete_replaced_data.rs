@@ -16,7 +16,7 @@ pub async fn after_restores(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Also lets the next look at the host find packages that were upgraded.
+/// Also makes the next description of the host find packages that were upgraded.
 pub async fn after_upgrades(app: &App) -> Result<()> {
     app.invalidate_description();
     let clusters = app.live_clusters().await?;

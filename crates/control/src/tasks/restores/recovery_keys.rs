@@ -16,27 +16,28 @@ use mainstay_rpc::verbs::{CheckKey, VerifySnapshot};
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
 
 const MONTH_SECONDS: f64 = 30.0 * 86_400.0;
-/// After a failed check.
+/// The pause after a failed check.
 const DAY_SECONDS: f64 = 86_400.0;
 
 pub async fn all(app: &App) -> Result<()> {
     for project in projects::list(app).await? {
         if !requests::restores::recovery_keys::is_in_place(app, &project.id).await? {
-            bring(app, &project).await?;
+            apply_keys(app, &project).await?;
         }
         let checked = requests::restores::recovery_keys::view(app, &project.id).await?.checked;
-        let due = |c: &KeyCheckResult| {
-            app.now().seconds_since(c.at) >= if c.ok { MONTH_SECONDS } else { DAY_SECONDS }
+        let is_due = |result: &KeyCheckResult| {
+            app.now().seconds_since(result.at)
+                >= if result.ok { MONTH_SECONDS } else { DAY_SECONDS }
         };
-        if checked.as_ref().is_none_or(due) {
+        if checked.as_ref().is_none_or(is_due) {
             check(app, &project).await?;
         }
     }
     Ok(())
 }
 
-/// Does nothing if such an operation is already running.
-async fn bring(app: &App, project: &Project) -> Result<()> {
+/// Submits the operation that applies the keys, unless one is already running.
+async fn apply_keys(app: &App, project: &Project) -> Result<()> {
     match app
         .runner
         .submit(requests::restores::recovery_keys::submission(project, "mainstay")?)
@@ -53,14 +54,14 @@ pub async fn check(app: &App, project: &Project) -> Result<()> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
     let page =
         store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?;
-    let sealed = |c: &&StoredCopy| c.is_good() && c.kind != REFLINK_KIND;
+    let is_encrypted = |copy: &&StoredCopy| copy.is_good() && copy.kind != REFLINK_KIND;
     let newest = page
         .items
         .iter()
         .filter(|b| b.is_restorable())
-        .find_map(|b| Some((b, b.copies.iter().find(sealed)?)));
+        .find_map(|b| Some((b, b.copies.iter().find(is_encrypted)?)));
     let Some((backup, copy)) = newest else { return Ok(()) };
-    let outcome = opens(app, project, backup, &copy.storage).await;
+    let outcome = open_with_recovery_keys(app, project, backup, &copy.storage).await;
     let (ok, detail) = match outcome {
         Ok(storage) => (
             true,
@@ -88,7 +89,8 @@ pub async fn check(app: &App, project: &Project) -> Result<()> {
     .await
 }
 
-async fn opens(
+/// Opens and verifies the backup with each recovery key. Returns the name of the storage.
+async fn open_with_recovery_keys(
     app: &App,
     project: &Project,
     backup: &Backup,

@@ -14,14 +14,15 @@ use std::collections::HashMap;
 /// For each storage, the time of the newest failed upload whose cause was looked for.
 pub type Examined = HashMap<StorageId, Time>;
 
-/// One after the other, as a storage that does not respond takes at most some seconds.
+/// Checks the storages one after the other, as one that does not respond takes at most some
+/// seconds.
 pub async fn all(app: &App, examined: &mut Examined) -> Result<()> {
     let rows = app.all_storages().await?;
     let failed_at = storages::health::failed_backups(&mut *app.store.read().await?).await?;
-    let shown = storages::health::with_uploads(app, rows.clone()).await?;
+    let with_uploads = storages::health::with_uploads(app, rows.clone()).await?;
     examined.retain(|id, _| rows.iter().any(|row| row.id == *id));
-    for (row, shown) in rows.iter().zip(shown) {
-        let upload_failed_at = shown
+    for (row, with_uploads) in rows.iter().zip(with_uploads) {
+        let upload_failed_at = with_uploads
             .last_check
             .filter(|check| Some(check) != row.last_check.as_ref())
             .map(|check| check.at);

@@ -11,7 +11,7 @@ use mainstay_store as store;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
-/// One after the other, as nobody waits for it.
+/// Prunes the repositories one after the other, as nobody waits for them.
 pub async fn all(app: &App) -> Result<()> {
     let mut clusters = app.live_clusters().await?;
     clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);

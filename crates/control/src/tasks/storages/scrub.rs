@@ -42,13 +42,13 @@ pub async fn all(app: &App) -> Result<()> {
         .concat();
         (clusters, store::scrubs::all(&mut conn).await?)
     };
-    let mut known: HashMap<ClusterId, Vec<ScrubRecord>> = HashMap::new();
-    for reading in last {
-        known.entry(reading.cluster.clone()).or_default().push(reading);
+    let mut records_by_cluster: HashMap<ClusterId, Vec<ScrubRecord>> = HashMap::new();
+    for scrub_record in last {
+        records_by_cluster.entry(scrub_record.cluster.clone()).or_default().push(scrub_record);
     }
     for cluster in &clusters {
-        let last = known.remove(&cluster.id).unwrap_or_default();
-        match of_cluster(app, cluster, &last, &rows).await {
+        let last = records_by_cluster.remove(&cluster.id).unwrap_or_default();
+        match scrub_cluster(app, cluster, &last, &rows).await {
             Ok(()) => {}
             Err(e) => {
                 tracing::warn!(
@@ -59,33 +59,37 @@ pub async fn all(app: &App) -> Result<()> {
             }
         }
     }
-    forget(app, known.into_values().flatten().collect()).await?;
+    remove_records(app, records_by_cluster.into_values().flatten().collect()).await?;
     read_budget::forget_unused(app, &rows, &clusters).await?;
-    settle(app).await
+    settle_alerts(app).await
 }
 
-async fn of_cluster(
+async fn scrub_cluster(
     app: &App,
     cluster: &Cluster,
     last: &[ScrubRecord],
     rows: &[StorageRow],
 ) -> Result<()> {
     for (storage, newest) in newest_in_each(app, &cluster.id).await? {
-        let reading = last.iter().find(|r| r.storage == storage);
+        let scrub_record = last.iter().find(|r| r.storage == storage);
         let row = rows.iter().find(|row| row.id == storage);
         let since = row.map_or(cluster.created_at, |row| scrub::known_since(cluster, row));
-        let is_due = scrub::is_due(app.now(), since, reading, app.options.scrub_interval_days);
+        let is_due = scrub::is_due(app.now(), since, scrub_record, app.options.scrub_interval_days);
         match row.filter(|row| read_budget::is_counted(row)) {
-            Some(row) if is_due => read_within_budget(app, cluster, row, &newest, reading).await?,
+            Some(row) if is_due => {
+                scrub_within_budget(app, cluster, row, &newest, scrub_record).await?
+            }
             Some(row) => measure_daily(app, cluster, row).await?,
-            None if is_due => drop(read(app, cluster, &storage, &newest, reading).await?),
+            None if is_due => {
+                drop(scrub_storage(app, cluster, &storage, &newest, scrub_record).await?)
+            }
             None => {}
         }
     }
     // If a storage has no good copy left, its alert stays open as long as it has any.
     let used: HashSet<StorageId> =
         services::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
-    forget(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
+    remove_records(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
 }
 
 async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<StorageId, NewestData>> {
@@ -119,7 +123,7 @@ async fn measure_daily(app: &App, cluster: &Cluster, row: &StorageRow) -> Result
 }
 
 /// A scrub that did not start, or found the storage down, does not use the budget.
-async fn read_within_budget(
+async fn scrub_within_budget(
     app: &App,
     cluster: &Cluster,
     row: &StorageRow,
@@ -135,9 +139,11 @@ async fn read_within_budget(
     if !read_budget::reserve(app, &row.id, &cluster.id, Reader::Scrub).await? {
         return Ok(());
     }
-    let has_run = read(app, cluster, &row.id, newest, last).await;
-    let reading = store::scrubs::get(&mut *app.store.read().await?, &cluster.id, &row.id).await?;
-    if !matches!(has_run, Ok(true)) || (is_down && reading.is_some_and(|r| r.error.is_some())) {
+    let has_run = scrub_storage(app, cluster, &row.id, newest, last).await;
+    let scrub_record =
+        store::scrubs::get(&mut *app.store.read().await?, &cluster.id, &row.id).await?;
+    if !matches!(has_run, Ok(true)) || (is_down && scrub_record.is_some_and(|r| r.error.is_some()))
+    {
         read_budget::release(app, &row.id, &cluster.id, Reader::Scrub).await?;
     }
     has_run.map(drop)
@@ -146,16 +152,20 @@ async fn read_within_budget(
 /// Damage stays in the storage's health until it is repaired, so the alert about the scrub that
 /// found it need not wait for the budget.
 async fn postpone(app: &App, last: Option<&ScrubRecord>) -> Result<()> {
-    match last.filter(|reading| reading.found_damage) {
-        Some(reading) => {
-            put(app, &ScrubRecord { error: None, found_damage: false, ..reading.clone() }).await
+    match last.filter(|scrub_record| scrub_record.found_damage) {
+        Some(scrub_record) => {
+            save_record(
+                app,
+                &ScrubRecord { error: None, found_damage: false, ..scrub_record.clone() },
+            )
+            .await
         }
         None => Ok(()),
     }
 }
 
 /// Waits until the scrub has ended. Returns `false` if another operation is using the backup.
-async fn read(
+async fn scrub_storage(
     app: &App,
     cluster: &Cluster,
     storage: &StorageId,
@@ -163,7 +173,7 @@ async fn read(
     last: Option<&ScrubRecord>,
 ) -> Result<bool> {
     match newest {
-        NewestData::Wal(part) => read_archive(app, cluster, part, last).await?,
+        NewestData::Wal(part) => scrub_archive(app, cluster, part, last).await?,
         NewestData::Backup(backup) => {
             match requests::backups::reread(app, backup, vec![storage.clone()]).await {
                 Ok(id) => {
@@ -179,10 +189,10 @@ async fn read(
             }
         }
     }
-    settle(app).await.map(|()| true)
+    settle_alerts(app).await.map(|()| true)
 }
 
-async fn read_archive(
+async fn scrub_archive(
     app: &App,
     cluster: &Cluster,
     newest: &WalPart,
@@ -191,8 +201,8 @@ async fn read_archive(
     let scrub =
         Scrub::new(app, &cluster.id, &newest.storage, SnapshotFilter::All, ScrubDepth::Data)
             .await?;
-    let read = async { scrub.record(app, &app.agent.call(&scrub.verb).await?).await }.await;
-    let reading = ScrubRecord {
+    let result = async { scrub.record(app, &app.agent.call(&scrub.verb).await?).await }.await;
+    let scrub_record = ScrubRecord {
         project: cluster.project.clone(),
         cluster: cluster.id.clone(),
         cluster_name: cluster.name.to_string(),
@@ -200,32 +210,32 @@ async fn read_archive(
         storage_name: scrub.verb.repository.storage.name.clone(),
         backup: newest.id.clone(),
         at: app.now(),
-        good_at: if read.is_ok() { Some(app.now()) } else { last.and_then(|r| r.good_at) },
-        error: read.err().map(|e| e.message),
+        good_at: if result.is_ok() { Some(app.now()) } else { last.and_then(|r| r.good_at) },
+        error: result.err().map(|e| e.message),
         found_damage: false,
     };
-    put(app, &reading).await
+    save_record(app, &scrub_record).await
 }
 
-async fn put(app: &App, reading: &ScrubRecord) -> Result<()> {
+async fn save_record(app: &App, scrub_record: &ScrubRecord) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    store::scrubs::put(&mut tx, reading).await?;
+    store::scrubs::put(&mut tx, scrub_record).await?;
     store::commit(tx).await
 }
 
 /// Removes the records of deleted clusters and storages.
-async fn forget(app: &App, gone: Vec<ScrubRecord>) -> Result<()> {
-    if gone.is_empty() {
+async fn remove_records(app: &App, records: Vec<ScrubRecord>) -> Result<()> {
+    if records.is_empty() {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    for reading in &gone {
-        store::scrubs::remove(&mut tx, reading).await?;
+    for scrub_record in &records {
+        store::scrubs::remove(&mut tx, scrub_record).await?;
     }
     store::commit(tx).await
 }
 
-async fn settle(app: &App) -> Result<()> {
+async fn settle_alerts(app: &App) -> Result<()> {
     let all = store::scrubs::all(&mut *app.store.read().await?).await?;
     alerts::settle(app, &[AlertKind::CopyUnreadable], &scrub::conditions(&all)).await
 }

@@ -10,20 +10,24 @@ use mainstay_rpc::verbs::{DeleteOutcome, DeleteSnapshots, ListSnapshots, RemoveR
 use mainstay_store as store;
 use std::collections::{BTreeMap, BTreeSet};
 
-const AGAIN_SECONDS: i64 = 24 * 3600;
+const RETRY_SECONDS: i64 = 24 * 3600;
 
 pub async fn all(app: &App) -> Result<()> {
     let due = store::undeletable_objects::tried_before(
         &mut *app.store.read().await?,
-        app.now().plus_seconds(-AGAIN_SECONDS),
+        app.now().plus_seconds(-RETRY_SECONDS),
     )
     .await?;
-    let mut places: BTreeMap<(StorageId, ClusterId), Vec<UndeletableObject>> = BTreeMap::new();
-    for left in due {
-        places.entry((left.storage.clone(), left.cluster.clone())).or_default().push(left);
+    let mut by_repository: BTreeMap<(StorageId, ClusterId), Vec<UndeletableObject>> =
+        BTreeMap::new();
+    for undeletable in due {
+        by_repository
+            .entry((undeletable.storage.clone(), undeletable.cluster.clone()))
+            .or_default()
+            .push(undeletable);
     }
-    for ((storage, cluster), left) in places {
-        if let Err(e) = again(app, &storage, &cluster, left).await {
+    for ((storage, cluster), undeletable) in by_repository {
+        if let Err(e) = retry_deletion(app, &storage, &cluster, undeletable).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "deleted data in storage {storage} could not be removed, retrying later: {e}"
@@ -33,45 +37,46 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-async fn again(
+async fn retry_deletion(
     app: &App,
     storage: &StorageId,
     cluster: &ClusterId,
-    left: Vec<UndeletableObject>,
+    objects: Vec<UndeletableObject>,
 ) -> Result<()> {
     let row = app.cluster(cluster).await?;
     let repository = repositories::repository(app, &row, storage).await?;
-    let (whole, snapshots): (Vec<UndeletableObject>, Vec<UndeletableObject>) =
-        left.into_iter().partition(|l| l.snapshot.is_none());
-    let (alive, snapshots) = lives_again(app, snapshots).await?;
-    let mut gone = alive;
+    let (whole_repositories, snapshots): (Vec<UndeletableObject>, Vec<UndeletableObject>) =
+        objects.into_iter().partition(|entry| entry.snapshot.is_none());
+    let (in_use, snapshots) = split_off_relisted(app, snapshots).await?;
+    let mut gone = in_use;
     let mut staying = vec![];
-    if !whole.is_empty() {
-        let tried = app.agent.call(&RemoveRepository { repository: repository.clone() }).await;
-        sort(tried, whole, &mut gone, &mut staying);
+    if !whole_repositories.is_empty() {
+        let deletion = app.agent.call(&RemoveRepository { repository: repository.clone() }).await;
+        sort_by_outcome(deletion, whole_repositories, &mut gone, &mut staying);
     }
     if !snapshots.is_empty() {
-        let ids = snapshots.iter().filter_map(|l| l.snapshot.clone()).collect();
-        let tried = app
+        let ids = snapshots.iter().filter_map(|entry| entry.snapshot.clone()).collect();
+        let deletion = app
             .agent
             .call(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true })
             .await;
-        let refused = matches!(&tried, Ok(DeleteOutcome { refusal: Some(_) }));
-        let there = if refused { listed(app, repository).await? } else { BTreeSet::new() };
-        let (there, vanished): (Vec<_>, Vec<_>) = snapshots
-            .into_iter()
-            .partition(|l| !refused || l.snapshot.as_ref().is_some_and(|s| there.contains(s)));
+        let is_refused = matches!(&deletion, Ok(DeleteOutcome { refusal: Some(_) }));
+        let existing =
+            if is_refused { existing_snapshots(app, repository).await? } else { BTreeSet::new() };
+        let (existing, vanished): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|entry| {
+            !is_refused || entry.snapshot.as_ref().is_some_and(|s| existing.contains(s))
+        });
         gone.extend(vanished);
-        sort(tried, there, &mut gone, &mut staying);
+        sort_by_outcome(deletion, existing, &mut gone, &mut staying);
     }
     let mut tx = app.store.begin_write().await?;
-    for left in &gone {
-        store::undeletable_objects::remove(&mut tx, left).await?;
+    for objects in &gone {
+        store::undeletable_objects::remove(&mut tx, objects).await?;
     }
-    for (left, why) in staying {
+    for (objects, why) in staying {
         store::undeletable_objects::put(
             &mut tx,
-            &UndeletableObject { tried_at: app.now(), why, ..left },
+            &UndeletableObject { tried_at: app.now(), why, ..objects },
         )
         .await?;
     }
@@ -80,45 +85,47 @@ async fn again(
 
 /// Splits off the snapshots that were found in the storage and listed as backups again: they must
 /// not be deleted.
-async fn lives_again(
+async fn split_off_relisted(
     app: &App,
-    left: Vec<UndeletableObject>,
+    objects: Vec<UndeletableObject>,
 ) -> Result<(Vec<UndeletableObject>, Vec<UndeletableObject>)> {
     let mut conn = app.store.read().await?;
-    let mut alive = vec![];
+    let mut in_use = vec![];
     let mut rest = vec![];
-    for one in left {
-        let backup = match &one.backup {
+    for object in objects {
+        let backup = match &object.backup {
             Some(id) => store::backups::get(&mut conn, id).await.optional()?,
             None => None,
         };
-        let is_copy = |c: &StoredCopy| c.storage == one.storage && c.snapshot == one.snapshot;
+        let is_copy = |c: &StoredCopy| c.storage == object.storage && c.snapshot == object.snapshot;
         if backup.is_some_and(|b| b.copies.iter().any(is_copy)) {
-            alive.push(one)
+            in_use.push(object)
         } else {
-            rest.push(one)
+            rest.push(object)
         }
     }
-    Ok((alive, rest))
+    Ok((in_use, rest))
 }
 
-/// The storage's administrator may have deleted what Mainstay cannot.
-async fn listed(app: &App, repository: RepositoryRef) -> Result<BTreeSet<String>> {
+/// Lists the snapshots that exist, as the storage's administrator may have deleted those that
+/// Mainstay cannot.
+async fn existing_snapshots(app: &App, repository: RepositoryRef) -> Result<BTreeSet<String>> {
     Ok(app.agent.call(&ListSnapshots { repository }).await?.into_iter().map(|s| s.id).collect())
 }
 
-fn sort(
-    tried: Result<DeleteOutcome, Error>,
-    all: Vec<UndeletableObject>,
+/// Adds the objects to `gone` or to `staying`, by the result of their deletion.
+fn sort_by_outcome(
+    deletion: Result<DeleteOutcome, Error>,
+    objects: Vec<UndeletableObject>,
     gone: &mut Vec<UndeletableObject>,
     staying: &mut Vec<(UndeletableObject, String)>,
 ) {
-    match tried {
-        Ok(DeleteOutcome { refusal: None }) => gone.extend(all),
-        Err(e) if e.kind == ErrorKind::NotFound => gone.extend(all),
+    match deletion {
+        Ok(DeleteOutcome { refusal: None }) => gone.extend(objects),
+        Err(e) if e.kind == ErrorKind::NotFound => gone.extend(objects),
         Ok(DeleteOutcome { refusal: Some(why) }) => {
-            staying.extend(all.into_iter().map(|l| (l, why.clone())))
+            staying.extend(objects.into_iter().map(|entry| (entry, why.clone())))
         }
-        Err(e) => staying.extend(all.into_iter().map(|l| (l, e.message.clone()))),
+        Err(e) => staying.extend(objects.into_iter().map(|entry| (entry, e.message.clone()))),
     }
 }

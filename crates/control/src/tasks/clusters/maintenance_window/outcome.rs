@@ -39,11 +39,11 @@ impl WindowOutcome {
     }
 
     pub(super) fn done(run: &MaintenanceRun, search_problem: Option<&str>) -> WindowOutcome {
-        let but = search_problem
+        let caveat = search_problem
             .map(|why| format!(", but the search for new builds failed: {why}"))
             .unwrap_or_default();
         let done =
-            WindowOutcome::new(MaintenanceResult::Done, format!("{} succeeded{but}", run.what));
+            WindowOutcome::new(MaintenanceResult::Done, format!("{} succeeded{caveat}", run.what));
         WindowOutcome { needs_alert: search_problem.is_some(), ..done }
     }
 
@@ -59,10 +59,10 @@ impl WindowOutcome {
             )
             .with_alert(),
             (Some(bad), None) => {
-                let what = updates::update_to(&bad.from, &bad.to);
+                let work_title = updates::update_to(&bad.from, &bad.to);
                 WindowOutcome::new(
                     MaintenanceResult::Skipped,
-                    format!("{what} was not tried again, as a node did not start with it"),
+                    format!("{work_title} was not tried again, as a node did not start with it"),
                 )
             }
             (None, None) => WindowOutcome::new(
@@ -113,28 +113,30 @@ impl WindowOutcome {
         run: &MaintenanceRun,
         operation: &OperationView,
     ) -> WindowOutcome {
-        let what = &run.what;
+        let work_title = &run.what;
         let id = &operation.id;
         if operation.status == ExecutionStatus::Cancelled {
             return WindowOutcome::new(
                 MaintenanceResult::Skipped,
-                format!("{what} was cancelled ({id})"),
+                format!("{work_title} was cancelled ({id})"),
             );
         }
         let why =
             operation.error.as_ref().map_or(operation.sentence.clone(), |e| e.message.clone());
         let sentence = match run.stage {
             MaintenanceStage::Install => {
-                format!("{what} did not start, as the build could not be installed ({id}): {why}")
+                format!(
+                    "{work_title} did not start, as the build could not be installed ({id}): {why}"
+                )
             }
             MaintenanceStage::Backup => {
-                format!("{what} did not start, as the backup before it failed ({id}): {why}")
+                format!("{work_title} did not start, as the backup before it failed ({id}): {why}")
             }
             MaintenanceStage::Restart if operation.status == ExecutionStatus::Stuck => {
                 let show = ActionKind::ShowOperation.target(id);
-                format!("{what} is stuck, and nodes may be down; see {show}: {why}")
+                format!("{work_title} is stuck, and nodes may be down; see {show}: {why}")
             }
-            MaintenanceStage::Restart => format!("{what} failed ({id}): {why}"),
+            MaintenanceStage::Restart => format!("{work_title} failed ({id}): {why}"),
         };
         let did_not_start = operation
             .error
@@ -166,9 +168,9 @@ pub(super) async fn record(
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     // Values that were set in the meantime get their own turn.
     if row.setup.maintenance_window == cluster.setup.maintenance_window
-        && let Some(wanted) = &mut row.setup.maintenance_window
+        && let Some(window) = &mut row.setup.maintenance_window
     {
-        wanted.done_until = done_until.max(now);
+        window.done_until = done_until.max(now);
     }
     let WindowOutcome { result, sentence, needs_alert, bad_build } = outcome;
     let alert_for = needs_alert.then(|| row.version.clone());
@@ -184,7 +186,7 @@ pub(super) async fn record(
         store::audit::append(&mut tx, &audit_entry(&row, result, &sentence, run.as_ref(), now))
             .await?;
     }
-    // Alerts tell of the other results.
+    // The other results are reported by alerts.
     if result == MaintenanceResult::Done {
         notices::post(&mut tx, &notices::notice(&row.project, draft(&row, &sentence), now), None)
             .await?;
@@ -225,13 +227,13 @@ fn draft(cluster: &Cluster, sentence: &str) -> Draft {
 }
 
 pub(super) async fn settle_alerts(app: &App, cache: &ClusterCache) -> Result<()> {
-    let holding: Vec<AlertCondition> =
+    let active: Vec<AlertCondition> =
         cache.not_deleting().flat_map(|topology| conditions(&topology.cluster)).collect();
-    alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &holding)
+    alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &active)
         .await
 }
 
-/// They end when the cluster gets another version.
+/// Returns the cluster's maintenance alerts. They end when the cluster gets another version.
 fn conditions(cluster: &Cluster) -> Vec<AlertCondition> {
     let Some(log) = &cluster.setup.maintenance_log else { return vec![] };
     let name = &cluster.name;

@@ -13,13 +13,13 @@ use std::collections::HashMap;
 
 #[derive(Default)]
 pub(super) struct Searches {
-    /// By the ID of the build.
+    /// The latest search for each build, by the build's ID.
     all: HashMap<String, Search>,
 }
 
 struct Search {
     began: Time,
-    /// Set while it runs.
+    /// Set while the search runs.
     operation: Option<OperationId>,
     problem: Option<String>,
 }
@@ -39,20 +39,20 @@ impl Searches {
         Ok(())
     }
 
-    /// Whether the cluster needs no search in this window, or has had it. Otherwise it starts,
-    /// unless another one runs.
+    /// Returns whether the cluster needs no search in this window, or has had it. Otherwise it
+    /// starts the search, unless another one runs.
     pub(super) async fn ensure(
         &mut self,
         app: &App,
         cluster: &Cluster,
         span: Span,
     ) -> Result<bool> {
-        let wanted = cluster.setup.maintenance_window.as_ref().filter(|wanted| wanted.auto_upgrade);
-        let Some((wanted, build)) = wanted.zip(build_ids(&cluster.version).first().copied()) else {
+        let window = cluster.setup.maintenance_window.as_ref().filter(|window| window.auto_upgrade);
+        let Some((window, build)) = window.zip(build_ids(&cluster.version).first().copied()) else {
             return Ok(true);
         };
         if let Some(search) =
-            self.all.get(build).filter(|search| search.began >= span.begins.max(wanted.done_until))
+            self.all.get(build).filter(|search| search.began >= span.begins.max(window.done_until))
         {
             return Ok(search.operation.is_none());
         }
@@ -73,7 +73,7 @@ impl Searches {
 
     /// Why the last search for a successor of this version failed, if the cluster wants one.
     pub(super) fn problem(&self, cluster: &Cluster, version: &str) -> Option<&str> {
-        cluster.setup.maintenance_window.as_ref().filter(|wanted| wanted.auto_upgrade)?;
+        cluster.setup.maintenance_window.as_ref().filter(|window| window.auto_upgrade)?;
         self.all.get(*build_ids(version).first()?)?.problem.as_deref()
     }
 }

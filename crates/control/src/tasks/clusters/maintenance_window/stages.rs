@@ -42,7 +42,8 @@ enum WindowStage {
     Restart(Submission),
 }
 
-/// An error says why nothing can start now.
+/// Submits the next operation, and records it in the cluster's row. An error says why nothing can
+/// start now.
 pub(super) async fn start_next(
     app: &App,
     topology: &Topology,
@@ -51,13 +52,13 @@ pub(super) async fn start_next(
 ) -> Result<MaintenanceStage> {
     let cluster = &topology.cluster;
     check_ready(app, cluster).await?;
-    let done = cluster
+    let last_stage = cluster
         .setup
         .maintenance_log
         .as_ref()
         .and_then(|log| log.run.as_ref())
         .map(|run| run.stage);
-    let (next, to) = choose(app, topology, span, work, done).await?;
+    let (next, to) = choose_stage(app, topology, span, work, last_stage).await?;
     if matches!(next, WindowStage::Restart(_)) {
         // The restart would leave the connections that survive a promotion with the old gateway.
         end_old_connections(app, cluster).await;
@@ -132,7 +133,8 @@ pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
     }
 }
 
-/// Also a stuck operation counts: it waits for a person, whose choice this must not take away.
+/// Fails unless the cluster is healthy and free. A stuck operation counts too: it waits for a
+/// person, whose choice this must not take away.
 async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
     if let Some(other) = app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await? {
         let why =
@@ -147,25 +149,26 @@ async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
     Err(Error::conflict(ErrorCode::NodeNotRunning, format!("the cluster is not healthy{why}")))
 }
 
-/// With the version that the cluster gets, if that changes. `done` is the last stage that has
-/// ended.
-async fn choose(
+/// Returns the next stage, and the cluster's new version if that changes. `last_stage` is the last stage
+/// that has ended.
+async fn choose_stage(
     app: &App,
     topology: &Topology,
     span: Span,
     work: &MaintenanceWork,
-    done: Option<MaintenanceStage>,
+    last_stage: Option<MaintenanceStage>,
 ) -> Result<(WindowStage, Option<String>)> {
     let cluster = &topology.cluster;
     let by = Actor::mainstay().name;
     if let MaintenanceWork::NewBuild(version) = work {
-        let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
-        match builds::require(app, version, &on).await {
-            Err(e) if e.code == ErrorCode::EngineNotInstalled && done.is_none() => {
+        let node_hosts: Vec<Option<HostId>> =
+            topology.nodes.iter().map(|node| node.host.clone()).collect();
+        match builds::require(app, version, &node_hosts).await {
+            Err(e) if e.code == ErrorCode::EngineNotInstalled && last_stage.is_none() => {
                 let others = hosts::all(app)
                     .await?
                     .into_iter()
-                    .filter(|host| on.contains(&host.id_unless_first()));
+                    .filter(|host| node_hosts.contains(&host.id_unless_first()));
                 let hosts =
                     others.filter_map(|host| Some((host.id_unless_first()?, host.name))).collect();
                 let state = install_engine::State {
@@ -184,10 +187,10 @@ async fn choose(
             checked => checked?,
         }
     }
-    let release = target(app, topology, work).await?;
+    let release = target_version(app, topology, work).await?;
     let to = release.as_ref().map(|release| release.version.clone());
     if !is_backed_up(app, cluster, span).await? {
-        if done == Some(MaintenanceStage::Backup) {
+        if last_stage == Some(MaintenanceStage::Backup) {
             return Err(Error::conflict(
                 ErrorCode::NoBackup,
                 "the backup that was made first is not good",
@@ -223,7 +226,7 @@ async fn is_backed_up(app: &App, cluster: &Cluster, span: Span) -> Result<bool> 
 /// The version that the nodes have after their restart; `None` if it is the same. Every restart
 /// starts the package that a host has now, so each host is asked, and none may have more than a
 /// patch.
-async fn target(
+async fn target_version(
     app: &App,
     topology: &Topology,
     work: &MaintenanceWork,
@@ -239,20 +242,23 @@ async fn target(
         engines::facts(app, &topology.cluster.engine).await?.and_then(|facts| facts.patch_numbers);
     let mut releases = vec![];
     for node in &topology.nodes {
-        let found = app
+        let upgrade_plan = app
             .agent
             .call(&PlanUpgrade { plan: topology.plan(node)?, version: Some(version.clone()) })
             .await?;
-        if !found.restart_only || !updates::is_patch(from, &found.version, patch_numbers) {
+        if !upgrade_plan.restart_only
+            || !updates::is_patch(from, &upgrade_plan.version, patch_numbers)
+        {
             let upgrade = ActionKind::UpgradeCluster.on(name);
             let why = format!(
                 "{} would get version {}, which needs {upgrade}",
                 node.name,
-                plain_version(&found.version)
+                plain_version(&upgrade_plan.version)
             );
             return Err(Error::conflict(ErrorCode::NotSupported, why).with_action(upgrade));
         }
-        releases.push(VersionConfig { version: found.version, settings: found.settings });
+        releases
+            .push(VersionConfig { version: upgrade_plan.version, settings: upgrade_plan.settings });
     }
     Ok(releases
         .into_iter()
