@@ -60,8 +60,8 @@ pub async fn create(
     Ok((backup, operation))
 }
 
-/// Whether the backup reads all nodes while they are stopped. An error if that was requested for an
-/// engine that has no such backups.
+/// Returns whether the backup reads all nodes while they are stopped. Fails if that was requested
+/// for an engine that has no such backups.
 pub async fn is_cold(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<bool> {
     if new.stop_nodes {
         return cold::require_support(app, cluster).await.map(|()| true);
@@ -70,7 +70,7 @@ pub async fn is_cold(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<bo
     Ok(is_stopped && cluster.is_multi_primary() && cold::is_supported(app, cluster).await?)
 }
 
-/// An error unless the cluster can be backed up as it is now.
+/// Fails unless the cluster can be backed up as it is now.
 pub async fn may_create(app: &App, cluster: &Cluster) -> Result<()> {
     let reads_stopped = engines::get(app, &cluster.engine)
         .await?
@@ -100,7 +100,7 @@ pub(crate) async fn begin_scheduled(
     Ok(backup.id)
 }
 
-/// The row of a scheduled backup of a cluster or of a group's member.
+/// Builds the row of a scheduled backup of a cluster or of a group's member.
 pub(crate) async fn scheduled(
     app: &App,
     tx: &mut Tx,
@@ -117,9 +117,9 @@ pub(crate) async fn scheduled(
         schedule.retention.days,
         copies,
     );
-    (backup.schedule, backup.retention) =
-        (Some(schedule.id.clone()), Some(schedule.retention.clone()));
-    // By position, as a storage may have been replaced by its successor.
+    backup.schedule = Some(schedule.id.clone());
+    backup.retention = Some(schedule.retention.clone());
+    // The copies are matched by position, as a storage may have been replaced by its successor.
     for (copy, storage) in backup.copies.iter_mut().zip(&schedule.storages) {
         copy.expires_at =
             schedule.copy_retention.get(storage).map(|days| backup.created_at.plus_days(*days));
@@ -136,9 +136,9 @@ pub(crate) async fn begin_after_drill(
     failed: &Backup,
 ) -> Result<BackupId> {
     let mut copies = Vec::new();
-    for place in &failed.copies {
+    for failed_copy in &failed.copies {
         copies.extend(
-            store::storages::get(tx, &place.storage)
+            store::storages::get(tx, &failed_copy.storage)
                 .await
                 .optional()?
                 .map(|row| backups::copy(&row)),
@@ -159,7 +159,7 @@ pub(crate) async fn begin_after_drill(
         copies,
     );
     let from = store::retention::policy(tx, &cluster.id).await?.from;
-    // Without data of earlier backups, as the damage may come from them.
+    // The backup shares no data with earlier ones, as the damage may come from them.
     let state = back_up::State { full: true, ..back_up::State::new(&cluster.id, &backup.id, from) };
     child_backup::write(app, tx, cluster, &backup, "mainstay", state).await?;
     Ok(backup.id)
@@ -175,13 +175,13 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup>
 /// The backup that `latest` means: the newest one that can be restored, from `storage` if one is
 /// given. A safety backup does not count, as it has data that a user chose to replace.
 pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
-    let is_there = |b: &Backup| {
+    let is_in_storage = |b: &Backup| {
         storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id))
     };
     let all = app.cluster_backups(cluster).await?;
     let why = match all
         .into_iter()
-        .find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b))
+        .find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_in_storage(b))
     {
         Some(backup) if backup.is_good() => return Ok(backup),
         Some(backup) => format!(
@@ -237,11 +237,12 @@ async fn submit_verify(
     super::submit::on_backup(app, submit).await
 }
 
+/// Starts a restore test of the backup.
 pub async fn drill(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
     drill_to(app, by, backup, None, None).await
 }
 
-/// The same with WAL replayed to a point in time, or from the copy in a given storage.
+/// Starts a restore test with WAL replayed to a point in time, or from the copy in a given storage.
 pub(crate) async fn drill_to(
     app: &App,
     by: &Actor,
@@ -252,9 +253,9 @@ pub(crate) async fn drill_to(
     engines::refuse_attached(app, backup).await?;
     // A backup that failed its restore test may be tested again: the cause may have been an
     // assertion.
-    let condemned = backup.restore_test.as_ref().is_some_and(|d| !d.ok)
+    let has_failed_test = backup.restore_test.as_ref().is_some_and(|d| !d.ok)
         && backup.status == BackupStatus::Failed;
-    if !backup.is_restorable() && !condemned {
+    if !backup.is_restorable() && !has_failed_test {
         return Err(backups::not_restorable(backup));
     }
     let state = restore_test::State {
@@ -276,7 +277,7 @@ pub(crate) async fn drill_to(
     super::submit::on_backup(app, submit).await
 }
 
-/// An error while a restore reads the backup.
+/// Fails while a restore reads the backup.
 pub async fn unread(app: &App, backup: &Backup) -> Result<()> {
     backups::unread(&mut *app.store.read().await?, &backup.id).await
 }
@@ -361,7 +362,8 @@ pub struct ManualRestore {
     pub commands: Result<Vec<String>>,
 }
 
-/// For each good copy. A storage that does not respond does not affect the others.
+/// Returns the commands for each good copy. A storage that does not respond does not affect the
+/// others.
 pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> {
     let mut all = Vec::new();
     for copy in backup.copies.iter().filter(|c| c.is_good()) {
@@ -371,7 +373,7 @@ pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> 
     if all.is_empty() { Err(backups::not_restorable(backup)) } else { Ok(all) }
 }
 
-/// How a person restores the backup of an attached cluster.
+/// Returns the steps by which a person restores the backup of an attached cluster.
 pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep>> {
     let facts = backup
         .metadata

@@ -96,11 +96,11 @@ pub struct ClusterView {
     /// The names of the storages that its backups and its WAL archive use by default.
     pub storages: Vec<String>,
     pub offsite: Offsite,
-    /// To which moments it can be restored.
+    /// The times to which the cluster can be restored.
     pub log: pitr::View,
-    /// Why backups that should go do not.
+    /// Why backups that have expired are not deleted.
     pub retention_warnings: Vec<Message>,
-    /// What is wrong with it right now, newest first.
+    /// The active alerts, newest first.
     pub alerts: Vec<Alert>,
     /// What the owner should know about its version and the data of a copy.
     pub notes: Vec<Message>,
@@ -108,7 +108,7 @@ pub struct ClusterView {
     pub host_failover: Option<FailoverForecast>,
     /// Whether the nodes of its engine vote.
     pub votes: bool,
-    /// Counts only if it has pooling.
+    /// Set only if the cluster has pooling.
     pub pooler_problem: Option<String>,
     /// When the window of its planned restart or resize begins.
     pub maintenance_at: Option<mainstay_model::Time>,
@@ -128,15 +128,15 @@ pub struct NodeView {
     /// Whether the endpoint leads to it.
     pub receives_clients: bool,
     pub observed: NodeObservation,
-    /// Those that its driver reported lately, and its disk.
+    /// The limits that its driver reported lately, and that of its disk.
     pub limits: Vec<NodeLimit>,
     /// The name of its plan, unless it shares the machine.
     pub size: Option<mainstay_model::size_plan::SizePlan>,
 }
 
-// ---- looks ----
+// ---- reads ----
 
-/// By id or by name in a project. A deleted cluster is found by its id only.
+/// Finds a cluster of the project by ID or name. A deleted cluster is found by its ID only.
 pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
     let mut conn = app.store.read().await?;
     let cluster = match ClusterId::parse(id_or_name) {
@@ -149,10 +149,10 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
         _ => {
             let all = store::clusters::all_alive(&mut conn).await?;
             let names = all.iter().filter(|c| &c.project == project).map(|c| c.name.as_str());
-            let none = Error::not_found("cluster", id_or_name);
+            let not_found = Error::not_found("cluster", id_or_name);
             Err(match closest_name(id_or_name, names) {
-                Some(near) => none.with_hint(format!("did you mean {near}?")),
-                None => none,
+                Some(similar) => not_found.with_hint(format!("did you mean {similar}?")),
+                None => not_found,
             })
         }
     }
@@ -162,15 +162,15 @@ pub async fn get(app: &App, id: &ClusterId) -> Result<Cluster> {
     app.cluster(id).await
 }
 
-/// Looks at the nodes now.
+/// Probes the nodes now, and returns the cluster's view.
 pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
     if cluster.deleted_at.is_none() && cluster.desired_state != DesiredState::Deleted {
         let topology = topology::load(app, &cluster.id).await?;
         probe::probe_cluster(app, &topology).await?;
     }
-    let mut shown = view(app, cluster.clone()).await?;
-    shown.notes.extend(clusters::gateways::tls_gaps(app, cluster).await?);
-    Ok(shown)
+    let mut cluster_view = view(app, cluster.clone()).await?;
+    cluster_view.notes.extend(clusters::gateways::tls_gaps(app, cluster).await?);
+    Ok(cluster_view)
 }
 
 pub async fn list(
@@ -181,13 +181,13 @@ pub async fn list(
 ) -> Result<Page<ClusterView>> {
     let page =
         store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
-    let shared = ProjectContext::of(app, project).await?;
+    let context = ProjectContext::of(app, project).await?;
     let ids: Vec<&ClusterId> = page.items.iter().map(|cluster| &cluster.id).collect();
     let overviews =
         store::overviews::read(&mut *app.store.read().await?, &ids, RECENT_DAYS).await?;
     let mut views = vec![];
     for (cluster, overview) in page.items.into_iter().zip(overviews) {
-        views.push(Box::pin(view_with(app, cluster, overview, &shared)));
+        views.push(Box::pin(view_with(app, cluster, overview, &context)));
     }
     // A WAL archive takes several short queries, which wait for their threads longer than they
     // take.
@@ -195,7 +195,7 @@ pub async fn list(
     Ok(Page { items, next: page.next })
 }
 
-/// What all clusters of a project have in common, read once for all of a list.
+/// The data that all clusters of a project have in common, read once for a whole list.
 struct ProjectContext {
     project: String,
     kept: Vec<CopyLocation>,
@@ -215,7 +215,7 @@ impl ProjectContext {
         let storages = store::storages::list(&mut conn, project).await?;
         Ok(ProjectContext {
             project: store::projects::get(&mut conn, project).await?.name.to_string(),
-            kept: storages.iter().cloned().map(kept).collect(),
+            kept: storages.iter().cloned().map(copy_location).collect(),
             storages,
             reach,
             description: app.first_host_description().await.ok(),
@@ -225,32 +225,32 @@ impl ProjectContext {
     }
 }
 
-fn kept(row: StorageRow) -> CopyLocation {
+fn copy_location(row: StorageRow) -> CopyLocation {
     let is_here = !location::is_offsite(&row);
     CopyLocation { storage: row.id, kind: row.kind, is_here, region: row.region }
 }
 
-/// Without a new look at the nodes.
+/// Returns the cluster's view without probing the nodes again.
 pub async fn as_last_seen(app: &App, cluster: Cluster) -> Result<ClusterView> {
     view(app, cluster).await
 }
 
-/// From the latest looks.
+/// Builds the view from the latest probes.
 async fn view(app: &App, cluster: Cluster) -> Result<ClusterView> {
-    let shared = ProjectContext::of(app, &cluster.project).await?;
+    let context = ProjectContext::of(app, &cluster.project).await?;
     let mut overviews =
         store::overviews::read(&mut *app.store.read().await?, &[&cluster.id], RECENT_DAYS).await?;
-    view_with(app, cluster, overviews.pop().unwrap_or_default(), &shared).await
+    view_with(app, cluster, overviews.pop().unwrap_or_default(), &context).await
 }
 
-/// From the latest looks.
+/// Like [`view`], with the rows already read.
 async fn view_with(
     app: &App,
     cluster: Cluster,
     mut overview: Overview,
-    shared: &ProjectContext,
+    context: &ProjectContext,
 ) -> Result<ClusterView> {
-    let offsite = shared.reach.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
+    let offsite = context.reach.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
     if let Some(source) =
         cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none())
     {
@@ -260,18 +260,19 @@ async fn view_with(
     let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> =
         overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
-    let (of_nodes, alert_kind) = status_of(app, &cluster, &nodes).await?;
-    let is_operational = of_nodes.0 == ClusterStatus::Running;
+    let (nodes_status, alert_kind) = status_of(app, &cluster, &nodes).await?;
+    let is_operational = nodes_status.0 == ClusterStatus::Running;
     let observed = || nodes.iter().map(|n| &n.observed);
-    let (status, status_reason, status_alert_kinds) = if is_operational && of_nodes.1.is_none() {
+    let (status, status_reason, status_alert_kinds) = if is_operational && nodes_status.1.is_none()
+    {
         let (status, reason) = engine_warnings::status(observed(), app.now());
         (status, reason.map(Message::from), engine_warnings::alert_kinds(observed(), app.now()))
     } else {
-        (of_nodes.0, of_nodes.1, Vec::from_iter(alert_kind))
+        (nodes_status.0, nodes_status.1, Vec::from_iter(alert_kind))
     };
     let reported: Vec<Action> = observed().flat_map(NodeObservation::all_actions).collect();
     let status_reason = status_reason.map(|reason| reason.with_quoted(&reported));
-    let facts = shared
+    let facts = context
         .description
         .as_ref()
         .and_then(|description| description.engine_properties.get(&cluster.engine));
@@ -280,27 +281,27 @@ async fn view_with(
     } else {
         pitr::View::default()
     };
-    let moment = log.window().map(|w| w.to);
+    let restorable_until = log.window().map(|w| w.to);
     let recoverability = recoverability::recoverability(
         overview.last_good.as_ref(),
         &overview.recent_storages,
         &drills,
-        &shared.kept,
-        moment,
+        &context.kept,
+        restorable_until,
     );
-    let mut notes = notes(app, &cluster, &nodes, shared, overview.has_enabled_schedule);
-    if let Ok(Some(lost)) = clusters::lost_endpoint::find(app, &cluster, &shared.project).await {
+    let mut notes = notes(app, &cluster, &nodes, context, overview.has_enabled_schedule);
+    if let Ok(Some(lost)) = clusters::lost_endpoint::find(app, &cluster, &context.project).await {
         notes.insert(0, lost.warning().into());
     }
     let pending = |description| {
         clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node))
     };
-    let pending = shared.description.as_ref().map(pending).unwrap_or_default();
+    let pending = context.description.as_ref().map(pending).unwrap_or_default();
     let test = [ActionKind::TestRestore.on(&cluster.name)];
     let stored_warnings = overview.retention.warnings.into_iter();
     let retention_warnings = stored_warnings.map(|text| Message::quoting(text, &test)).collect();
     Ok(ClusterView {
-        storages: cluster_storages::select(&cluster, &shared.storages)
+        storages: cluster_storages::select(&cluster, &context.storages)
             .iter()
             .map(|row| row.name.to_string())
             .collect(),
@@ -321,13 +322,13 @@ async fn view_with(
         pooler_problem: crate::services::clusters::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(
             app,
-            &shared.leaders,
+            &context.leaders,
             &cluster,
             nodes.iter().map(|n| &n.node).collect(),
         )
         .await?,
         cluster,
-        project: shared.project.clone(),
+        project: context.project.clone(),
         status,
         status_reason,
         status_alert_kinds,
@@ -346,10 +347,10 @@ fn notes(
     app: &App,
     cluster: &Cluster,
     nodes: &[NodeView],
-    shared: &ProjectContext,
+    context: &ProjectContext,
     is_scheduled: bool,
 ) -> Vec<Message> {
-    let engine = shared
+    let engine = context
         .description
         .iter()
         .flat_map(|description| &description.engines)
@@ -357,7 +358,7 @@ fn notes(
     let installed = engine.map_or(&[][..], |engine| engine.versions.as_slice());
     let mut notes = version_notes::notes(cluster, installed, app.now());
     notes.extend(version_notes::unscheduled(cluster).filter(|_| !is_scheduled));
-    if shared.has_machines && cluster.is_open_to_all() {
+    if context.has_machines && cluster.is_open_to_all() {
         let allow = ActionKind::ChangeAllowList.on(&cluster.name).short();
         let closed = format!(
             "on rented machines, the provider's firewall lets no client in until the cluster \
@@ -385,8 +386,8 @@ async fn status_of(
         .collect();
     let full_disk = app.disks.full_disk_message(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
-    let trouble = nodes.iter().find_map(|n| n.observed.post_start_problem.clone());
-    let sorting = crate::plan::clusters::collations::changed(
+    let start_problem = nodes.iter().find_map(|n| n.observed.post_start_problem.clone());
+    let collation_change = crate::plan::clusters::collations::changed(
         cluster,
         &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>(),
     );
@@ -399,9 +400,10 @@ async fn status_of(
         (None, Some(_)) => nodes.iter().find_map(|n| node_limits::refusal_kind(&n.observed)),
         (None, None) => None,
     };
-    let problem = full_disk.or(blocked).or(trouble).or(slow).map(Message::from);
-    let problem =
-        problem.map(|why| why.with_quoted(&[ActionKind::ReleaseDiskReserve.action()])).or(sorting);
+    let problem = full_disk.or(blocked).or(start_problem).or(slow).map(Message::from);
+    let problem = problem
+        .map(|why| why.with_quoted(&[ActionKind::ReleaseDiskReserve.action()]))
+        .or(collation_change);
     let mut status = status::cluster_status(cluster, &rows);
     if let Some(better) = nodes
         .iter()
@@ -421,8 +423,8 @@ async fn status_of(
             .lock_holder(cluster.id.as_str())
             .await?
             .is_some_and(|holder| holder.status != ExecutionStatus::Stuck);
-        let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
-        status = crate::plan::nodes::shards::status(cluster, &looks, is_worked_on, status);
+        let probes: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
+        status = crate::plan::nodes::shards::status(cluster, &probes, is_worked_on, status);
     }
 
     // With any other status, the reason has more in it than the problem.
@@ -433,8 +435,9 @@ async fn status_of(
 pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let role = cluster.role_of(&node.id);
     let observed = app.observed(&node.id);
-    let of_server = status::node_status(&node, role, cluster.desired_state, &observed, app.now());
-    let (status, status_reason) = status::with_verification(&node, role, of_server);
+    let server_status =
+        status::node_status(&node, role, cluster.desired_state, &observed, app.now());
+    let (status, status_reason) = status::with_verification(&node, role, server_status);
     let status_reason = status_reason.map(|text| Message::quoting(text, &observed.all_actions()));
     let size = cluster.setup.plan_for_node(&node.id).cloned();
     let shard = cluster.shard_of(&node.id).map(|shard| shard.number);
@@ -496,7 +499,7 @@ pub async fn rotate(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operatio
     .await
 }
 
-/// `changes` with `None` go back to their default.
+/// Changes settings. Those with `None` in `changes` go back to their default.
 pub async fn configure(
     app: &App,
     by: &Actor,

@@ -47,7 +47,7 @@ pub struct HostView {
     pub status_reason: Option<Message>,
     pub seen: HostObservation,
     pub nodes: Vec<(Cluster, Node)>,
-    /// The rented one, and the name of its provider.
+    /// The rented machine, and the name of its provider.
     pub machine: Option<(Machine, String)>,
     /// Whether other machines can reach the endpoints that new clusters get.
     pub has_network_endpoints: bool,
@@ -88,11 +88,11 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
         .into_iter()
         .find(|host| host.id.as_str() == id_or_name || host.name.eq_ignore_ascii_case(id_or_name));
     let Some(host) = found else {
-        let kept = providers::machines(app)
+        let rented = providers::machines(app)
             .await?
             .into_iter()
             .find(|machine| machine.name.eq_ignore_ascii_case(id_or_name));
-        let hint = kept.map_or(format!("the hosts are {names}").into(), |_| {
+        let hint = rented.map_or(format!("the hosts are {names}").into(), |_| {
             let show = ActionKind::ShowMachines.action();
             Message::new(format!("a machine has this name; see {show}"), [show])
         });
@@ -101,7 +101,7 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
     Ok(host)
 }
 
-/// By the latest checks.
+/// Lists the hosts as of their latest checks.
 pub async fn list(app: &App) -> Result<Vec<HostView>> {
     join_all(hosts::all(app).await?.into_iter().map(|host| view(app, host)))
         .await
@@ -109,18 +109,18 @@ pub async fn list(app: &App) -> Result<Vec<HostView>> {
         .collect()
 }
 
-/// Calls the host now.
+/// Checks the host now, and returns its view.
 pub async fn show(app: &App, host: Host) -> Result<HostView> {
-    if let Some(mut known) = app.agent.joined_host(&host.id) {
-        known.last_seen.description = None;
-        hosts::check_health(app, &known).await;
+    if let Some(mut entry) = app.agent.joined_host(&host.id) {
+        entry.last_seen.description = None;
+        hosts::check_health(app, &entry).await;
     }
     view(app, host).await
 }
 
 async fn view(app: &App, host: Host) -> Result<HostView> {
     let seen = match app.agent.joined_host(&host.id) {
-        Some(known) => known.last_seen,
+        Some(entry) => entry.last_seen,
         None => match app.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await {
             Ok(now) => HostObservation {
                 answered_at: Some(app.now()),
@@ -145,11 +145,11 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         ),
     };
     let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
-    let is_blind =
+    let lacks_database =
         is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
-    let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
+    let database_problem = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
     let status_reason = status_reason
-        .or(is_blind.then(|| blind.into()))
+        .or(lacks_database.then(|| database_problem.into()))
         .or_else(|| other_version(seen.description.as_ref()?));
     let gateway =
         if seen.health_error.is_none() { gateways::describe(app, &host).await.ok() } else { None };
@@ -202,11 +202,11 @@ fn unreachable(host: &Host, why: &str) -> Message {
     Message::new(sentence, [remove])
 }
 
-/// What is `None` stays.
+/// A field that is `None` stays as it is.
 #[derive(Debug, Clone, Default)]
 pub struct HostChange {
     pub name: Option<String>,
-    /// Empty removes it.
+    /// An empty text removes the region.
     pub region: Option<String>,
     pub labels: Option<BTreeMap<String, String>>,
     pub drained: Option<bool>,
@@ -266,8 +266,8 @@ pub async fn replace_gateway(app: &App, host: &Host) -> Result<()> {
         .map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))
 }
 
-/// The host gets no new nodes. For each cluster with nodes there: the operation that moves them, or
-/// why there is none.
+/// Gives the host no new nodes, and moves its nodes away. Returns, for each cluster with nodes
+/// there, the operation that moves them or why there is none.
 pub async fn drain(
     app: &App,
     by: &Actor,
@@ -283,11 +283,11 @@ async fn drain_to(
     to: Option<&str>,
 ) -> Result<Vec<(Cluster, Result<OperationId>)>> {
     change(app, host, HostChange { drained: Some(true), ..HostChange::default() }).await?;
-    let mut begun = vec![];
-    for there in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
-        let cluster = &there[0].0;
-        let names = there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
-        begun.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, to).await));
+    let mut moves = vec![];
+    for cluster_nodes in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
+        let cluster = &cluster_nodes[0].0;
+        let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
+        moves.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, to).await));
     }
-    Ok(begun)
+    Ok(moves)
 }

@@ -45,7 +45,7 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{GetNodeUsage, NodeUsageReply};
 
-/// `nodes` are IDs or names; empty means all replicas.
+/// Rebuilds replicas from the primary. `nodes` are IDs or names; empty means all replicas.
 pub async fn resync(
     app: &App,
     by: &Actor,
@@ -117,7 +117,7 @@ pub async fn plan_rebuild(
         let coverage = destroy::coverage_as_seen(app, &topology, node).await?;
         resync_node::allow_rebuild(&topology.cluster, node, &app.observed(&node.id), &coverage)?;
     }
-    // The others may need them for their majority.
+    // Serving nodes come last, as the others may need them for their majority.
     chosen.sort_by_key(|node| {
         app.with_observed(node, |seen| seen.is_serving() && seen.link_up != Some(false))
     });
@@ -142,8 +142,9 @@ pub async fn rebuild_warnings(
     for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
         let risk = destroy::coverage_as_seen(app, &topology, node).await?.risk(&node.name);
         let days = app.options.replaced_data_days;
-        let kept = |risk: String| format!("{risk}; its old data will be kept for {days} days");
-        warnings.extend(risk.map(kept).map(Message::from));
+        let with_retention =
+            |risk: String| format!("{risk}; its old data will be kept for {days} days");
+        warnings.extend(risk.map(with_retention).map(Message::from));
     }
     warnings.extend(nodes.iter().find_map(|node| too_few_copies(app, node)));
     Ok(warnings)
@@ -152,14 +153,15 @@ pub async fn rebuild_warnings(
 /// Returns the node's latest warning about data with too few copies, which may be lost with it.
 pub fn too_few_copies(app: &App, node: &NodeId) -> Option<Message> {
     let warnings = app.observed(node).health.report?.warnings;
-    let found = warnings.into_iter().find(|found| found.kind == EngineWarningKind::TooFewCopies);
-    found.map(|found| Message::new(found.sentence, found.actions))
+    let warning =
+        warnings.into_iter().find(|warning| warning.kind == EngineWarningKind::TooFewCopies);
+    warning.map(|warning| Message::new(warning.sentence, warning.actions))
 }
 
 /// Finds a node of the cluster by ID or name.
 pub fn find<'a>(topology: &'a Topology, id_or_name: &str) -> Result<&'a Node> {
-    let fits = |n: &&Node| n.id.as_str() == id_or_name || n.name == id_or_name;
-    topology.nodes.iter().find(fits).ok_or_else(|| {
+    let matches = |n: &&Node| n.id.as_str() == id_or_name || n.name == id_or_name;
+    topology.nodes.iter().find(matches).ok_or_else(|| {
         let names: Vec<&str> = topology.nodes.iter().map(|n| n.name.as_str()).collect();
         Error::not_found("node", id_or_name).with_hint(format!(
             "cluster {} has {}",
@@ -184,7 +186,7 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
     add_on(app, by, cluster, (None, None), None).await
 }
 
-async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
+async fn require_replication(app: &App, cluster: &Cluster) -> Result<()> {
     match app
         .first_host_description()
         .await?
@@ -206,7 +208,7 @@ pub fn shard_for(cluster: &Cluster, number: Option<u32>) -> Result<Option<&Shard
     let all = &cluster.setup.shards;
     let Some(number) = number else { return Ok(all.iter().min_by_key(|shard| shard.nodes.len())) };
     let numbers: Vec<_> = all.iter().map(|shard| shard.number.to_string()).collect();
-    let has = if all.is_empty() {
+    let shards_text = if all.is_empty() {
         "is not sharded".into()
     } else {
         format!("has the shards {}", numbers.join(", "))
@@ -214,13 +216,13 @@ pub fn shard_for(cluster: &Cluster, number: Option<u32>) -> Result<Option<&Shard
     all.iter()
         .find(|shard| shard.number == number)
         .map(Some)
-        .ok_or_else(|| Error::invalid("shard", format!("cluster {} {has}", cluster.name)))
+        .ok_or_else(|| Error::invalid("shard", format!("cluster {} {shards_text}", cluster.name)))
 }
 
 /// The name of a host and the number of a shard, as far as a user chose them.
 pub type Where<'a> = (Option<&'a str>, Option<u32>);
 
-/// Where a new node would be.
+/// Returns where a new node would be.
 pub async fn plan_add(
     app: &App,
     cluster: &Cluster,
@@ -228,7 +230,7 @@ pub async fn plan_add(
     size: Option<&NodeSize>,
 ) -> Result<Placement> {
     services::clusters::running(cluster)?;
-    several_nodes(app, cluster).await?;
+    require_replication(app, cluster).await?;
     let mut sized = cluster.clone();
     if let Some(size) = size {
         sized.setup.plan = Some(size.plan.clone()).filter(|plan| !plan.shared);
@@ -261,7 +263,7 @@ pub async fn add_on(
     Ok((state.node.clone(), submit::<add_node::AddNode>(app, by, cluster, &state).await?))
 }
 
-/// For a node on a machine that is rented for it. Returns also what that costs, and the warnings.
+/// Plans a node on a machine that is rented for it. Also returns what that costs, and the warnings.
 pub async fn plan_on_machine(
     app: &App,
     cluster: &Cluster,
@@ -269,7 +271,7 @@ pub async fn plan_on_machine(
     order: &machines::RentalRequest,
 ) -> Result<(on_machines::State<add_node::State>, String, Vec<String>)> {
     services::clusters::running(cluster)?;
-    several_nodes(app, cluster).await?;
+    require_replication(app, cluster).await?;
     if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
         let why =
             format!("cluster {} runs on packages, which a new machine does not have", cluster.name);
@@ -348,7 +350,7 @@ async fn new_node(
     })
 }
 
-/// Where these nodes, which are on one host, would go.
+/// Returns where these nodes, which are on one host, would go.
 pub async fn plan_move(
     app: &App,
     topology: &Topology,
@@ -357,7 +359,7 @@ pub async fn plan_move(
 ) -> Result<Placement> {
     let cluster = &topology.cluster;
     services::clusters::running(cluster)?;
-    several_nodes(app, cluster).await?;
+    require_replication(app, cluster).await?;
     if engines::stays_together(app, cluster).await? {
         let why = format!(
             "the nodes of {} must be on one host; restore a backup to a new cluster instead",
@@ -371,9 +373,9 @@ pub async fn plan_move(
     let named = Vec::from_iter(to.map(String::from));
     let mut all = Placement { hosts: vec![], names: vec![], warnings: vec![] };
     // The nodes of each shard are kept apart by themselves.
-    for some in nodes.chunks(if cluster.is_sharded() { 1 } else { nodes.len().max(1) }) {
+    for batch in nodes.chunks(if cluster.is_sharded() { 1 } else { nodes.len().max(1) }) {
         let placed =
-            placement::choose(app, cluster, some.len(), &named, Some(find(topology, &some[0])?))
+            placement::choose(app, cluster, batch.len(), &named, Some(find(topology, &batch[0])?))
                 .await?;
         all.hosts.extend(placed.hosts);
         all.names.extend(placed.names);
@@ -390,7 +392,7 @@ pub async fn move_away(
     to: Option<&str>,
 ) -> Result<OperationId> {
     let topology = topology::load(app, &cluster.id).await?;
-    let one = |(name, to): (&String, _)| {
+    let to_move = |(name, to): (&String, _)| {
         Ok(move_node::Move { old: find(&topology, name)?.id.clone(), new: NodeId::new(), to })
     };
     let state = move_node::State {
@@ -398,7 +400,7 @@ pub async fn move_away(
         moves: nodes
             .iter()
             .zip(plan_move(app, &topology, nodes, to).await?.hosts)
-            .map(one)
+            .map(to_move)
             .collect::<Result<_>>()?,
         primary: topology.primary()?.id.clone(),
         mode: cluster.mode,
@@ -459,13 +461,13 @@ pub async fn remove_with(
     by: &Actor,
     cluster: &Cluster,
     node: &str,
-    how: Removal<'_>,
+    removal: Removal<'_>,
 ) -> Result<OperationId> {
     let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
-    app::require_confirmation(how.confirm, &node.name)?;
+    app::require_confirmation(removal.confirm, &node.name)?;
     let peer = topology.peer(node)?;
-    let accepts_loss = how.allow_data_loss;
+    let accepts_loss = removal.allow_data_loss;
     let state = remove_node::State {
         cluster: cluster.id.clone(),
         node: node.id.clone(),
@@ -474,7 +476,7 @@ pub async fn remove_with(
         accepts_loss,
     };
     let instead = multi_primary::instead_of(app, &topology, &node.id);
-    let Some(machines) = how.machines else {
+    let Some(machines) = removal.machines else {
         return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await;
     };
     let state = with_machines::State { first: state, machines };
@@ -507,7 +509,7 @@ pub async fn promotion(
     multi_primary::refuse_promotion(&topology.cluster)?;
     if topology.cluster.is_sharded() {
         return match in_shard::check(app, topology, &node.id, false) {
-            _ if topology.is_primary(node) => Err(is_primary(node)),
+            _ if topology.is_primary(node) => Err(already_primary(node)),
             Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
                 in_shard::check(app, topology, &node.id, true)
                     .map(|_| Promotion::Forced(DataLoss::default()))
@@ -521,7 +523,7 @@ pub async fn promotion(
     }
     services::clusters::preconditions::refuse_interrupted(&topology.cluster)?;
     if topology.is_primary(node) {
-        return Err(is_primary(node));
+        return Err(already_primary(node));
     }
     match planned {
         Ok(lag) => Ok(Promotion::Planned(lag)),
@@ -582,7 +584,7 @@ pub async fn promote(
     }
 }
 
-fn is_primary(node: &Node) -> Error {
+fn already_primary(node: &Node) -> Error {
     Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name))
 }
 

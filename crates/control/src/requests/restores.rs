@@ -44,7 +44,7 @@ use mainstay_operations::{LockMode, Operation, Submission, Tx};
 use mainstay_store as store;
 use mainstay_store::{Page, Paging, restores::RestoreFilter};
 
-/// Runs the confirmed plan. An error if the plan would be different now.
+/// Runs the confirmed plan. Fails if the plan would be different now.
 pub async fn run(
     app: &App,
     by: &Actor,
@@ -152,7 +152,7 @@ pub(crate) async fn prepare(
     }
 }
 
-/// The row of a restore that starts now.
+/// Builds the row of a restore that starts now.
 pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bool) -> Restore {
     Restore {
         id: RestoreId::new(),
@@ -376,14 +376,14 @@ pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<Stri
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
 pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
-    let gone = |why: &str| {
+    let cannot_undo = |why: &str| {
         Error::conflict(
             ErrorCode::NothingToUndo,
             format!("the restore of {} cannot be undone: {why}", restore.target_name),
         )
     };
     if !restore.in_place {
-        return Err(gone("it created a new cluster; delete that cluster instead"));
+        return Err(cannot_undo("it created a new cluster; delete that cluster instead"));
     }
     let aside = restore.previous_label.clone().zip(restore.previous_node.clone());
     let backup = restore
@@ -391,31 +391,31 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         .as_ref()
         .map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
     if restore.status == RestoreStatus::Failed && aside.is_none() {
-        return Err(gone(&format!("it failed{backup}")));
+        return Err(cannot_undo(&format!("it failed{backup}")));
     }
     if restore.skipped_safety_backup {
-        return Err(gone(
+        return Err(cannot_undo(
             "it overwrote the data without a safety backup; restore an earlier backup instead",
         ));
     }
     if restore.status == RestoreStatus::Running {
-        return Err(gone("it has not ended yet"));
+        return Err(cannot_undo("it has not ended yet"));
     }
     let Some((aside, node)) = aside else {
-        return Err(gone(&format!("the replaced data is no longer kept{backup}")));
+        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup}")));
     };
     if restore.previous_until.is_some_and(|until| until <= app.now()) {
-        return Err(gone(&format!("the replaced data is no longer kept{backup}")));
+        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup}")));
     }
     let cluster = app.cluster(&restore.target).await?;
     services::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
-        return Err(gone(&format!(
+        return Err(cannot_undo(&format!(
             "the cluster was upgraded since, or an upgrade was undone{backup}"
         )));
     }
     if cluster.setup.converted_at.is_some_and(|at| at > restore.started_at) {
-        return Err(gone(&format!("the cluster was sharded since{backup}")));
+        return Err(cannot_undo(&format!("the cluster was sharded since{backup}")));
     }
     if cluster.primary.as_ref() != Some(&node) && !cluster.has_own_failover() {
         return Err(Error::conflict(
@@ -429,7 +429,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         if nodes.len() != voters.len() + 1
             || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))
         {
-            return Err(gone(&format!(
+            return Err(cannot_undo(&format!(
                 "nodes were added or removed since, and the previous data needs the previous nodes{backup}"
             )));
         }
@@ -438,7 +438,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     let has_switched =
         restore.status != RestoreStatus::Failed && cluster.setup.interrupted_by.is_none();
     if has_switched && replaced_data::is_gone(app, &cluster.id, &node, &aside).await? {
-        return Err(gone(&format!("the replaced data is not on the node's disk{backup}")));
+        return Err(cannot_undo(&format!("the replaced data is not on the node's disk{backup}")));
     }
     let replaced_at = restore
         .previous_until

@@ -38,6 +38,9 @@ use mainstay_rpc::verbs::{CheckStorage, CheckStorageDirectory, LimitStorage};
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
+/// The most backups that an error names.
+const MAX_NAMED: usize = 5;
+
 /// The options of `storage add`.
 #[derive(Debug, Clone)]
 pub struct NewStorage {
@@ -91,7 +94,7 @@ pub(crate) async fn put_local(app: &App, tx: &mut Tx, project: &Project) -> Resu
         .await
 }
 
-/// An error if the caller may not use this directory. Administrators may use any directory except
+/// Fails if the caller may not use this directory. Administrators may use any directory except
 /// Mainstay's own. Existing storages are not affected.
 pub async fn admit(
     app: &App,
@@ -114,16 +117,16 @@ pub async fn admit(
             taken.extend(location::place_of(row)?.directory().map(Into::into));
         }
     }
-    let asked = CheckStorageDirectory { path: path.into(), roots, taken };
-    app.agent.call(&asked).await.map(drop).map_err(|e| {
+    let verb = CheckStorageDirectory { path: path.into(), roots, taken };
+    app.agent.call(&verb).await.map(drop).map_err(|e| {
         if e.kind == ErrorKind::Invalid { e.with_field(locations::field(place)) } else { e }
     })
 }
 
-/// A place to check, without saving it.
+/// Validates a place, and returns its specification without saving it.
 pub fn unlisted(new: &NewStorage) -> Result<StorageSpec> {
     locations::admit(&new.place, new.secret.as_ref())?;
-    fits(&new.place, &new.limits)?;
+    check_limits(&new.place, &new.limits)?;
     let name = new.name.clone();
     let place = new.place.clone();
     let secret = new.secret.clone();
@@ -159,15 +162,15 @@ async fn add_for(
     app: &App,
     project: &ProjectId,
     new: NewStorage,
-    wanted: StoragePurpose,
+    purpose: StoragePurpose,
 ) -> Result<(StorageRow, StorageReport)> {
     let name = Name::parse(&new.name)?;
-    let new = NewStorage { place: placed(app, new.place, &name), ..new };
+    let new = NewStorage { place: with_default_path(app, new.place, &name), ..new };
     locations::admit(&new.place, new.secret.as_ref())?;
-    fits(&new.place, &new.limits)?;
+    check_limits(&new.place, &new.limits)?;
     may_be_offsite(&new.place, new.offsite)?;
     locations::not_ourselves(&new.place, &app.options.own_addresses).await?;
-    refuse_twice(app, project, &name, &new.place, wanted).await?;
+    refuse_duplicate(app, project, &name, &new.place, purpose).await?;
     let row = storages::row(project, name.as_str(), &new.place, new.region, app.now())?;
     let row = StorageRow { limits: new.limits, offsite: new.offsite, ..row };
     let secret = new.secret.clone();
@@ -181,8 +184,8 @@ async fn add_for(
         holds_backups: false,
     };
     let report = app.agent.call(&CheckStorage { storage }).await?;
-    refuse_unwell(&new.place, &report, wanted)?;
-    let row = StorageRow { last_check: Some(seen(app, &report)), ..row };
+    refuse_unhealthy(&new.place, &report, purpose)?;
+    let row = StorageRow { last_check: Some(health_check_of(app, &report)), ..row };
     let mut tx = app.store.begin_write().await?;
     store::storages::insert(&mut tx, &row).await?;
     if let Some(secret) = &new.secret {
@@ -192,13 +195,13 @@ async fn add_for(
     Ok((row, report))
 }
 
-/// Two storages in the same place would make one copy look like two.
-async fn refuse_twice(
+/// Refuses a taken name or place. Two storages in the same place would make one copy look like two.
+async fn refuse_duplicate(
     app: &App,
     project: &ProjectId,
     name: &Name,
     place: &StorageLocation,
-    wanted: StoragePurpose,
+    purpose: StoragePurpose,
 ) -> Result<()> {
     for row in store::storages::list(&mut *app.store.read().await?, project).await? {
         // Checked before anything is created there.
@@ -208,7 +211,7 @@ async fn refuse_twice(
                 format!("this project already has a storage \"{name}\""),
             ));
         }
-        if wanted == StoragePurpose::NewBackups
+        if purpose == StoragePurpose::NewBackups
             && location::place_of(&row).is_ok_and(|known| known.is_same_as(place))
         {
             let why = format!(
@@ -224,7 +227,7 @@ async fn refuse_twice(
 }
 
 /// Snapshots share disk blocks with the data and need no bandwidth, so they have no such limits.
-fn fits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
+fn check_limits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
     limits.validate()?;
     match (place, limits.bandwidth) {
         (StorageLocation::Reflink { .. }, Some(_)) => Err(Error::invalid(
@@ -257,11 +260,13 @@ pub struct Login {
 
 impl Login {
     fn into(self, place: StorageLocation) -> Result<(StorageLocation, Option<Secret>)> {
-        let odd = |field: &str, kind: &str| {
+        let no_such_setting = |field: &str, kind: &str| {
             Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")))
         };
         let place = match place {
-            StorageLocation::S3(_) if self.host_key.is_some() => return odd("host_key", "s3"),
+            StorageLocation::S3(_) if self.host_key.is_some() => {
+                return no_such_setting("host_key", "s3");
+            }
             StorageLocation::S3(_) if self.access_key.is_some() && self.secret.is_none() => {
                 let why = "a new access key needs its secret key";
                 return Err(Error::invalid("secret_key", why).with_code(ErrorCode::SecretRequired));
@@ -271,8 +276,10 @@ impl Login {
                 ca: self.ca.or(at.ca),
                 ..at
             }),
-            other if self.access_key.is_some() => return odd("access_key", other.kind()),
-            other if self.ca.is_some() => return odd("ca", other.kind()),
+            other if self.access_key.is_some() => {
+                return no_such_setting("access_key", other.kind());
+            }
+            other if self.ca.is_some() => return no_such_setting("ca", other.kind()),
             StorageLocation::Sftp(at) => StorageLocation::Sftp(SftpLocation {
                 host_key: self.host_key.unwrap_or(at.host_key),
                 ..at
@@ -282,7 +289,7 @@ impl Login {
                 ..at
             }),
             other => {
-                return odd(
+                return no_such_setting(
                     if self.secret.is_some() { "ssh_key" } else { "host_key" },
                     other.kind(),
                 );
@@ -308,13 +315,13 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
         ..storages::spec(&app.store, row).await?
     };
     let mut report = app.agent.call(&CheckStorage { storage }).await?;
-    refuse_unwell(&place, &report, StoragePurpose::OldBackups)?;
+    refuse_unhealthy(&place, &report, StoragePurpose::OldBackups)?;
     report.rows.extend(deleted::alarm(row));
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow {
         place: serde_json::to_value(&place).map_err(Error::internal)?,
-        last_check: Some(seen(app, &report)),
+        last_check: Some(health_check_of(app, &report)),
         ..row
     };
     store::storages::update(&mut tx, &row).await?;
@@ -336,15 +343,16 @@ pub(crate) fn is_broken(report: &StorageReport) -> bool {
 
 const SPACE: &str = "space";
 
-fn refuse_unwell(
+fn refuse_unhealthy(
     place: &StorageLocation,
     report: &StorageReport,
-    wanted: StoragePurpose,
+    purpose: StoragePurpose,
 ) -> Result<()> {
-    let counts =
-        |r: &&Check| r.failed() && (r.name != SPACE || wanted == StoragePurpose::NewBackups);
-    let Some(bad) = report.rows.iter().find(counts) else { return Ok(()) };
-    let message = format!("the storage failed the check \"{}\": {}", bad.name, bad.detail);
+    let is_fatal =
+        |r: &&Check| r.failed() && (r.name != SPACE || purpose == StoragePurpose::NewBackups);
+    let Some(failed_check) = report.rows.iter().find(is_fatal) else { return Ok(()) };
+    let message =
+        format!("the storage failed the check \"{}\": {}", failed_check.name, failed_check.detail);
     Err(Error::invalid(locations::field_of_failure(place, &report.rows), message)
         .with_code(ErrorCode::StorageUnwell))
 }
@@ -385,7 +393,7 @@ pub async fn set_limits(
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { limits: change(row.limits), ..row };
-    fits(&location::place_of(&row)?, &row.limits)?;
+    check_limits(&location::place_of(&row)?, &row.limits)?;
     store::storages::update(&mut tx, &row).await?;
     store::commit(tx).await?;
     app.write_queue.set_limit(&row);
@@ -414,7 +422,7 @@ pub(crate) async fn add_edition(
 }
 
 /// Snapshots are next to the storage `local` by default: in the data directory, like the databases.
-fn placed(app: &App, place: StorageLocation, name: &Name) -> StorageLocation {
+fn with_default_path(app: &App, place: StorageLocation, name: &Name) -> StorageLocation {
     match place {
         StorageLocation::Reflink { path } if path.as_os_str().is_empty() => {
             StorageLocation::Reflink {
@@ -425,7 +433,7 @@ fn placed(app: &App, place: StorageLocation, name: &Name) -> StorageLocation {
     }
 }
 
-fn seen(app: &App, report: &StorageReport) -> LastHealthCheck {
+fn health_check_of(app: &App, report: &StorageReport) -> LastHealthCheck {
     LastHealthCheck {
         at: app.now(),
         ok: !report.rows.iter().any(Check::failed),
@@ -435,21 +443,22 @@ fn seen(app: &App, report: &StorageReport) -> LastHealthCheck {
 
 /// Checks the storage now and saves the result, also if the check itself fails.
 pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
-    let looked =
+    let checked =
         app.agent.call(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
-    let left = row_left_behind(app, row).await?;
+    let undeletable_row = undeletable_check(app, row).await?;
     let damaged = damage::row(&mut *app.store.read().await?, row).await?;
-    let is_reached = looked
+    let is_reached = checked
         .as_ref()
         .is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
     let deleted = if is_reached { deleted::check(app, row).await? } else { deleted::alarm(row) };
     // An alarm comes first: alerts show the first row that failed.
-    let (alarm, calm): (Vec<Check>, Vec<Check>) = deleted.into_iter().partition(Check::failed);
-    let looked = looked.map(|report| StorageReport {
-        rows: [alarm, report.rows, calm, left.into_iter().chain(damaged).collect()].concat(),
+    let (alarm, passed): (Vec<Check>, Vec<Check>) = deleted.into_iter().partition(Check::failed);
+    let checked = checked.map(|report| StorageReport {
+        rows: [alarm, report.rows, passed, undeletable_row.into_iter().chain(damaged).collect()]
+            .concat(),
         ..report
     });
-    let report = match &looked {
+    let report = match &checked {
         Ok(report) => report.clone(),
         Err(e) => StorageReport {
             rows: vec![Check::new("reach", false, e)],
@@ -458,22 +467,22 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
         },
     };
     let mut tx = app.store.begin_write().await?;
-    if let Some(now) = store::storages::get(&mut tx, &row.id).await.optional()? {
-        if has_returned(now.last_check.as_ref(), &report.rows) {
+    if let Some(current) = store::storages::get(&mut tx, &row.id).await.optional()? {
+        if has_returned(current.last_check.as_ref(), &report.rows) {
             comparison::make_due(&mut tx, &row.id).await?;
         }
         store::storages::update(
             &mut tx,
-            &StorageRow { last_check: Some(seen(app, &report)), ..now },
+            &StorageRow { last_check: Some(health_check_of(app, &report)), ..current },
         )
         .await?;
-        if looked.is_ok() {
+        if checked.is_ok() {
             // A comparison may have changed the records during the check.
             damage::update_health(&mut tx, &row.id).await?;
         }
     }
     store::commit(tx).await?;
-    looked
+    checked
 }
 
 /// What `storage check` does: [`check`], and a comparison of the storage with the records.
@@ -490,17 +499,17 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
     Ok(report)
 }
 
-async fn row_left_behind(app: &App, row: &StorageRow) -> Result<Option<Check>> {
+async fn undeletable_check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     let left =
         store::undeletable_objects::of_storage(&mut *app.store.read().await?, &row.id).await?;
     Ok(undeletable::row(&left, self_backup::stays(app, row).await?.as_deref()))
 }
 
-/// An error if the storage has parts of a WAL archive that are still needed.
+/// Fails if the storage has parts of a WAL archive that are still needed.
 async fn require_no_wal(tx: &mut Tx, row: &StorageRow) -> Result<()> {
-    let goes_there =
-        |c: &&Cluster| c.pitr.as_ref().is_some_and(|keeping| keeping.storages.contains(&row.id));
-    let why = if let Some(c) = store::clusters::all_alive(tx).await?.iter().find(goes_there) {
+    let archives_here =
+        |c: &&Cluster| c.pitr.as_ref().is_some_and(|config| config.storages.contains(&row.id));
+    let why = if let Some(c) = store::clusters::all_alive(tx).await?.iter().find(archives_here) {
         let change = ActionKind::ChangePitr.on(&c.name).without_program().with_args("--storage");
         let why = format!(
             "the WAL archive of cluster {} is stored in {}; choose another storage with {change}",
@@ -521,7 +530,7 @@ async fn require_no_wal(tx: &mut Tx, row: &StorageRow) -> Result<()> {
     Err(Error::conflict(ErrorCode::StorageInUse, why))
 }
 
-/// An error if the storage has copies of existing backups.
+/// Removes the storage. Fails if it has copies of existing backups.
 pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     if row.name.as_str() == DEFAULT {
         return Err(Error::conflict(
@@ -533,12 +542,16 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let filter =
         store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };
-    let living = store::backups::list(&mut tx, &filter, &store::Paging::default()).await?.items;
-    if !living.is_empty() {
-        let named: Vec<String> =
-            living.iter().take(5).map(|b| format!("{} ({})", b.id, b.cluster_name)).collect();
-        let more = if living.len() > 5 {
-            format!(" and {} more", living.len() - 5)
+    let stored_backups =
+        store::backups::list(&mut tx, &filter, &store::Paging::default()).await?.items;
+    if !stored_backups.is_empty() {
+        let named: Vec<String> = stored_backups
+            .iter()
+            .take(MAX_NAMED)
+            .map(|b| format!("{} ({})", b.id, b.cluster_name))
+            .collect();
+        let more = if stored_backups.len() > MAX_NAMED {
+            format!(" and {} more", stored_backups.len() - MAX_NAMED)
         } else {
             String::new()
         };

@@ -19,9 +19,7 @@ use tokio::time::{Instant, sleep};
 /// and change settings.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
-// ---- verbs ----
-
-/// An error if the cluster was changed since it was read.
+/// Submits an operation on the cluster. Fails if the cluster was changed since it was read.
 pub(crate) async fn submit<O: Operation>(
     app: &App,
     by: &Actor,
@@ -31,9 +29,9 @@ pub(crate) async fn submit<O: Operation>(
     submit_to::<O>(app, by, cluster, state, None).await
 }
 
-/// The same, and clients are sent to the node `to` from then on, if there is one. A refused request
-/// must not change that: the operation that is running may copy the data of the node that clients
-/// are sent to.
+/// Like [`submit`], and clients are sent to the node `to` from then on, if there is one. A refused
+/// request must not change that: the operation that is running may copy the data of the node that
+/// clients are sent to.
 pub(crate) async fn submit_to<O: Operation>(
     app: &App,
     by: &Actor,
@@ -44,7 +42,8 @@ pub(crate) async fn submit_to<O: Operation>(
     after_own_work(app, || write::<O>(app, by, cluster, state, O::LOCK, to)).await
 }
 
-/// Submits what locks a backup. What Mainstay starts by itself does not wait: it comes again.
+/// Submits an operation that locks a backup. One that Mainstay starts by itself does not wait for
+/// the lock, as its task tries again.
 pub(crate) async fn on_backup(app: &App, submit: Submission) -> Result<OperationId> {
     if submit.requested_by == Actor::mainstay().name {
         return app.runner.submit(submit).await;
@@ -77,7 +76,7 @@ pub(crate) async fn after_own_work<T, F: Future<Output = Result<T>>>(
     }
 }
 
-/// The same at once, and with another lock than usual.
+/// Like [`submit`], but without waiting for the lock, and with another lock mode than usual.
 pub(crate) async fn submit_with<O: Operation>(
     app: &App,
     by: &Actor,
@@ -118,10 +117,10 @@ async fn is_for_own_work(app: &App, refused: &Error) -> bool {
         return false;
     };
     let Ok(holder) = app.runner.get(&holder).await else { return false };
-    let nobody = holder.requested_by == Actor::mainstay().name
+    let is_automatic = holder.requested_by == Actor::mainstay().name
         || holder.requested_by.starts_with("schedule ");
     [BackUp::KIND, BackUpWithStop::KIND, Verify::KIND].contains(&holder.kind.as_str())
-        && nobody
+        && is_automatic
         && holder.status != ExecutionStatus::Stuck
 }
 

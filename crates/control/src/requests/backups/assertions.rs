@@ -30,56 +30,60 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
 pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
     let description = app.first_host_description().await?;
     let facts = description.engine_properties.get(&cluster.engine);
-    let none = || {
+    let unsupported = || {
         Error::conflict(
             ErrorCode::NoQuestions,
             format!("the engine {} does not support assertions", cluster.engine),
         )
     };
-    facts.and_then(|f| f.assertion_syntax.clone()).ok_or_else(none)
+    facts.and_then(|f| f.assertion_syntax.clone()).ok_or_else(unsupported)
 }
 
-/// An error if an assertion is invalid or a name is used twice.
+/// Parses the requested assertions. Fails if one is invalid or a name is used twice.
 pub async fn checked(
     app: &App,
     cluster: &Cluster,
-    wishes: &[AssertionRequest],
+    requests: &[AssertionRequest],
 ) -> Result<Vec<Assertion>> {
     form(app, cluster).await?;
-    if wishes.len() > MAX_ASSERTIONS {
+    if requests.len() > MAX_ASSERTIONS {
         return Err(Error::invalid(
             "assertions",
             format!("at most {MAX_ASSERTIONS} assertions per cluster"),
         ));
     }
-    let mut all: Vec<Assertion> = Vec::new();
-    for wish in wishes {
-        let named = |e: Error| Error {
+    let mut assertions: Vec<Assertion> = Vec::new();
+    for request in requests {
+        let with_name = |e: Error| Error {
             message: format!(
                 "assertion {}: {}",
-                mainstay_model::error::sanitize(&wish.name),
+                mainstay_model::error::sanitize(&request.name),
                 e.message
             ),
             ..e
         };
-        let one = Assertion::new(&wish.name, &wish.query, &wish.expect).map_err(named)?;
-        if all.iter().any(|a| a.name == one.name) {
+        let assertion =
+            Assertion::new(&request.name, &request.query, &request.expect).map_err(with_name)?;
+        if assertions.iter().any(|a| a.name == assertion.name) {
             return Err(Error::invalid(
                 "name",
-                format!("two assertions have the name {}", one.name),
+                format!("two assertions have the name {}", assertion.name),
             ));
         }
-        all.push(one);
+        assertions.push(assertion);
     }
-    Ok(all)
+    Ok(assertions)
 }
 
 /// Replaces the cluster's assertions. New ones are checked by the server, if it runs.
 pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Result<()> {
     clusters::alive(cluster)?;
-    let known = list(app, cluster).await?;
-    let new: Vec<Assertion> =
-        assertions.iter().filter(|a| !known.iter().any(|k| k.query == a.query)).cloned().collect();
+    let current = list(app, cluster).await?;
+    let new: Vec<Assertion> = assertions
+        .iter()
+        .filter(|a| !current.iter().any(|k| k.query == a.query))
+        .cloned()
+        .collect();
     if !new.is_empty()
         && clusters::running(cluster).is_ok()
         && let Ok(plan) = topology::load(app, &cluster.id).await?.primary_plan()

@@ -1,4 +1,4 @@
-//! Copies of a backup in more storages.
+//! Copies backups to further storages.
 
 use crate::{
     Actor, App,
@@ -18,8 +18,8 @@ pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Resu
     with_state(backup, &copy_backup::State::new(&backup.id, storage), by)
 }
 
-/// The same for a copy that the backup must have. If it fails, the backup is partial, and the copy
-/// is retried.
+/// Builds the submission of a copy that the backup must have. If the copy fails, the backup is
+/// partial, and the copy is retried.
 pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submission> {
     with_state(
         backup,

@@ -34,12 +34,12 @@ pub async fn start_all(app: &App) -> Result<()> {
 
 pub(crate) async fn start_if_due(app: &App, cluster: &ClusterId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    let Some(due) = FirstBackup::load(&mut tx, cluster).await? else { return Ok(()) };
+    let Some(progress) = FirstBackup::load(&mut tx, cluster).await? else { return Ok(()) };
     let row = store::clusters::get(&mut tx, cluster).await.optional()?;
     let row = row.filter(|row| row.deleted_at.is_none() && !row.setup.attached);
     let is_done = match row {
         None => true,
-        Some(row) => match advance(app, &mut tx, &row, due).await {
+        Some(row) => match advance(app, &mut tx, &row, progress).await {
             // Another operation has locked the cluster.
             Err(e) if e.kind == ErrorKind::Conflict => return Ok(()),
             result => result?,
@@ -53,29 +53,30 @@ pub(crate) async fn start_if_due(app: &App, cluster: &ClusterId) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether nothing is left to do.
-async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, due: FirstBackup) -> Result<bool> {
+/// Starts the first backup or queues its off-site copies, as far as that is due. Returns whether
+/// nothing is left to do.
+async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBackup) -> Result<bool> {
     if cluster.desired_state != DesiredState::Running || cluster.phase.is_some() {
         return Ok(false);
     }
     let provenance = histories::provenance(tx, &cluster.id).await?;
-    let made = store::backups::of_cluster(tx, &cluster.id).await?;
-    let offsite = offsite_storages(tx, cluster, &made).await?;
+    let cluster_backups = store::backups::of_cluster(tx, &cluster.id).await?;
+    let offsite = offsite_storages(tx, cluster, &cluster_backups).await?;
     let history = provenance.lineage.live().filter(|live| live.began_at >= provenance.claim.at);
     let is_recovered = history.is_some_and(|live| live.cause == HistoryCause::Recovery);
     if !is_recovered && (offsite.is_empty() || cluster.setup.copy.is_some()) {
         return Ok(true);
     }
-    if let Some(first) = made.iter().find(|backup| has_provenance(backup, &provenance)) {
+    if let Some(first) = cluster_backups.iter().find(|backup| has_provenance(backup, &provenance)) {
         // A copy that has failed is retried like any other.
         let lacks = |id: &StorageId| first.copies.iter().all(|copy| copy.storage != *id);
         let missing: Vec<_> = offsite.into_iter().map(|row| row.id).filter(lacks).collect();
         return copy_queue::push(tx, &first.id, &missing).await.map(|()| true);
     }
-    let is_running = made.iter().any(|backup| backup.status == BackupStatus::Running);
+    let is_running = cluster_backups.iter().any(|backup| backup.status == BackupStatus::Running);
     // The WAL archive of a new history asks for its base backup by itself.
     let awaits_base = cluster.pitr.is_some() && history.is_some();
-    if is_running || awaits_base || !may_retry(&due, &offsite, app.now()) {
+    if is_running || awaits_base || !may_retry(&progress, &offsite, app.now()) {
         return Ok(false);
     }
     let mut storages = cluster_storages::ids(tx, cluster).await?;
@@ -94,27 +95,29 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, due: FirstBackup) ->
     let backup =
         backups::row(app, cluster, BackupKind::Scheduled, description.into(), days, copies);
     let operation = child_backup::begin(app, tx, cluster, &backup, &Actor::mainstay().name).await?;
-    let tried = FirstBackup { attempts: due.attempts + 1, last: Some((operation, app.now())) };
-    tried.save(tx, &cluster.id).await.map(|()| false)
+    let next_progress =
+        FirstBackup { attempts: progress.attempts + 1, last: Some((operation, app.now())) };
+    next_progress.save(tx, &cluster.id).await.map(|()| false)
 }
 
 fn has_provenance(backup: &Backup, wanted: &Provenance) -> bool {
-    let made = backup.metadata.as_ref().map(plan::backups::histories::provenance);
+    let actual = backup.metadata.as_ref().map(plan::backups::histories::provenance);
     backup.is_restorable()
         && backup.kind != BackupKind::PreRestore
-        && made.is_some_and(|made| made.lineage == wanted.lineage && made.claim == wanted.claim)
+        && actual
+            .is_some_and(|actual| actual.lineage == wanted.lineage && actual.claim == wanted.claim)
 }
 
-fn may_retry(due: &FirstBackup, offsite: &[StorageRow], now: Time) -> bool {
-    let Some((_, tried_at)) = due.last else { return true };
+fn may_retry(progress: &FirstBackup, offsite: &[StorageRow], now: Time) -> bool {
+    let Some((_, tried_at)) = progress.last else { return true };
     let mut checks = offsite.iter().filter_map(|row| row.last_check.as_ref());
     let has_passed_check = checks.any(|check| check.ok && check.at > tried_at);
-    let doublings = if has_passed_check { 0 } else { due.attempts.min(MAX_DOUBLINGS) };
+    let doublings = if has_passed_check { 0 } else { progress.attempts.min(MAX_DOUBLINGS) };
     now >= tried_at.plus_seconds(RETRY_SECONDS << doublings)
 }
 
-/// The off-site storages of the cluster and its schedules. If it has none, those of its newest
-/// off-site backup, where a recovery would find only replaced data.
+/// Returns the off-site storages of the cluster and its schedules. If it has none, returns those of
+/// its newest off-site backup, where a recovery would find only replaced data.
 async fn offsite_storages(
     conn: &mut Tx,
     cluster: &Cluster,

@@ -34,7 +34,7 @@ use mainstay_store::{Page, Paging};
 #[derive(Debug, Clone)]
 pub struct GroupView {
     pub group: Group,
-    /// Without deleted ones.
+    /// The members that are not deleted.
     pub members: Vec<Cluster>,
     pub newest: Option<GroupBackupView>,
 }
@@ -46,7 +46,7 @@ pub async fn create(
     members: &[String],
 ) -> Result<GroupView> {
     let name = Name::parse(name)?;
-    let members = chosen(app, project, members).await?;
+    let members = resolve_members(app, project, members).await?;
     let group = Group {
         id: GroupId::new(),
         project: project.clone(),
@@ -62,7 +62,7 @@ pub async fn create(
 
 /// Changes the members. Existing backups of the group keep theirs.
 pub async fn set_members(app: &App, group: &Group, members: &[String]) -> Result<GroupView> {
-    let members = chosen(app, &group.project, members).await?;
+    let members = resolve_members(app, &group.project, members).await?;
     let mut tx = app.store.begin_write().await?;
     let group = Group { members, ..store::groups::get(&mut tx, &group.id).await? };
     store::groups::update(&mut tx, &group).await?;
@@ -70,8 +70,12 @@ pub async fn set_members(app: &App, group: &Group, members: &[String]) -> Result
     view(app, group).await
 }
 
-/// The clusters with these names, if they can be members of one group.
-async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Vec<ClusterId>> {
+/// Returns the IDs of the clusters with these names, if they can be members of one group.
+async fn resolve_members(
+    app: &App,
+    project: &ProjectId,
+    members: &[String],
+) -> Result<Vec<ClusterId>> {
     if !(2..=MAX_MEMBERS).contains(&members.len()) {
         return Err(Error::invalid(
             "members",
@@ -90,14 +94,14 @@ async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Ve
                 format!("cluster {} is listed twice", cluster.name),
             ));
         }
-        able(app, &cluster).await?;
+        require_group_support(app, &cluster).await?;
         ids.push(cluster.id);
     }
     Ok(ids)
 }
 
-/// An error unless the cluster's engine supports group backups.
-async fn able(app: &App, cluster: &Cluster) -> Result<()> {
+/// Fails unless the cluster's engine supports group backups.
+async fn require_group_support(app: &App, cluster: &Cluster) -> Result<()> {
     if app
         .first_host_description()
         .await?
@@ -125,12 +129,14 @@ async fn view(app: &App, group: Group) -> Result<GroupView> {
                 .filter(|c| services::clusters::alive(c).is_ok()),
         );
     }
-    let one = Paging { limit: 1, ..Paging::default() };
-    let newest =
-        store::groups::backups(&mut conn, &group.project, Some(&group.id), &one).await?.items.pop();
+    let paging = Paging { limit: 1, ..Paging::default() };
+    let newest = store::groups::backups(&mut conn, &group.project, Some(&group.id), &paging)
+        .await?
+        .items
+        .pop();
     drop(conn);
     let newest = match newest {
-        Some(whole) => Some(backup_view(app, whole).await?),
+        Some(group_backup) => Some(backup_view(app, group_backup).await?),
         None => None,
     };
     Ok(GroupView { group, members, newest })
@@ -173,18 +179,20 @@ pub async fn back_up(
     group: &Group,
     new: NewBackup,
 ) -> Result<(GroupBackup, OperationId)> {
-    let mut whole = group_backups::row(app, group, new.description);
-    (whole.retention_days, whole.storages, whole.copy_retention) =
-        (new.retention_days, new.storages, new.copy_retention);
+    let mut group_backup = group_backups::row(app, group, new.description);
+    group_backup.retention_days = new.retention_days;
+    group_backup.storages = new.storages;
+    group_backup.copy_retention = new.copy_retention;
     if new.dual_region {
-        whole.storages = copies::in_two_regions(app, &group.project, &whole.storages).await?;
+        group_backup.storages =
+            copies::in_two_regions(app, &group.project, &group_backup.storages).await?;
     }
-    let rows = groups::rows(app, group, &whole).await?;
+    let rows = groups::rows(app, group, &group_backup).await?;
     let mut tx = app.store.begin_write().await?;
-    let operation = begin(app, &mut tx, &mut whole, rows, &by.name).await?;
+    let operation = begin(app, &mut tx, &mut group_backup, rows, &by.name).await?;
     store::commit(tx).await?;
     app.runner.wake();
-    Ok((whole, operation))
+    Ok((group_backup, operation))
 }
 
 /// Starts a scheduled backup, in the transaction that marks the run as used.
@@ -195,35 +203,38 @@ pub(crate) async fn begin_scheduled(
     schedule: &Schedule,
 ) -> Result<GroupBackupId> {
     let group = store::groups::get(tx, group).await?;
-    let mut whole = group_backups::row(app, &group, format!("schedule {}", schedule.name));
-    (whole.schedule, whole.retention) =
-        (Some(schedule.id.clone()), Some(schedule.retention.clone()));
-    (whole.retention_days, whole.storages) =
-        (schedule.retention.days, schedule.storages.iter().map(ToString::to_string).collect());
-    whole.copy_retention =
+    let mut group_backup = group_backups::row(app, &group, format!("schedule {}", schedule.name));
+    group_backup.schedule = Some(schedule.id.clone());
+    group_backup.retention = Some(schedule.retention.clone());
+    group_backup.retention_days = schedule.retention.days;
+    group_backup.storages = schedule.storages.iter().map(ToString::to_string).collect();
+    group_backup.copy_retention =
         schedule.copy_retention.iter().map(|(id, days)| (id.to_string(), *days)).collect();
     let mut rows = vec![];
     for cluster in groups::members(tx, &group).await? {
         let backup = requests::backups::scheduled(app, tx, &cluster, schedule).await?;
         rows.push((cluster, backup));
     }
-    begin(app, tx, &mut whole, rows, &format!("schedule {}", schedule.name)).await?;
-    Ok(whole.id)
+    begin(app, tx, &mut group_backup, rows, &format!("schedule {}", schedule.name)).await?;
+    Ok(group_backup.id)
 }
 
 /// Submits the members' backups and the group's operation in one transaction.
 async fn begin(
     app: &App,
     tx: &mut Tx,
-    whole: &mut GroupBackup,
+    group_backup: &mut GroupBackup,
     rows: Vec<(Cluster, Backup)>,
     by: &str,
 ) -> Result<OperationId> {
-    back_up_group::begin_parts(app, tx, whole, rows, by).await?;
-    store::groups::insert_backup(tx, whole).await?;
-    let state = back_up_group::State { backup: whole.id.clone() };
-    let subject =
-        submit::subject_of(&whole.project, whole.group_name.as_str(), whole.group.as_str());
+    back_up_group::begin_parts(app, tx, group_backup, rows, by).await?;
+    store::groups::insert_backup(tx, group_backup).await?;
+    let state = back_up_group::State { backup: group_backup.id.clone() };
+    let subject = submit::subject_of(
+        &group_backup.project,
+        group_backup.group_name.as_str(),
+        group_backup.group.as_str(),
+    );
     let submit = submit::submission::<back_up_group::BackUpGroup>(
         &state,
         Some(subject),
@@ -236,43 +247,49 @@ async fn begin(
 pub async fn resolve_backup(app: &App, project: &ProjectId, id: &str) -> Result<GroupBackupView> {
     let missing = || Error::no_such_id("group backup", id, "`mainstay group backups GROUP`");
     let id = GroupBackupId::parse(id).ok_or_else(missing)?;
-    let whole = store::groups::backup(&mut *app.store.read().await?, &id).await?;
-    if &whole.project == project { backup_view(app, whole).await } else { Err(missing()) }
+    let group_backup = store::groups::backup(&mut *app.store.read().await?, &id).await?;
+    if &group_backup.project == project {
+        backup_view(app, group_backup).await
+    } else {
+        Err(missing())
+    }
 }
 
-async fn backup_view(app: &App, whole: GroupBackup) -> Result<GroupBackupView> {
-    group_backups::with_status(&mut *app.store.read().await?, whole).await
+async fn backup_view(app: &App, group_backup: GroupBackup) -> Result<GroupBackupView> {
+    group_backups::with_status(&mut *app.store.read().await?, group_backup).await
 }
 
-/// The group's latest backups, for alerts.
+/// Summarizes the group's latest backups, for alerts.
 pub(crate) async fn found(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
-    let some = Paging { limit: LOOKS_BACK, ..Paging::default() };
-    let mut found = GroupSummary::default();
+    let paging = Paging { limit: LOOKS_BACK, ..Paging::default() };
+    let mut summary = GroupSummary::default();
     let mut is_newest = true;
-    for whole in store::groups::backups(conn, &group.project, Some(&group.id), &some).await?.items {
-        let view = group_backups::with_status(conn, whole).await?;
+    for group_backup in
+        store::groups::backups(conn, &group.project, Some(&group.id), &paging).await?.items
+    {
+        let view = group_backups::with_status(conn, group_backup).await?;
         if view.is_restorable() {
-            found.last_good = Some(view.whole.created_at);
+            summary.last_good = Some(view.whole.created_at);
             break;
         }
         if is_newest && view.whole.status == GroupBackupStatus::Failed {
             let why = view.whole.error.unwrap_or_else(|| "some parts are missing".into());
-            found.failed = (!matches!(why.as_str(), "cancelled" | "abandoned"))
+            summary.failed = (!matches!(why.as_str(), "cancelled" | "abandoned"))
                 .then_some((view.whole.id, why));
         }
         is_newest = is_newest && view.whole.status == GroupBackupStatus::Running;
     }
-    Ok(found)
+    Ok(summary)
 }
 
 /// Pins or unpins the backups of all members.
 pub async fn set_pinned(
     app: &App,
-    whole: &GroupBackupView,
+    group_backup: &GroupBackupView,
     pinned: bool,
 ) -> Result<GroupBackupView> {
     let mut tx = app.store.begin_write().await?;
-    for (part, _) in &whole.parts {
+    for (part, _) in &group_backup.parts {
         match store::backups::get(&mut tx, &part.backup).await {
             Ok(backup) => services::backups::pin_in(&mut tx, backup, pinned).await.map(drop)?,
             Err(e) if e.kind == ErrorKind::NotFound && !pinned => {}
@@ -280,7 +297,7 @@ pub async fn set_pinned(
         }
     }
     store::commit(tx).await?;
-    backup_view(app, whole.whole.clone()).await
+    backup_view(app, group_backup.whole.clone()).await
 }
 
 pub async fn backups(
@@ -292,8 +309,8 @@ pub async fn backups(
     let page =
         store::groups::backups(&mut *app.store.read().await?, project, group, paging).await?;
     let mut items = vec![];
-    for whole in page.items {
-        items.push(backup_view(app, whole).await?);
+    for group_backup in page.items {
+        items.push(backup_view(app, group_backup).await?);
     }
     Ok(Page { items, next: page.next })
 }
@@ -307,8 +324,8 @@ pub enum GroupRestoreTarget {
     New { suffix: String },
 }
 
-/// Plans the restore of each member. An error unless all their backups are good and of the same
-/// point in time.
+/// Plans the restore of each member. Fails unless all their backups are good and of the same point
+/// in time.
 pub async fn plan_restore(
     app: &App,
     project: &ProjectId,
@@ -364,17 +381,18 @@ pub async fn restore(
             .push(restores::prepare(app, by, &from.whole.project, planned, Some(&group)).await?);
     }
     let mut tx = app.store.begin_write().await?;
-    let mut all = vec![];
-    for one in prepared {
-        let restore = one.row.id.clone();
-        let target = one.row.target_name.clone();
-        all.push(restore_group::MemberRestore {
+    let mut member_restores = vec![];
+    for member in prepared {
+        let restore = member.row.id.clone();
+        let target = member.row.target_name.clone();
+        member_restores.push(restore_group::MemberRestore {
             restore,
             target,
-            operation: one.write(app, &mut tx).await?,
+            operation: member.write(app, &mut tx).await?,
         });
     }
-    let state = restore_group::State { backup: from.whole.id.clone(), group, restores: all };
+    let state =
+        restore_group::State { backup: from.whole.id.clone(), group, restores: member_restores };
     let subject = submit::subject_of(
         &from.whole.project,
         from.whole.group_name.as_str(),

@@ -63,19 +63,19 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
     Ok(View { waiting, ..view })
 }
 
-/// The same for a cluster that may exist only in backups.
+/// Like [`view`], for a cluster that may exist only in backups.
 pub(crate) async fn view_of(
     app: &App,
     cluster: &ClusterId,
     keeping: Option<PitrConfig>,
 ) -> Result<View> {
     let mut conn = app.store.read().await?;
-    let all = WalCatalogue::load(&mut conn, cluster).await?;
-    let archive = all.archive.unwrap_or_default();
+    let catalogue = WalCatalogue::load(&mut conn, cluster).await?;
+    let archive = catalogue.archive.unwrap_or_default();
     let mut places = Vec::new();
     for storage in keeping.iter().flat_map(|k| &k.storages) {
         let row = store::storages::get(&mut conn, storage).await?;
-        let to = all.parts.iter().filter(|p| &p.storage == storage).map(|p| p.until).max();
+        let to = catalogue.parts.iter().filter(|p| &p.storage == storage).map(|p| p.until).max();
         let trouble = archive
             .storages
             .get(storage)
@@ -85,10 +85,10 @@ pub(crate) async fn view_of(
     }
     let waiting = keeping
         .as_ref()
-        .and_then(|_| pitr::awaited(&all.bases, &all.parts, archive.chain.as_ref()));
+        .and_then(|_| pitr::awaited(&catalogue.bases, &catalogue.parts, archive.chain.as_ref()));
     let trouble = archive.last_error.filter(|_| keeping.is_some()).map(|t| t.sentence);
     Ok(View {
-        spans: pitr::spans(&all.bases, &all.parts),
+        spans: pitr::spans(&catalogue.bases, &catalogue.parts),
         keeping,
         places,
         waiting,
@@ -106,7 +106,7 @@ pub struct Wanted {
     pub keep_days: Option<i64>,
 }
 
-/// The settings that the request leads to.
+/// Returns the settings that the request leads to; `None` turns point-in-time recovery off.
 pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Option<PitrConfig>> {
     clusters::running(cluster)?;
     if cluster.pitr.is_none() {
@@ -151,9 +151,14 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
     Ok(Some(PitrConfig { storages: chosen, keep_days }))
 }
 
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, asked: &Wanted) -> Result<OperationId> {
-    let keeping = wanted(app, cluster, asked).await?;
-    let is_unnamed = asked.storages.is_empty();
+pub async fn set(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    request: &Wanted,
+) -> Result<OperationId> {
+    let keeping = wanted(app, cluster, request).await?;
+    let is_unnamed = request.storages.is_empty();
     let optional = if is_unnamed {
         cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?
     } else {
@@ -181,12 +186,12 @@ pub async fn expire(app: &App, cluster: &Cluster) -> Result<usize> {
         (retention::Catalogue::load(&mut conn, &cluster.id, app.now()).await?, parts)
     };
     let Some(from) = catalogue.wal_needed_from(app.now()) else { return Ok(0) };
-    let mut gone: BTreeMap<StorageId, Vec<WalPart>> = BTreeMap::new();
+    let mut expired: BTreeMap<StorageId, Vec<WalPart>> = BTreeMap::new();
     for part in parts.into_iter().filter(|p| p.until < from && !p.is_locked(app.now())) {
-        gone.entry(part.storage.clone()).or_default().push(part);
+        expired.entry(part.storage.clone()).or_default().push(part);
     }
     let mut count = 0;
-    for (storage, parts) in gone {
+    for (storage, parts) in expired {
         let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
         let deleted = match repositories::repository_there(app, cluster, &storage).await? {
             Some(repository) => {

@@ -4,7 +4,7 @@ use crate::App;
 use mainstay_model::{Result, cluster::Cluster, restore_test::RestoreTestRecord};
 use mainstay_store::{self as store, Page, Paging};
 
-/// Newest first.
+/// Lists the cluster's restore tests, newest first.
 pub async fn list(
     app: &App,
     cluster: &Cluster,

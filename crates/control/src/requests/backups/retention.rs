@@ -25,7 +25,7 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 use std::collections::{BTreeMap, HashMap};
 
-// ---- what people are told ----
+// ---- explanations ----
 
 /// Why a backup is kept, and until when.
 #[derive(Debug, Clone, Default)]
@@ -41,51 +41,51 @@ pub struct RetentionExplanation {
 }
 
 impl RetentionExplanation {
-    /// The explanation without a comparison with other backups.
-    pub fn alone(b: &Backup) -> RetentionExplanation {
-        let keep_reason = match (b.pinned, b.expires_at) {
-            _ if b.status == BackupStatus::Running => KeepReason::Running.to_string(),
-            _ if b.deleting.is_some() => leaving(b),
+    /// Explains a backup without comparing it with other backups.
+    pub fn alone(backup: &Backup) -> RetentionExplanation {
+        let keep_reason = match (backup.pinned, backup.expires_at) {
+            _ if backup.status == BackupStatus::Running => KeepReason::Running.to_string(),
+            _ if backup.deleting.is_some() => deletion_text(backup),
             (true, _) => KeepReason::Pinned.to_string(),
             (false, Some(t)) => {
                 format!("kept at least until {t}, unless the cluster's policy is different")
             }
             (false, None) => "kept by the cluster's retention policy".into(),
         };
-        let deleting_until = b.deleting.as_ref().map(|d| d.until);
+        let deleting_until = backup.deleting.as_ref().map(|d| d.until);
         RetentionExplanation {
             keep_reason,
             keep_rule: None,
-            expires_at: b.expires_at,
+            expires_at: backup.expires_at,
             deleting_until,
-            copies: copies::explained(b, None),
+            copies: copies::explained(backup, None),
         }
     }
 }
 
 /// An exact explanation needs all backups of a cluster. For a list with backups of more clusters
 /// than this, it would take too long.
-const EXPLAINED: usize = 8;
+const MAX_EXPLAINED_CLUSTERS: usize = 8;
 
 /// Explains each backup, in the same order.
-pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<RetentionExplanation>> {
+pub async fn explain(app: &App, listed: &[Backup]) -> Result<Vec<RetentionExplanation>> {
     let mut conn = app.store.read().await?;
-    let mut said: HashMap<BackupId, RetentionExplanation> = HashMap::new();
-    let mut clusters: Vec<&ClusterId> = all.iter().map(|b| &b.cluster).collect();
+    let mut explanations: HashMap<BackupId, RetentionExplanation> = HashMap::new();
+    let mut clusters: Vec<&ClusterId> = listed.iter().map(|backup| &backup.cluster).collect();
     clusters.sort();
     clusters.dedup();
-    if clusters.len() > EXPLAINED {
-        return Ok(all.iter().map(RetentionExplanation::alone).collect());
+    if clusters.len() > MAX_EXPLAINED_CLUSTERS {
+        return Ok(listed.iter().map(RetentionExplanation::alone).collect());
     }
     let now = app.now();
     for id in clusters {
         if let Some(catalogue) = Catalogue::load(&mut conn, id, now).await.optional()? {
-            said.extend(explained(&catalogue, now));
+            explanations.extend(explain_cluster(&catalogue, now));
         }
     }
-    let unknown = |b: &Backup| {
-        let found = b.checks.iter().any(|c| c.name == backups::ADOPTED);
-        let keep_reason = if found {
+    let without_cluster = |backup: &Backup| {
+        let is_adopted = backup.checks.iter().any(|c| c.name == backups::ADOPTED);
+        let keep_reason = if is_adopted {
             "kept until deleted: found in a storage, its cluster is not here"
         } else {
             "kept until deleted"
@@ -93,73 +93,76 @@ pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<RetentionExplanati
         RetentionExplanation {
             keep_reason: keep_reason.into(),
             keep_rule: None,
-            expires_at: b.expires_at,
+            expires_at: backup.expires_at,
             deleting_until: None,
             copies: BTreeMap::new(),
         }
     };
-    Ok(all.iter().map(|b| said.remove(&b.id).unwrap_or_else(|| unknown(b))).collect())
+    Ok(listed
+        .iter()
+        .map(|backup| explanations.remove(&backup.id).unwrap_or_else(|| without_cluster(backup)))
+        .collect())
 }
 
-fn explained(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, RetentionExplanation)> {
+fn explain_cluster(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, RetentionExplanation)> {
     let plan = catalogue.plan(Clock { now, last: Some(now) });
     let copies = catalogue.copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
-    let waits = if plan.to_confirm.is_some() {
+    let awaited = if plan.to_confirm.is_some() {
         "a user to confirm that this many backups are deleted at once"
     } else {
         "the next retention run"
     };
     let kept = plan.keep.iter().map(|(id, why)| {
-        let rule = why.rule(catalogue.get(id).and_then(|b| catalogue.schedule_of(b)));
-        (id, kept_words(catalogue, id, why), rule)
+        let rule = why.rule(catalogue.get(id).and_then(|backup| catalogue.schedule_of(backup)));
+        (id, keep_text(catalogue, id, why), rule)
     });
-    let gone = plan
+    let deleted = plan
         .delete
         .iter()
-        .map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {waits}"), None));
-    let of = |(id, keep_reason, keep_rule): (&BackupId, String, Option<String>)| {
-        let explanation = of_backup(catalogue, catalogue.get(id)?, keep_reason, &copies);
+        .map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {awaited}"), None));
+    let explain_entry = |(id, keep_reason, keep_rule): (&BackupId, String, Option<String>)| {
+        let explanation = explain_backup(catalogue, catalogue.get(id)?, keep_reason, &copies);
         Some((id.clone(), RetentionExplanation { keep_rule, ..explanation }))
     };
-    kept.chain(gone).filter_map(of).collect()
+    kept.chain(deleted).filter_map(explain_entry).collect()
 }
 
-fn of_backup(
+fn explain_backup(
     catalogue: &Catalogue,
-    b: &Backup,
+    backup: &Backup,
     keep_reason: String,
-    going: &CopyPlan,
+    copy_plan: &CopyPlan,
 ) -> RetentionExplanation {
     let in_bin =
         catalogue.cluster.bin.as_ref().filter(|_| !catalogue.is_held()).and_then(|bin| bin.until);
-    let expires_at = in_bin.or(rules(b, &catalogue.policy).until);
-    let deleting_until = b.deleting.as_ref().map(|d| d.until);
+    let expires_at = in_bin.or(rules(backup, &catalogue.policy).until);
+    let deleting_until = backup.deleting.as_ref().map(|d| d.until);
     RetentionExplanation {
         keep_reason,
         keep_rule: None,
         expires_at,
         deleting_until,
-        copies: copies::explained(b, Some(going)),
+        copies: copies::explained(backup, Some(copy_plan)),
     }
 }
 
-fn leaving(b: &Backup) -> String {
-    let of = |d: &PendingDeletion| {
+fn deletion_text(backup: &Backup) -> String {
+    let describe = |d: &PendingDeletion| {
         let undelete = ActionKind::UndeleteBackup.action().short();
         format!("being deleted: {}; {undelete} cancels this until {}", d.reason, d.until)
     };
-    b.deleting.as_ref().map(of).unwrap_or_else(|| KeepReason::Leaving.to_string())
+    backup.deleting.as_ref().map(describe).unwrap_or_else(|| KeepReason::Leaving.to_string())
 }
 
-fn kept_words(catalogue: &Catalogue, id: &BackupId, why: &KeepReason) -> String {
+fn keep_text(catalogue: &Catalogue, id: &BackupId, why: &KeepReason) -> String {
     let Some(backup) = catalogue.get(id) else { return why.to_string() };
     match &backup.deleting {
-        Some(_) if why == &KeepReason::Leaving => leaving(backup),
+        Some(_) if why == &KeepReason::Leaving => deletion_text(backup),
         _ => why.words(catalogue.schedule_of(backup)),
     }
 }
 
-// ---- what a change would do ----
+// ---- previews and changes ----
 
 /// Backups that would be deleted, newest first, with the reason.
 #[derive(Debug, Clone, Default)]
@@ -176,16 +179,17 @@ impl Preview {
     }
 }
 
-/// What the next run would delete with `policy`, but not with the current policy.
+/// Returns the backups that the next run would delete with `policy`, but not with the current
+/// policy.
 pub async fn preview(app: &App, cluster: &ClusterId, policy: &BackupPolicy) -> Result<Preview> {
     let catalogue = Catalogue::load(&mut *app.store.read().await?, cluster, app.now()).await?;
     let now = app.now();
     let plan = catalogue.plan_under(policy, Clock { now, last: Some(now) });
     let copies = catalogue.copies(policy, &plan, Clock { now, last: Some(now) });
-    Ok(previewed(&catalogue, plan, copies))
+    Ok(to_preview(&catalogue, plan, copies))
 }
 
-fn previewed(catalogue: &Catalogue, plan: RetentionPlan, copies: CopyPlan) -> Preview {
+fn to_preview(catalogue: &Catalogue, plan: RetentionPlan, copies: CopyPlan) -> Preview {
     let of = catalogue.backups.iter().filter(|b| b.is_good()).count();
     let deletes = plan
         .delete
@@ -251,7 +255,7 @@ pub async fn apply(app: &App, cluster: &Cluster) -> Result<MarkedCounts> {
     sweep::confirmed(app, &cluster.id).await
 }
 
-/// What would be deleted now.
+/// Returns the backups that would be deleted now.
 pub async fn due(app: &App, cluster: &ClusterId) -> Result<Preview> {
     let policy = store::retention::policy(&mut *app.store.read().await?, cluster).await?;
     preview(app, cluster, &policy).await
@@ -289,20 +293,21 @@ async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Opti
     let Some(deleting) = row.deleting.take().filter(|d| d.until > app.now()) else {
         return Ok(None);
     };
-    (row.status, row.pinned) = (deleting.previous_status, true);
+    row.status = deleting.previous_status;
+    row.pinned = true;
     row.undelete_copies();
     store::backups::update(tx, &row).await?;
     Ok(Some(row))
 }
 
-/// The group backup that the backup belongs to, if that can be restored completely.
+/// Returns the group backup that the backup belongs to, if that can be restored completely.
 pub async fn whole_of(app: &App, backup: &Backup) -> Result<Option<GroupBackup>> {
     let Some(id) = &backup.part_of else { return Ok(None) };
-    let whole = group_backups::find_backup(&mut *app.store.read().await?, id).await?;
+    let group_backup = group_backups::find_backup(&mut *app.store.read().await?, id).await?;
     let is_part = |v: &group_backups::GroupBackupView| {
         v.is_restorable() && v.parts.iter().any(|(part, _)| part.backup == backup.id)
     };
-    Ok(whole.filter(is_part).map(|v| v.whole))
+    Ok(group_backup.filter(is_part).map(|v| v.whole))
 }
 
 /// The other members' backups of the same group backup.

@@ -31,10 +31,10 @@ pub const DEFAULT: &str = "default";
 const DEFAULT_HOUR: u8 = 3;
 const DEFAULT_DAYS_KEPT: i64 = 7;
 /// The most schedules of a cluster.
-const MOST: usize = 20;
+const MAX_SCHEDULES: usize = 20;
 /// How many upcoming and past runs are shown.
-const NEXT: usize = 5;
-const LAST: i64 = 10;
+const NEXT_RUNS_SHOWN: usize = 5;
+const LAST_RUNS_SHOWN: i64 = 10;
 
 /// The options of `schedule set`. `None` keeps the current value, or means the default for a new
 /// schedule.
@@ -101,36 +101,41 @@ pub fn default_timing() -> Timing {
     }
 }
 
-/// The schedule a new cluster would get, for the summary of its creation.
+/// Describes the schedule that a new cluster would get, for the summary of its creation.
 pub(crate) async fn first_sentence(
     app: &App,
     cluster: &Cluster,
-    wish: SetSchedule,
+    request: SetSchedule,
 ) -> Result<String> {
-    // Never committed.
+    // This transaction is never committed.
     let mut tx = app.store.begin_write().await?;
     let usual =
         cluster_storages::ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
-    let wish = SetSchedule { storages: wish.storages.or(Some(usual)), ..wish };
-    let (schedule, _) = merged(app, &mut tx, &cluster.project, cluster.into(), wish).await?;
+    let request = SetSchedule { storages: request.storages.or(Some(usual)), ..request };
+    let (schedule, _) =
+        apply_request(app, &mut tx, &cluster.project, cluster.into(), request).await?;
     drop(tx);
     let ScheduleView { schedule, storages, .. } = view(app, schedule).await?;
-    let kept = schedule
+    let retention_text = schedule
         .retention
         .days
         .map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
-    Ok(format!("backed up {}; {kept} in storage {}", schedule.timing, storages.join(" and ")))
+    Ok(format!(
+        "backed up {}; {retention_text} in storage {}",
+        schedule.timing,
+        storages.join(" and ")
+    ))
 }
 
-/// The schedule a new cluster gets, in the write that makes the cluster.
+/// Inserts the schedule of a new cluster, in the transaction that creates the cluster.
 pub(crate) async fn insert_first(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
-    wish: SetSchedule,
+    request: SetSchedule,
 ) -> Result<()> {
-    assign_storages(tx, cluster, wish.storages.as_deref()).await?;
-    let (schedule, _) = merged(app, tx, &cluster.project, cluster.into(), wish).await?;
+    assign_storages(tx, cluster, request.storages.as_deref()).await?;
+    let (schedule, _) = apply_request(app, tx, &cluster.project, cluster.into(), request).await?;
     store::schedules::insert(tx, &schedule).await
 }
 
@@ -168,9 +173,12 @@ pub(crate) async fn insert_copies(
     }
     assign_storages(tx, cluster, None).await?;
     for source in store::schedules::of_cluster(tx, from).await? {
-        let mut copy = row(app, &cluster.project, cluster.into(), source.name, source.storages);
-        (copy.enabled, copy.timing, copy.retention, copy.overlap) =
-            (false, source.timing, source.retention, source.overlap);
+        let mut copy =
+            new_schedule(app, &cluster.project, cluster.into(), source.name, source.storages);
+        copy.enabled = false;
+        copy.timing = source.timing;
+        copy.retention = source.retention;
+        copy.overlap = source.overlap;
         copy.copy_retention = source.copy_retention;
         copy.stop_nodes = source.stop_nodes;
         store::schedules::insert(tx, &copy).await?;
@@ -181,7 +189,7 @@ pub(crate) async fn insert_copies(
     }
 }
 
-fn row(
+fn new_schedule(
     app: &App,
     project: &ProjectId,
     owner: ScheduleOwner,
@@ -208,18 +216,18 @@ fn row(
     }
 }
 
-// ---- verbs ----
+// ---- changes ----
 
 /// Creates or changes the schedule with this name.
 pub async fn set(
     app: &App,
     owner: impl Into<ScheduleOwner>,
-    wish: SetSchedule,
+    request: SetSchedule,
 ) -> Result<ScheduleView> {
     let owner = owner.into();
     let mut tx = app.store.begin_write().await?;
     let project = project_of(&mut tx, &owner).await?;
-    let (schedule, is_new) = merged(app, &mut tx, &project, owner, wish).await?;
+    let (schedule, is_new) = apply_request(app, &mut tx, &project, owner, request).await?;
     match is_new {
         true => store::schedules::insert(&mut tx, &schedule).await?,
         false => store::schedules::update(&mut tx, &schedule).await?,
@@ -229,7 +237,7 @@ pub async fn set(
     view(app, schedule).await
 }
 
-/// The owner's project. An error if the owner does not exist.
+/// Returns the owner's project. Fails if the owner does not exist.
 async fn project_of(tx: &mut Tx, owner: &ScheduleOwner) -> Result<ProjectId> {
     match owner {
         ScheduleOwner::Cluster { cluster, .. } => {
@@ -245,7 +253,7 @@ async fn project_of(tx: &mut Tx, owner: &ScheduleOwner) -> Result<ProjectId> {
 pub async fn preview(
     app: &App,
     owner: impl Into<ScheduleOwner>,
-    wish: SetSchedule,
+    request: SetSchedule,
     count: usize,
 ) -> Result<(Schedule, Vec<Time>)> {
     if !(1..=100).contains(&count) {
@@ -255,7 +263,7 @@ pub async fn preview(
     let owner = owner.into();
     let mut tx = app.store.begin_write().await?;
     let project = project_of(&mut tx, &owner).await?;
-    let (schedule, _) = merged(app, &mut tx, &project, owner, wish).await?;
+    let (schedule, _) = apply_request(app, &mut tx, &project, owner, request).await?;
     drop(tx);
     let runs = schedule::upcoming(&schedule.timing, app.now(), count)?;
     Ok((schedule, runs))
@@ -270,35 +278,37 @@ async fn may_stop_nodes(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result
     cold::require_support(app, &cluster).await
 }
 
-/// The new state of the schedule, and whether it is new.
-async fn merged(
+/// Returns the schedule with the request applied, and whether it is new.
+async fn apply_request(
     app: &App,
     tx: &mut Tx,
     project: &ProjectId,
     owner: ScheduleOwner,
-    wish: SetSchedule,
+    request: SetSchedule,
 ) -> Result<(Schedule, bool)> {
-    let name = Name::parse(wish.name.as_deref().unwrap_or(DEFAULT))?;
+    let name = Name::parse(request.name.as_deref().unwrap_or(DEFAULT))?;
     let all = store::schedules::of(tx, owner.id()).await?;
     let old = all.iter().find(|s| s.name == name).cloned();
-    if old.is_none() && all.len() >= MOST {
+    if old.is_none() && all.len() >= MAX_SCHEDULES {
         return Err(Error::conflict(
             ErrorCode::TooManySchedules,
-            format!("{owner} already has {MOST} schedules"),
+            format!("{owner} already has {MAX_SCHEDULES} schedules"),
         ));
     }
-    let storages = match (&wish.storages, &old) {
+    let storages = match (&request.storages, &old) {
         (Some(named), _) => cluster_storages::resolve(tx, project, named).await?,
         (None, Some(old)) => old.storages.clone(),
         (None, None) => usual_storages(tx, project, &owner).await?,
     };
     let is_new = old.is_none();
-    let mut schedule =
-        Schedule { storages, ..old.unwrap_or_else(|| row(app, project, owner, name, vec![])) };
+    let mut schedule = Schedule {
+        storages,
+        ..old.unwrap_or_else(|| new_schedule(app, project, owner, name, vec![]))
+    };
     let before = schedule.timing.clone();
-    let days = wish.days.unwrap_or_else(|| before.days.clone());
-    let zone = wish.time_zone.as_deref().unwrap_or(&before.time_zone);
-    schedule.timing = match wish.times {
+    let days = request.days.unwrap_or_else(|| before.days.clone());
+    let zone = request.time_zone.as_deref().unwrap_or(&before.time_zone);
+    schedule.timing = match request.times {
         Some(ScheduleTimes::All(times)) => Timing::from_times(days, times, zone)?,
         // An older client that sends back the hours that it has read does not mean to remove the
         // minutes.
@@ -307,18 +317,18 @@ async fn merged(
         }
         _ => Timing::from_times(days, before.times(), zone)?,
     };
-    schedule.overlap = wish.overlap.unwrap_or(schedule.overlap);
-    schedule.stop_nodes = wish.stop_nodes.unwrap_or(schedule.stop_nodes);
-    if wish.stop_nodes == Some(true) {
+    schedule.overlap = request.overlap.unwrap_or(schedule.overlap);
+    schedule.stop_nodes = request.stop_nodes.unwrap_or(schedule.stop_nodes);
+    if request.stop_nodes == Some(true) {
         may_stop_nodes(app, tx, &schedule.owner).await?;
     }
-    if let Some(retention) = wish.retention {
+    if let Some(retention) = request.retention {
         schedule.retention = retention;
     }
-    schedule.retention.days = wish.retention_days.or(schedule.retention.days);
-    schedule.retention.keep_last = wish.keep_last.or(schedule.retention.keep_last);
-    check(&schedule.retention)?;
-    schedule.copy_retention = shorter(tx, &schedule, wish.copy_retention).await?;
+    schedule.retention.days = request.retention_days.or(schedule.retention.days);
+    schedule.retention.keep_last = request.keep_last.or(schedule.retention.keep_last);
+    check_retention(&schedule.retention)?;
+    schedule.copy_retention = shorter_copy_retention(tx, &schedule, request.copy_retention).await?;
     // Always checked, as a time zone may have been removed from the database.
     schedule::zone(&schedule.timing.time_zone)?;
     if is_new || schedule.timing != before {
@@ -327,25 +337,30 @@ async fn merged(
     Ok((schedule, is_new))
 }
 
-/// The retention of copies, where it is shorter than that of the backups.
-async fn shorter(
+/// Returns the retention of copies, where it is shorter than that of the backups.
+async fn shorter_copy_retention(
     tx: &mut Tx,
-    of: &Schedule,
-    wish: Option<BTreeMap<String, i64>>,
+    schedule: &Schedule,
+    request: Option<BTreeMap<String, i64>>,
 ) -> Result<BTreeMap<StorageId, i64>> {
-    let mut places = vec![];
-    for id in &of.storages {
-        places.extend(store::storages::get(tx, id).await.optional()?);
+    let mut storages = vec![];
+    for id in &schedule.storages {
+        storages.extend(store::storages::get(tx, id).await.optional()?);
     }
-    let named = wish.unwrap_or_else(|| {
+    let named = request.unwrap_or_else(|| {
         // Values that no longer apply after a change of storages or retention are dropped.
-        let says = |(id, days): &(&StorageId, &i64)| {
-            of.storages.contains(id)
-                && copies::at_most(&of.retention).is_none_or(|most| **days < most)
+        let still_applies = |(id, days): &(&StorageId, &i64)| {
+            schedule.storages.contains(id)
+                && copies::at_most(&schedule.retention).is_none_or(|most| **days < most)
         };
-        of.copy_retention.iter().filter(says).map(|(id, days)| (id.to_string(), *days)).collect()
+        schedule
+            .copy_retention
+            .iter()
+            .filter(still_applies)
+            .map(|(id, days)| (id.to_string(), *days))
+            .collect()
     });
-    copies::shorter(&places.iter().collect::<Vec<_>>(), &named, Some(&of.retention))
+    copies::shorter(&storages.iter().collect::<Vec<_>>(), &named, Some(&schedule.retention))
 }
 
 /// The storages of a new schedule that names none: those of its cluster, or those that all members
@@ -368,7 +383,7 @@ async fn usual_storages(
     }
 }
 
-fn check(retention: &Retention) -> Result<()> {
+fn check_retention(retention: &Retention) -> Result<()> {
     if retention.days.is_some_and(|d| !(1..=36_500).contains(&d)) {
         return Err(Error::invalid("retention_days", "the retention must be 1 to 36500 days"));
     }
@@ -412,7 +427,7 @@ pub async fn remove(app: &App, schedule: &Schedule) -> Result<()> {
     store::commit(tx).await
 }
 
-// ---- looks ----
+// ---- reads ----
 
 /// Finds a schedule of the project by ID.
 pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Schedule> {
@@ -456,13 +471,15 @@ pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
         names.push(name);
     }
     let mut last_runs = Vec::new();
-    for run in store::schedules::runs(&mut conn, &schedule.id, LAST).await? {
+    for run in store::schedules::runs(&mut conn, &schedule.id, LAST_RUNS_SHOWN).await? {
         let status = backup_status(&mut conn, &run).await?;
         last_runs.push((run, status));
     }
     let next_runs = match schedule.enabled {
         // An invalid time zone is reported by the run, not by the list.
-        true => schedule::upcoming(&schedule.timing, app.now(), NEXT).unwrap_or_default(),
+        true => {
+            schedule::upcoming(&schedule.timing, app.now(), NEXT_RUNS_SHOWN).unwrap_or_default()
+        }
         false => vec![],
     };
     Ok(ScheduleView { schedule, storages: names, copy_retention, next_runs, last_runs })

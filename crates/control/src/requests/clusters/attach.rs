@@ -36,26 +36,30 @@ use std::collections::BTreeMap;
 pub struct Attachment {
     pub name: String,
     pub engine: String,
-    /// Those of a cluster that is attached already stay, unless they are named. An empty value
-    /// removes one.
+    /// The settings of a cluster that is attached already stay, unless they are named. An empty
+    /// value removes one.
     pub settings: BTreeMap<String, String>,
     pub login: Option<(String, Secret)>,
-    /// Of a new cluster.
+    /// The schedule, if the cluster is new.
     pub schedule: schedules::SetSchedule,
 }
 
-/// The rows as they would be, after the cluster has answered; and whether they are new.
-pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<(Topology, bool)> {
-    let name = ClusterName::parse(&wish.name)?;
+/// Checks that the cluster answers. Returns the rows as they would be, and whether they are new.
+pub async fn examine(
+    app: &App,
+    project: &Project,
+    attachment: &Attachment,
+) -> Result<(Topology, bool)> {
+    let name = ClusterName::parse(&attachment.name)?;
     let (entry, version) =
-        engines::choose(app, &wish.engine, None, ClusterMode::Single, false).await?;
+        engines::choose(app, &attachment.engine, None, ClusterMode::Single, false).await?;
     if !entry.is_attached() {
         let create = ActionKind::CreateCluster.action();
         let why = format!("Mainstay runs {} itself; use {create}", entry.title);
         return Err(Error::invalid("engine", why).with_action(create));
     }
-    let found = app.cluster_by_name(&project.id, name.as_str()).await.optional()?;
-    let mut topology = match &found {
+    let existing = app.cluster_by_name(&project.id, name.as_str()).await.optional()?;
+    let mut topology = match &existing {
         None => new_rows(app, project, name, &entry, version).await?,
         Some(cluster) if cluster.engine == entry.name => {
             clusters::alive(cluster).and(topology::load(app, &cluster.id).await)?
@@ -68,14 +72,14 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
         }
     };
     let cluster = &mut topology.cluster;
-    cluster.settings.extend(plan::clusters::settings::read(&entry, &wish.settings)?);
+    cluster.settings.extend(plan::clusters::settings::read(&entry, &attachment.settings)?);
     cluster.settings.retain(|_, value| !value.is_empty());
-    cluster.read_write = judge_addresses(app, &entry, &cluster.settings).await?;
-    if let Some((user, password)) = wish.login.clone() {
+    cluster.read_write = check_addresses(app, &entry, &cluster.settings).await?;
+    if let Some((user, password)) = attachment.login.clone() {
         topology.accounts.user = Credentials { user, password, database: None };
     }
     app.agent.call(&CheckAttached { plan: topology.primary_plan()? }).await?;
-    Ok((topology, found.is_none()))
+    Ok((topology, existing.is_none()))
 }
 
 async fn new_rows(
@@ -98,7 +102,8 @@ async fn new_rows(
         warnings: vec![],
     };
     let mut cluster = clusters::cluster_row(app, project, &deployment);
-    (cluster.setup.attached, cluster.auto_failover) = (true, false);
+    cluster.setup.attached = true;
+    cluster.auto_failover = false;
     let mut nodes = clusters::node_rows(app, &mut cluster, None, 1, &[]).await?;
     // Its directories are those of the first host, and it listens nowhere.
     nodes.iter_mut().for_each(|node| (node.host, node.address.host) = (None, "0.0.0.0".into()));
@@ -107,8 +112,9 @@ async fn new_rows(
     Ok(Topology { cluster, nodes, accounts, hosts: Default::default() })
 }
 
-/// Users decide where this connects to. Returns the main address.
-async fn judge_addresses(
+/// Checks the URLs in the settings against the egress policy, as users choose them. Returns the
+/// main address.
+async fn check_addresses(
     app: &App,
     entry: &EngineEntry,
     settings: &BTreeMap<String, String>,
@@ -142,12 +148,13 @@ pub async fn attach(
     app: &App,
     by: &Actor,
     project: &Project,
-    wish: Attachment,
+    attachment: Attachment,
 ) -> Result<(Topology, OperationId)> {
-    let (topology, is_new) = examine(app, project, &wish).await?;
+    let (topology, is_new) = examine(app, project, &attachment).await?;
     let Topology { cluster, nodes, accounts, .. } = &topology;
-    let mut schedule = wish.schedule;
-    let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.retention_count);
+    let mut schedule = attachment.schedule;
+    let keep_last =
+        engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.retention_count);
     let state =
         attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
     let submit = submit::submission::<attach::AttachCluster>(
@@ -159,12 +166,10 @@ pub async fn attach(
     let mut tx = app.store.begin_write().await?;
     if is_new {
         clusters::insert_rows(app, &mut tx, cluster, nodes, accounts).await?;
-        if keeps.is_some() {
-            schedule
-                .retention
-                .get_or_insert(Retention { keep_last: keeps, ..Retention::default() });
+        if keep_last.is_some() {
+            schedule.retention.get_or_insert(Retention { keep_last, ..Retention::default() });
             let policy = BackupPolicy {
-                manual_keep_last: keeps,
+                manual_keep_last: keep_last,
                 manual_limit: true,
                 ..BackupPolicy::default()
             };
@@ -174,7 +179,8 @@ pub async fn attach(
     } else {
         clusters::unchanged(&mut tx, cluster).await?;
         let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-        (row.settings, row.read_write) = (cluster.settings.clone(), cluster.read_write.clone());
+        row.settings = cluster.settings.clone();
+        row.read_write = cluster.read_write.clone();
         store::clusters::update(&mut tx, &row).await?;
         store::accounts::put(&mut tx, app.store.sealer(), &cluster.id, accounts).await?;
     }

@@ -8,7 +8,7 @@ use crate::{
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster};
 use mainstay_operations::Operation;
 
-/// The copy expires after so many seconds from now, or never.
+/// Lets the copy expire so many seconds from now, or never.
 pub async fn set(app: &App, cluster: &Cluster, seconds: Option<i64>) -> Result<Cluster> {
     alive(cluster)?;
     copy_of(cluster)?;
@@ -17,7 +17,7 @@ pub async fn set(app: &App, cluster: &Cluster, seconds: Option<i64>) -> Result<C
     reload_unless_deleted(app, cluster).await
 }
 
-/// The copy stays for at least so many seconds. One whose expiry was removed does not get a new
+/// Keeps the copy for at least so many seconds. A copy whose expiry was removed does not get a new
 /// one.
 pub(crate) async fn extend(app: &App, cluster: &Cluster, seconds: i64) -> Result<()> {
     let earliest = app.now().plus_seconds(seconds);

@@ -134,7 +134,7 @@ pub async fn copies_left_behind(app: &App, scope: &CopyScope) -> Result<Vec<Stri
 
 /// Returns the copy that the token gets for this request. What goes beyond its limits is refused,
 /// and not changed silently.
-pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
+pub fn restrict(scope: &CopyScope, requested: NewCopy) -> Result<NewCopy> {
     let NewCopy {
         name,
         latest,
@@ -145,13 +145,13 @@ pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
         plan,
         lifetime_seconds,
         ..
-    } = asked;
+    } = requested;
     let lifetime_seconds = lifetime_seconds.unwrap_or(scope.lifetime_seconds);
     let longest = amount::format_duration(scope.lifetime_seconds.unsigned_abs() * 1000);
     let has_other_plan = plan
         .as_ref()
         .zip(scope.plan.as_ref())
-        .is_some_and(|(asked, fixed)| !asked.eq_ignore_ascii_case(fixed));
+        .is_some_and(|(requested, fixed)| !requested.eq_ignore_ascii_case(fixed));
     let refusals = [
         (
             !name.starts_with(&scope.prefix),

@@ -35,7 +35,7 @@ use mainstay_operations::LockMode;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
-/// What `cluster create` was given.
+/// The options of `cluster create`.
 #[derive(Debug, Clone, Default)]
 pub struct NewCluster {
     pub name: String,
@@ -53,7 +53,7 @@ pub struct NewCluster {
     pub hosts: Vec<String>,
     /// In place of `hosts` and `plan`: a new machine for each node.
     pub machines: Option<RentalRequest>,
-    /// How text is sorted, where the engine can be told.
+    /// The collation of text, for engines that have the choice.
     pub locale: Option<String>,
     pub settings: BTreeMap<String, String>,
     pub allow_list: Vec<AllowEntry>,
@@ -66,19 +66,19 @@ pub struct NewCluster {
     pub pitr: pitr::Wanted,
 }
 
-/// The mode and the number of replicas.
-async fn shape(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
+/// Returns the mode and the number of replicas.
+async fn mode_and_replicas(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
     let is_sharded = new.shards.is_some() || new.mode == Some(ClusterMode::Sharded);
-    let usual = match new.mode {
+    let default_replicas = match new.mode {
         _ if is_sharded => 1,
         None | Some(ClusterMode::Single) => 0,
         Some(ClusterMode::PrimaryReplica | ClusterMode::Sharded) => 1,
         // Two of three are a majority when one fails.
         Some(ClusterMode::MultiPrimary) => 2,
     };
-    let replicas = new.replicas.unwrap_or(usual);
-    let known = engines::get(app, &new.engine).await.ok();
-    if let Some(entry) = known.as_ref().filter(|entry| entry.is_attached()) {
+    let replicas = new.replicas.unwrap_or(default_replicas);
+    let engine_entry = engines::get(app, &new.engine).await.ok();
+    if let Some(entry) = engine_entry.as_ref().filter(|entry| entry.is_attached()) {
         let attach = ActionKind::AttachCluster.action();
         let why = format!(
             "Mainstay does not run {}; to back up a cluster that runs already, use {attach}",
@@ -86,13 +86,13 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
         );
         return Err(Error::invalid("engine", why).with_action(attach));
     }
-    let modes = known.map(|entry| entry.modes).unwrap_or_default();
-    let several = if modes == [ClusterMode::Single, ClusterMode::MultiPrimary] {
+    let modes = engine_entry.map(|entry| entry.modes).unwrap_or_default();
+    let replicated_mode = if modes == [ClusterMode::Single, ClusterMode::MultiPrimary] {
         ClusterMode::MultiPrimary
     } else {
         ClusterMode::PrimaryReplica
     };
-    let mode = new.mode.unwrap_or(if replicas > 0 { several } else { ClusterMode::Single });
+    let mode = new.mode.unwrap_or(if replicas > 0 { replicated_mode } else { ClusterMode::Single });
     if replicas > MAX_REPLICAS {
         return Err(Error::invalid(
             "replicas",
@@ -115,7 +115,7 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
     if mode == ClusterMode::Single && replicas > 0 {
         return Err(Error::invalid(
             "replicas",
-            format!("a single cluster has no replicas; use the mode {}", several.as_str()),
+            format!("a single cluster has no replicas; use the mode {}", replicated_mode.as_str()),
         ));
     }
     if mode != ClusterMode::Single && replicas == 0 {
@@ -133,7 +133,7 @@ pub async fn plan_create(
     new: &NewCluster,
 ) -> Result<(Deployment, Option<PlannedRental>)> {
     let name = ClusterName::parse(&new.name)?;
-    let (mode, replicas) = shape(app, new).await?;
+    let (mode, replicas) = mode_and_replicas(app, new).await?;
     let mut new = new.clone();
     if new.machines.is_some() {
         new.version =
@@ -149,7 +149,7 @@ pub async fn plan_create(
         ));
     }
     new.locale.as_deref().map(locale::parse).transpose()?;
-    let set = plan::clusters::settings::read(&entry, &new.settings)?;
+    let settings = plan::clusters::settings::read(&entry, &new.settings)?;
     if app.cluster_by_name(&project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict(
             ErrorCode::NameTaken,
@@ -177,15 +177,15 @@ pub async fn plan_create(
         hosts: vec![],
         warnings: vec![],
     };
-    let (ordered, mut warnings) = match &new.machines {
+    let (rental, mut warnings) = match &new.machines {
         Some(order) => (
-            Some(on_new_machines(app, &mut deployment, new, order).await?),
-            closed_to_clients(app, new),
+            Some(place_on_new_machines(app, &mut deployment, new, order).await?),
+            unreachable_warnings(app, new),
         ),
-        None => (None, on_hosts(app, project, &mut deployment, new, &set).await?),
+        None => (None, place_on_hosts(app, project, &mut deployment, new, &settings).await?),
     };
-    warnings.extend(ordered.iter().flat_map(|ordered| ordered.warnings.clone()));
-    warnings.extend(installs(app, new, mode, download).await?);
+    warnings.extend(rental.iter().flat_map(|rental| rental.warnings.clone()));
+    warnings.extend(install_warning(app, new, mode, download).await?);
     if mode == ClusterMode::MultiPrimary {
         warnings.extend(multi_primary::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
@@ -200,24 +200,24 @@ pub async fn plan_create(
     warnings.extend(entry.backup_note.map(|note| Message::new(note, entry.backup_note_actions)));
     warnings.extend(experimental.map(Message::from));
     deployment.warnings = warnings;
-    Ok((deployment, ordered))
+    Ok((deployment, rental))
 }
 
 /// Chooses the hosts, and returns the warnings.
-async fn on_hosts(
+async fn place_on_hosts(
     app: &App,
     project: &Project,
     deployment: &mut Deployment,
     new: &NewCluster,
-    set: &BTreeMap<String, String>,
+    settings: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
     let Placement { mut warnings, hosts, .. } = hosts(app, project, deployment, new).await?;
     requests::clusters::settings::check(
         app,
         (&deployment.engine, &deployment.version),
         &hosts,
-        set,
-        set,
+        settings,
+        settings,
     )
     .await?;
     deployment.hosts = hosts;
@@ -237,7 +237,7 @@ async fn on_hosts(
     Ok(warnings)
 }
 
-async fn on_new_machines(
+async fn place_on_new_machines(
     app: &App,
     deployment: &mut Deployment,
     new: &NewCluster,
@@ -252,12 +252,12 @@ async fn on_new_machines(
     deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
     let copies = deployment.replicas as usize + 1;
     let count = deployment.shards.unwrap_or(1) as usize * copies;
-    let ordered = machines::plan(app, order, count, None, &SpreadRule::InRowsOf(copies)).await?;
-    deployment.plan = Some(ordered.plan.node_size());
-    Ok(ordered)
+    let rental = machines::plan(app, order, count, None, &SpreadRule::InRowsOf(copies)).await?;
+    deployment.plan = Some(rental.plan.node_size());
+    Ok(rental)
 }
 
-fn closed_to_clients(app: &App, new: &NewCluster) -> Vec<String> {
+fn unreachable_warnings(app: &App, new: &NewCluster) -> Vec<String> {
     match app.options.endpoint_address {
         None => vec!["only programs on the hosts themselves can connect; for others, start Mainstay with --endpoint-address".into()],
         Some(_) if new.allow_list.is_empty() => {
@@ -267,9 +267,9 @@ fn closed_to_clients(app: &App, new: &NewCluster) -> Vec<String> {
     }
 }
 
-/// What is said of a build that is missing. It is offered only after all other checks, so that no
-/// download is in vain.
-async fn installs(
+/// Returns the warning about a build that has to be installed. The build is offered only after all
+/// other checks, so that no download is in vain.
+async fn install_warning(
     app: &App,
     new: &NewCluster,
     mode: ClusterMode,
@@ -286,7 +286,7 @@ async fn installs(
     )))
 }
 
-/// Where its nodes would be.
+/// Returns the hosts on which the cluster's nodes would be.
 pub async fn hosts(
     app: &App,
     project: &Project,
@@ -312,14 +312,14 @@ pub async fn submit_planned(
     by: &Actor,
     project: &Project,
     new: NewCluster,
-    (deployment, ordered): (Deployment, Option<PlannedRental>),
+    (deployment, rental): (Deployment, Option<PlannedRental>),
 ) -> Result<(Cluster, OperationId)> {
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     cluster.auto_failover = new.auto_failover.unwrap_or(true);
     cluster.setup.locale = new.locale.as_deref().map(locale::parse).transpose()?;
-    for fitting in for_new(app, &deployment, &new).await? {
-        cluster.settings.insert(fitting.name.clone(), fitting.value);
-        cluster.setup.reasons.insert(fitting.name, fitting.reason);
+    for recommendation in for_new(app, &deployment, &new).await? {
+        cluster.settings.insert(recommendation.name.clone(), recommendation.value);
+        cluster.setup.reasons.insert(recommendation.name, recommendation.reason);
     }
     cluster.settings.extend(plan::clusters::settings::read(
         &engines::get(app, &deployment.engine).await?,
@@ -335,15 +335,15 @@ pub async fn submit_planned(
             .map(Box::new);
     let shards = deployment.shards;
     let count = deployment.replicas + 1;
-    let nodes = match &ordered {
-        // On hosts that never exist, until the machines are ready: one that fails must not seem to
-        // have a node.
-        Some(ordered) => clusters::node_rows_on(
+    let nodes = match &rental {
+        // Until the machines are ready, the nodes are on hosts that never exist: a machine that
+        // fails must not seem to have a node.
+        Some(rental) => clusters::node_rows_on(
             app,
             &mut cluster,
             shards,
             count,
-            ordered.hosts.iter().map(|_| Some(HostId::new())).collect(),
+            rental.hosts.iter().map(|_| Some(HostId::new())).collect(),
         ),
         None => clusters::node_rows(app, &mut cluster, shards, count, &new.hosts).await?,
     };
@@ -355,7 +355,7 @@ pub async fn submit_planned(
         with_read_only: deployment.replicas > 0,
     };
     let subject = Some(submit::subject(&cluster));
-    let submit = match ordered {
+    let submit = match rental {
         Some(PlannedRental { hosts, .. }) => {
             let state = on_machines::State {
                 hosts,
@@ -407,7 +407,7 @@ async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<O
     pitr::wanted(app, cluster, &wanted).await
 }
 
-/// How it would be backed up, in words.
+/// Describes how the cluster would be backed up.
 pub async fn plan_backups(
     app: &App,
     project: &Project,
@@ -423,7 +423,8 @@ pub async fn plan_backups(
     Ok(sentences)
 }
 
-/// What suits the plan or the machine, for settings of a new cluster that were not chosen.
+/// Returns the recommendations for the plan or the machine, for those settings of a new cluster
+/// that the user did not choose.
 pub async fn for_new(
     app: &App,
     deployment: &Deployment,

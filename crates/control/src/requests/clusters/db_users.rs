@@ -40,10 +40,10 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
         .collect())
 }
 
-fn missing<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {
+fn not_found<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {
     match closest_name(name, known.map(String::as_str)) {
-        Some(near) => {
-            Error::not_found(noun, name).with_hint(format!("did you mean {}?", sanitize(near)))
+        Some(similar) => {
+            Error::not_found(noun, name).with_hint(format!("did you mean {}?", sanitize(similar)))
         }
         None => Error::not_found(noun, name),
     }
@@ -70,11 +70,11 @@ pub(crate) fn find<'a>(
         return accounts.find(name).ok_or_else(|| Error::not_found("user", name).with_hint(hint));
     }
     accounts.find(name).ok_or_else(|| {
-        missing("user", name, accounts.users.iter().map(|account| &account.user.name))
+        not_found("user", name, accounts.users.iter().map(|account| &account.user.name))
     })
 }
 
-/// Each node has rules of its own, so all hosts must answer.
+/// Returns the cluster's topology. Each node has access rules of its own, so all hosts must answer.
 async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
     let topology = serving(app, cluster).await?;
     crate::services::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
@@ -101,8 +101,8 @@ async fn require_users_on_host(app: &App, cluster: &Cluster, node: &Node) -> Res
         // The agent refuses an engine without users by itself.
         return Ok(());
     }
-    let there = app.agent.on(Some(host)).call(&DescribeAgent {}).await?;
-    if there.engines.iter().any(has_users) {
+    let description = app.agent.on(Some(host)).call(&DescribeAgent {}).await?;
+    if description.engines.iter().any(has_users) {
         return Ok(());
     }
     let sentence = format!(
@@ -159,7 +159,8 @@ async fn with_replication_settings(
     })
 }
 
-/// `change` gives the user its new rights and limits. With what changes besides the user.
+/// Plans a change of a user, whose new rights and limits `change` sets. Also returns notes on what
+/// changes besides the user.
 pub async fn plan_set(
     app: &App,
     cluster: &Cluster,
@@ -187,7 +188,7 @@ pub async fn plan_set(
     ))
 }
 
-/// A rotation after which the old password works for so many seconds.
+/// Plans a rotation after which the old password works for so many seconds.
 pub async fn plan_overlap(
     app: &App,
     cluster: &Cluster,
@@ -209,7 +210,7 @@ pub async fn plan_overlap(
     })
 }
 
-/// With what changes besides the user.
+/// Plans the change. Also returns notes on what changes besides the user.
 pub async fn plan_change(
     app: &App,
     cluster: &Cluster,
@@ -226,7 +227,7 @@ pub async fn plan_change(
         Change::Rotate if account.old_password.is_some() => {
             vec!["the old password of the last rotation ends too".into()]
         }
-        // Nothing is to be checked but that the primary answers.
+        // This only checks that the primary answers.
         Change::EndOverlap => {
             app.agent
                 .call(&CheckUserChange {
@@ -295,20 +296,22 @@ pub async fn removable_database(
     name: &str,
 ) -> Result<(Database, Vec<String>)> {
     let all = databases(app, cluster).await?;
-    let found = all
+    let database_row = all
         .iter()
         .find(|database| database.name == name)
-        .ok_or_else(|| missing("database", name, all.iter().map(|d| &d.name)))?;
-    if found.default {
+        .ok_or_else(|| not_found("database", name, all.iter().map(|d| &d.name)))?;
+    if database_row.default {
         let sentence = format!(
             "database {} is in the cluster's connection URL and cannot be deleted",
             sanitize(name)
         );
         return Err(Error::conflict(ErrorCode::DefaultDatabase, sentence));
     }
-    let users =
-        list(app, cluster).await?.into_iter().filter(|user| user.databases.contains(&found.name));
-    Ok((found.clone(), users.map(|user| user.name).collect()))
+    let users = list(app, cluster)
+        .await?
+        .into_iter()
+        .filter(|user| user.databases.contains(&database_row.name));
+    Ok((database_row.clone(), users.map(|user| user.name).collect()))
 }
 
 pub async fn create_database(
@@ -358,7 +361,7 @@ pub async fn remove_slot(
 ) -> Result<()> {
     let all = slots(app, cluster).await?;
     if all.iter().all(|slot| slot.name != name) {
-        return Err(missing("replication slot", name, all.iter().map(|slot| &slot.name)));
+        return Err(not_found("replication slot", name, all.iter().map(|slot| &slot.name)));
     }
     app::require_confirmation(confirm, name)?;
     app.agent

@@ -21,36 +21,36 @@ use mainstay_operations::Operation;
 #[derive(Debug, Clone, Default)]
 pub struct Deletion {
     pub skip_final_backup: bool,
-    /// The earlier ones go too; a final one that was made stays.
+    /// Whether the earlier backups are deleted too. A final backup stays.
     pub delete_backups: bool,
-    /// Without a final backup: the earlier ones stay without an end, and not as long as the cluster
-    /// can be brought back.
+    /// Without a final backup: whether the earlier backups stay indefinitely, instead of only while
+    /// the cluster is in the recycle bin.
     pub keep_backups: bool,
     /// The rented machines that are destroyed afterwards, as planned. `None`: all stay.
     pub machines: Option<Machines>,
-    /// The typed name.
+    /// The cluster's name as the user typed it.
     pub confirm: Option<String>,
 }
 
-/// An error if the cluster cannot be deleted now, or not in this way.
-pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<()> {
+/// Fails if the cluster cannot be deleted now, or not in this way.
+pub async fn may_delete(app: &App, cluster: &Cluster, deletion: &Deletion) -> Result<()> {
     alive(cluster)?;
     unprotected(cluster, "deleted")?;
-    if how.delete_backups && how.keep_backups {
+    if deletion.delete_backups && deletion.keep_backups {
         return Err(Error::invalid(
             "delete_backups",
             "choose to either delete or keep the backups, not both",
         ));
     }
-    if how.delete_backups {
+    if deletion.delete_backups {
         backups::all_unread(&mut *app.store.read().await?, &cluster.id).await?;
     }
-    if how.skip_final_backup {
+    if deletion.skip_final_backup {
         return Ok(());
     }
     if cluster.desired_state == DesiredState::Stopped {
         let skip = ActionKind::OptionSkipFinalBackup.on(&cluster.name);
-        let way_out = match crate::requests::backups::may_create(app, cluster).await {
+        let remedy = match crate::requests::backups::may_create(app, cluster).await {
             Ok(()) => {
                 let back_up = ActionKind::BackUp.on(&cluster.name).without_names();
                 let advice =
@@ -63,13 +63,13 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
             ),
         };
         let why = format!(
-            "cluster {} is stopped, so no final backup can be made; {way_out}",
+            "cluster {} is stopped, so no final backup can be made; {remedy}",
             cluster.name
         );
-        return Err(Error::conflict(ErrorCode::ClusterStopped, why).with_actions(way_out.actions));
+        return Err(Error::conflict(ErrorCode::ClusterStopped, why).with_actions(remedy.actions));
     }
     match app.runner.blocker(cluster.id.as_str(), cluster::DeleteCluster::LOCK).await? {
-        // The better answer is that the cluster is locked, and by what.
+        // The submission gives the better error: that the cluster is locked, and by what.
         Some(holder) if !app.runner.can_preempt(&holder.id).await? => Ok(()),
         _ => final_backup::check(app, &cluster.id).await,
     }
@@ -79,15 +79,15 @@ pub async fn delete(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    how: Deletion,
+    deletion: Deletion,
 ) -> Result<OperationId> {
-    may_delete(app, cluster, &how).await?;
-    app::require_confirmation(how.confirm.as_deref(), cluster.name.as_str())?;
+    may_delete(app, cluster, &deletion).await?;
+    app::require_confirmation(deletion.confirm.as_deref(), cluster.name.as_str())?;
     let state = cluster::State {
         cluster: cluster.id.clone(),
-        final_backup: !how.skip_final_backup,
-        keep_backups: !how.delete_backups,
-        bin_days: (!how.skip_final_backup || !how.keep_backups)
+        final_backup: !deletion.skip_final_backup,
+        keep_backups: !deletion.delete_backups,
+        bin_days: (!deletion.skip_final_backup || !deletion.keep_backups)
             .then_some(app.options.final_backup_days),
         wanted_before: None,
         nodes: vec![],
@@ -95,7 +95,7 @@ pub async fn delete(
         stays: Default::default(),
         kept_machines: vec![],
     };
-    let kept_machines = match how.machines {
+    let kept_machines = match deletion.machines {
         Some(machines) if machines.destroyed.is_empty() => machines.kept,
         Some(machines) => {
             let state = with_machines::State { first: state, machines };

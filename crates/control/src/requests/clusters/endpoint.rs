@@ -70,7 +70,7 @@ pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// Clusters whose endpoint is elsewhere: each stays until it is moved.
+/// Returns the clusters whose endpoint is at another address. Each stays there until it is moved.
 pub async fn elsewhere(app: &App) -> Result<Vec<Cluster>> {
     let mut all = app.live_clusters().await?;
     all.retain(|cluster| !is_in_place(app, cluster));

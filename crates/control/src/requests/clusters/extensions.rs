@@ -31,11 +31,12 @@ pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Resul
     set_extension::list(app, plan, database).await
 }
 
-/// An error if the extension is not available; it says how to install it.
+/// Finds the extension. Fails if it is not available, and says how to install it.
 pub async fn check(app: &App, cluster: &Cluster, change: ExtensionChange<'_>) -> Result<Extension> {
-    let all = list(app, cluster, change.database).await?;
+    let extensions = list(app, cluster, change.database).await?;
     let available = || {
-        all.iter()
+        extensions
+            .iter()
             .filter(|e| e.available.is_some())
             .map(|e| e.name.as_str())
             .collect::<Vec<_>>()
@@ -49,25 +50,25 @@ pub async fn check(app: &App, cluster: &Cluster, change: ExtensionChange<'_>) ->
         );
         Error::invalid("name", sentence)
     };
-    let found = named(&all, change.name).ok_or_else(unknown)?;
-    match &found.install_hint {
+    let extension = find_by_name(&extensions, change.name).ok_or_else(unknown)?;
+    match &extension.install_hint {
         Some(hint) if change.wanted => {
             let sentence = format!(
                 "extension {} is not installed on this host: {hint}, then try again",
-                found.name
+                extension.name
             );
             Err(Error::conflict(ErrorCode::ExtensionNotInstalled, sentence))
         }
-        _ => Ok(found.clone()),
+        _ => Ok(extension.clone()),
     }
 }
 
 /// People know some by the name of their project, such as `pgvector` for `vector`.
-fn named<'a>(all: &'a [Extension], name: &str) -> Option<&'a Extension> {
+fn find_by_name<'a>(extensions: &'a [Extension], name: &str) -> Option<&'a Extension> {
     [Some(name), name.strip_prefix("pg")]
         .into_iter()
         .flatten()
-        .find_map(|name| all.iter().find(|e| e.name == name))
+        .find_map(|name| extensions.iter().find(|e| e.name == name))
 }
 
 pub async fn set(

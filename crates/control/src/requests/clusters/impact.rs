@@ -25,16 +25,16 @@ pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> 
     Ok(groups.iter().map(sentence).collect())
 }
 
-/// The sessions of the cluster's endpoints, on all hosts that answer.
+/// Returns the sessions of the cluster's endpoints, summed over all hosts that answer.
 pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
     let hosts = app.agent.reachable_hosts();
-    let mut each = futures::future::join_all(
+    let mut replies = futures::future::join_all(
         hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&ListRouteStatuses {})),
     )
     .await
     .into_iter();
-    let mut all = each.next()?.ok()?.remove(cluster.as_str())?;
-    for statuses in each {
+    let mut all = replies.next()?.ok()?.remove(cluster.as_str())?;
+    for statuses in replies {
         let Some(other) = statuses.ok()?.remove(cluster.as_str()) else { continue };
         all.read_write_sessions += other.read_write_sessions;
         all.read_only_sessions += other.read_only_sessions;

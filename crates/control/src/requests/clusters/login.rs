@@ -45,12 +45,12 @@ pub struct ExtraLogin {
     pub tls_url: Option<String>,
 }
 
-/// User, password, endpoint. The look is the caller's to audit.
+/// Returns user, password and endpoint. The caller must record the access in the audit log.
 pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
     credentials_of(app, cluster, None).await
 }
 
-/// The same for a database user, or for the cluster's own.
+/// Like [`credentials`], for the database user `name` if there is one.
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
     crate::services::clusters::managed(cluster)?;
     let mut accounts =
@@ -79,9 +79,9 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let facts = app.first_host_description().await?.engine_properties;
     let facts = facts.get(&cluster.engine);
     let forms = UrlForms::new(cluster, facts, app.options.ca_certificate.as_deref());
-    let c = &accounts.user;
-    let path = forms.usual.database_path(c.database.as_deref());
-    let login = format!("{}:{}", encoded(&c.user), c.password.reveal());
+    let account = &accounts.user;
+    let path = forms.usual.database_path(account.database.as_deref());
+    let login = format!("{}:{}", encoded(&account.user), account.password.reveal());
     let url_at = |form: &UrlForm, address: String| form.with(format!("{login}@{address}{path}"));
     let shared = &app.options.shared_address;
     let endpoint = shared.apply_to(&cluster.read_write);
@@ -94,7 +94,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
         .zip(cluster.extra_endpoint())
         .map(|(extra, address)| {
             let forms = UrlForms::of_extra_endpoint(cluster, extra);
-            let path = forms.usual.database_path(c.database.as_deref());
+            let path = forms.usual.database_path(account.database.as_deref());
             let rest = format!("{login}@{}{path}", shared.apply_to(&address));
             ExtraLogin {
                 title: extra.title.clone(),
@@ -102,18 +102,19 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
                 tls_url: forms.verified.filter(|_| offers_tls).map(|form| form.with(&rest)),
             }
         });
-    let mut all: Vec<_> = hosts::all(app)
+    let mut host_addresses: Vec<_> = hosts::all(app)
         .await?
         .iter()
         .map(|host| routes::address_on(&cluster.read_write, host))
         .collect();
-    all.dedup();
-    let named = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let options = facts.and_then(|f| f.multi_host_options.as_ref()).filter(|_| all.len() > 1);
+    host_addresses.dedup();
+    let host_list = host_addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let options =
+        facts.and_then(|f| f.multi_host_options.as_ref()).filter(|_| host_addresses.len() > 1);
     let nodes = app.cluster_nodes(&cluster.id).await?;
     Ok(Login {
-        all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), named)),
-        addresses: if all.len() > 1 { all } else { vec![] },
+        all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), host_list)),
+        addresses: if host_addresses.len() > 1 { host_addresses } else { vec![] },
         url: url_at(&forms.usual, endpoint.to_string()),
         pooled_url: pooling.map(|pooling| {
             url_at(&forms.usual, shared.apply_to(&pooling.route.listen).to_string())

@@ -15,10 +15,10 @@ use mainstay_store as store;
 const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
 const SHORTEST_MINUTES: i64 = 30;
 
-/// What is `None` stays as it is.
+/// A field that is `None` stays as it is.
 #[derive(Debug, Clone, Default)]
 pub struct WindowChange {
-    /// As it was typed, or `off`.
+    /// The window as it was typed, or `off`.
     pub window: Option<String>,
     pub time_zone: Option<String>,
     pub auto_upgrade: Option<bool>,
@@ -31,7 +31,7 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     clusters::alive(&row)?;
-    let wanted = changed(app, row.setup.maintenance_window.as_deref(), change)?;
+    let wanted = apply_change(app, row.setup.maintenance_window.as_deref(), change)?;
     if let Some(log) = &mut row.setup.maintenance_log {
         log.last.iter_mut().for_each(|last| last.alert_for = None);
         log.bad_build = log
@@ -51,7 +51,7 @@ pub fn preview(
     cluster: &Cluster,
     change: &WindowChange,
 ) -> Result<(Option<MaintenanceWindow>, bool)> {
-    let wanted = changed(app, cluster.setup.maintenance_window.as_deref(), change)?;
+    let wanted = apply_change(app, cluster.setup.maintenance_window.as_deref(), change)?;
     let mut after = cluster.clone();
     after.setup.maintenance_window = wanted.clone().map(Box::new);
     let now = app.now();
@@ -65,7 +65,7 @@ pub async fn for_new(
     change: &WindowChange,
 ) -> Result<Option<MaintenanceWindow>> {
     check_engine(app, engine, change).await?;
-    changed(app, None, change)
+    apply_change(app, None, change)
 }
 
 async fn check_engine(app: &App, engine: &str, change: &WindowChange) -> Result<()> {
@@ -81,8 +81,8 @@ async fn check_engine(app: &App, engine: &str, change: &WindowChange) -> Result<
     Err(Error::invalid("auto_upgrade", why).with_action(upgrade))
 }
 
-/// If anything changes, a window that is open now counts as not handled.
-fn changed(
+/// Applies the change. If anything changes, a window that is open now counts as not handled.
+fn apply_change(
     app: &App,
     before: Option<&MaintenanceWindow>,
     change: &WindowChange,
@@ -130,7 +130,7 @@ fn changed(
     }))
 }
 
-/// For plans.
+/// Describes the window, for the summary of a plan.
 pub fn in_words(wanted: &MaintenanceWindow) -> String {
     let upgrades = if wanted.auto_upgrade {
         "patch releases are installed in it"

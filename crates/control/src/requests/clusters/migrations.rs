@@ -50,7 +50,7 @@ pub struct MigrationRequest {
     pub cuts_over: bool,
 }
 
-/// As a user typed it.
+/// The source as a user typed it.
 #[derive(Debug, Clone)]
 pub struct NewSource {
     pub scheme: Option<String>,
@@ -73,7 +73,7 @@ pub struct CheckedMigration {
     pub survey: MigrationPreflight,
     /// `None` for a dump.
     pub method: Option<MigrationMethod>,
-    /// Confirms what was found.
+    /// Identifies the results of the checks, for their confirmation.
     pub hash: String,
     pub nouns: MigrationNouns,
     /// `None` for a dump.
@@ -100,7 +100,7 @@ pub async fn check(
     let topology = topology::load(app, &cluster.id).await?;
     let engine = engines::get(app, &cluster.engine).await?;
     let (source, warnings) = match &request.source {
-        Some(new) => Some(judged(app, &topology, &engine, new).await?).unzip(),
+        Some(new) => Some(check_source(app, &topology, &engine, new).await?).unzip(),
         None => (None, None),
     };
     let verb = CheckMigration { plan: topology.primary_plan()?, source };
@@ -132,7 +132,7 @@ pub async fn check(
     })
 }
 
-/// Starts what was confirmed. An error if the checks have another result now.
+/// Starts the migration that was confirmed. Fails if the checks have another result now.
 pub async fn start(
     app: &App,
     by: &Actor,
@@ -140,9 +140,16 @@ pub async fn start(
     request: &MigrationRequest,
     hash: &str,
 ) -> Result<(Cluster, OperationId)> {
-    let CheckedMigration { cluster, survey, method, hash: now, nouns, source_effect, source } =
-        check(app, project, request).await?;
-    if now != hash {
+    let CheckedMigration {
+        cluster,
+        survey,
+        method,
+        hash: current_hash,
+        nouns,
+        source_effect,
+        source,
+    } = check(app, project, request).await?;
+    if current_hash != hash {
         let sentence = "the result of a check has just changed, for example because a session began or ended at the source; start again";
         return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, sentence));
     }
@@ -179,7 +186,7 @@ pub async fn start(
 /// Lets a live migration change over to the cluster, as soon as the last changes are near.
 pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
-    let waits = |v: &OperationView| {
+    let awaits_cutover = |v: &OperationView| {
         v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP))
     };
     let why = format!("no migration into cluster {} is ready for its cutover", cluster.name);
@@ -188,7 +195,7 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
         let hint = format!("{list} shows whether one is still copying or has failed");
         Error::conflict(ErrorCode::NoCutover, why).with_hint(hint).with_action(list)
     };
-    let operation = holder.filter(waits).ok_or_else(none)?.id;
+    let operation = holder.filter(awaits_cutover).ok_or_else(none)?.id;
     let mut tx = app.store.begin_write().await?;
     store::kv::put(&mut tx, &cutover_key(&operation), "wanted").await?;
     store::commit(tx).await?;
@@ -213,8 +220,9 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
         .map(drop)
 }
 
-/// The source with the address that is connected to from now on, and the warnings about its URL.
-async fn judged(
+/// Validates the source. Returns it with the address that is connected to from now on, and the
+/// warnings about its URL.
+async fn check_source(
     app: &App,
     target: &Topology,
     engine: &EngineEntry,
@@ -255,7 +263,8 @@ async fn judged(
         Some(port) => port,
         None => default_port.unwrap_or(engine.default_port),
     };
-    let address = address(&app.options.own_addresses, target, &host, port, &options).await?;
+    let address =
+        resolve_source_address(&app.options.own_addresses, target, &host, port, &options).await?;
     let NewSource { database, user, password, ca, max_retained, .. } = new.clone();
     let source = SourceDatabase {
         host,
@@ -272,9 +281,9 @@ async fn judged(
     Ok((source, warnings))
 }
 
-/// Users decide where this connects to: never to Mainstay itself, nor to the cluster that is to be
-/// filled. That holds also for the further ports that `options` name.
-async fn address(
+/// Resolves the source's host. Users choose it, so it must be neither Mainstay itself nor the
+/// target cluster. That holds also for the further ports that `options` name.
+async fn resolve_source_address(
     own: &[SocketAddr],
     target: &Topology,
     host: &str,
@@ -292,9 +301,9 @@ async fn address(
         .chain(&cluster.read_only);
     let of_target = addresses.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port)));
     let policy = EgressPolicy::new(own.iter().copied().chain(of_target).collect());
-    let found = policy.resolve("host", host, port).await?;
+    let resolved = policy.resolve("host", host, port).await?;
     let none = || Error::internal("a host without an address was accepted");
-    let address = found.first().map(SocketAddr::ip).ok_or_else(none)?;
+    let address = resolved.first().map(SocketAddr::ip).ok_or_else(none)?;
     // The engine refuses a value that is no port.
     let further = options.iter().filter(|(name, _)| name.ends_with("_port"));
     for port in further.filter_map(|(_, value)| value.parse::<u16>().ok()) {

@@ -40,8 +40,8 @@ pub(super) async fn check(
     // A host that lacks the version, or a node that is down, would stop the upgrade halfway.
     let primary = topology.primary()?;
     for node in topology.nodes.iter().filter(|node| node.id != primary.id && !node.is_fenced()) {
-        let ask = PlanUpgrade { plan: topology.plan(node)?, version: Some(to.into()) };
-        app.agent.call(&ask).await.map_err(|e| e.context(format!("checking {}", node.name)))?;
+        let verb = PlanUpgrade { plan: topology.plan(node)?, version: Some(to.into()) };
+        app.agent.call(&verb).await.map_err(|e| e.context(format!("checking {}", node.name)))?;
     }
     Ok(())
 }

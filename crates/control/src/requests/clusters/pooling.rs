@@ -13,7 +13,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::CheckPooler;
 
-/// What the request comes to. Without a mode, pooling is turned off.
+/// Returns the mode and the pool size that the request leads to. Without a mode, pooling is turned
+/// off.
 pub async fn check(
     app: &App,
     cluster: &Cluster,

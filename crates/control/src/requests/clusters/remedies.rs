@@ -45,7 +45,7 @@ use std::{cmp::Reverse, time::Duration};
 /// A request whose checks take longer is offered all the same: slow is not refused.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many backups are tried until one can be restored.
-const BACKUPS: usize = 3;
+const MAX_BACKUPS_TRIED: usize = 3;
 
 /// Operations whose completion discards what clients have written.
 const REPLACING: [&str; 9] = [
@@ -64,20 +64,21 @@ const REPLACING: [&str; 9] = [
 const RESTORES: [&str; 4] =
     [RestoreInPlace::KIND, DeltaRestore::KIND, RefreshLatest::KIND, UndoRestore::KIND];
 
-/// By the probes that `view` was made of. Empty if the cluster is healthy.
+/// Finds the remedies by the probes that `view` was made of. There are none if the cluster is
+/// healthy.
 pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
     let cluster = &view.cluster;
     if cluster.deleted_at.is_some() {
         return Ok(vec![]);
     }
-    let holder = holder(app, cluster).await?;
+    let holder = lock_holder(app, cluster).await?;
     if view.status == ClusterStatus::Running
         && holder.as_ref().is_none_or(|holder| !holder.is_stuck)
     {
         return Ok(vec![]);
     }
     let topology = shards::load(app, &cluster.id).await?;
-    let facts = Box::pin(facts(app, view, &topology, holder)).await?;
+    let facts = Box::pin(remedy_facts(app, view, &topology, holder)).await?;
     let candidates = remedies::candidates(&facts);
     let verdicts =
         join_all(candidates.iter().map(|remedy| is_accepted(app, cluster, remedy))).await;
@@ -114,8 +115,8 @@ impl<'a> From<&'a Remedy> for RemedyChoice<'a> {
     }
 }
 
-/// Probes the nodes again. An error if the remedy is no longer offered, or would lose more than was
-/// announced.
+/// Probes the nodes again, and performs the remedy. Fails if it is no longer offered, or would lose
+/// more than was announced.
 pub async fn perform(
     app: &App,
     by: &Actor,
@@ -130,20 +131,21 @@ pub async fn perform(
     }
     let view = clusters::show(app, cluster).await?;
     let offered = find(app, &view).await?;
-    let same: Vec<_> = offered
+    let matching: Vec<_> = offered
         .iter()
         .filter(|remedy| {
             remedy.action == choice.action && remedy.target.as_deref() == choice.target
         })
         .collect();
-    let why = match same.first() {
+    let why = match matching.first() {
         Some(remedy) => {
             format!("this remedy now {}, which is more than was announced", remedy.describe_loss())
         }
         None => "this remedy is no longer offered".into(),
     };
-    let chosen =
-        same.into_iter().find(|remedy| !remedy.loses_more_than(choice.loss, choice.loses_after));
+    let chosen = matching
+        .into_iter()
+        .find(|remedy| !remedy.loses_more_than(choice.loss, choice.loses_after));
     match chosen {
         Some(remedy) => submit(app, by, cluster, remedy).await,
         None => Err(Error::conflict(
@@ -189,12 +191,12 @@ async fn submit(app: &App, by: &Actor, cluster: &Cluster, remedy: &Remedy) -> Re
         }
         RemedyAction::Rewind => Box::pin(nodes::rebuild(app, by, cluster, &node, name, true)).await,
         RemedyAction::RemoveNode => {
-            let how = Removal {
+            let removal = Removal {
                 confirm: Some(target),
                 allow_data_loss: remedy.loss != RemedyLoss::None,
                 machines: None,
             };
-            Box::pin(nodes::remove_with(app, by, cluster, target, how)).await
+            Box::pin(nodes::remove_with(app, by, cluster, target, removal)).await
         }
         RemedyAction::Restore => Box::pin(restore(app, by, cluster, target, remedy.until)).await,
         RemedyAction::UndoRestore => {
@@ -232,7 +234,7 @@ async fn restore(
     Ok(restores::start(app, by, &cluster.project, planned).await?.1)
 }
 
-async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
+async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     let exclusive = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
     let is_exclusive = exclusive.is_some();
     let operation = match exclusive {
@@ -253,7 +255,7 @@ async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     }))
 }
 
-async fn facts<'a>(
+async fn remedy_facts<'a>(
     app: &App,
     view: &'a ClusterView,
     topology: &'a Topology,
@@ -317,14 +319,14 @@ async fn node_facts<'a>(
 }
 
 async fn silent_host(app: &App, node: &Node) -> Result<Option<SilentHost>> {
-    let known = node.host.as_ref().and_then(|id| app.agent.joined_host(id));
-    let Some(known) = known.filter(|known| known.last_seen.health_error.is_some()) else {
+    let entry = node.host.as_ref().and_then(|id| app.agent.joined_host(id));
+    let Some(entry) = entry.filter(|entry| entry.last_seen.health_error.is_some()) else {
         return Ok(None);
     };
     let is_neighbour = |other: &Node| other.host == node.host && other.cluster != node.cluster;
     let has_other_clusters =
         cached_clusters(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
-    Ok(Some(SilentHost { name: known.host.name, has_other_clusters }))
+    Ok(Some(SilentHost { name: entry.host.name, has_other_clusters }))
 }
 
 /// The end of the WAL archive and the newest backups. Replaced data is offered only if there is no
@@ -341,7 +343,7 @@ async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoin
     plain.sort_by_key(|point| Reverse((point.history, point.at)));
     plain.dedup_by_key(|point| point.backup.clone());
     let replayed = replayed.filter(|end| plain.first().is_none_or(|newest| newest.at < end.at));
-    let own = replayed.into_iter().chain(plain.into_iter().take(BACKUPS));
+    let own = replayed.into_iter().chain(plain.into_iter().take(MAX_BACKUPS_TRIED));
     let mut points: Vec<_> = own
         .map(|point| RestorePoint {
             until: point.replays_wal.then_some(point.at),
@@ -351,7 +353,7 @@ async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoin
         })
         .collect();
     if let Some(source) = &view.cluster.setup.recovered_from {
-        for backup in store::backups::newest_good(conn, source, BACKUPS as i64).await? {
+        for backup in store::backups::newest_good(conn, source, MAX_BACKUPS_TRIED as i64).await? {
             let as_of = backup.data_as_of();
             points.push(RestorePoint { backup: backup.id, until: None, as_of, is_replaced: false });
         }

@@ -37,16 +37,18 @@ pub struct PlannedResize {
     state: resize::State,
 }
 
-pub async fn choose(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<SizePlan> {
+pub async fn choose(app: &App, cluster: &Cluster, request: &SizeWish) -> Result<SizePlan> {
     running(cluster)?;
-    wish.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
+    request.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
 }
 
-/// An error unless the hosts have room for the size, and the size has room for the data.
+/// Plans a resize. Fails unless the hosts have room for the size, and the size has room for the
+/// data.
 pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<PlannedResize> {
     running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
-    let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
+    let node_hosts: Vec<Option<HostId>> =
+        topology.nodes.iter().map(|node| node.host.clone()).collect();
     let others =
         topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
     let mut warnings: Vec<_> = others
@@ -55,7 +57,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     for host in hosts::all(app)
         .await?
         .iter()
-        .filter(|host| !size.shared && on.contains(&host.id_unless_first()))
+        .filter(|host| !size.shared && node_hosts.contains(&host.id_unless_first()))
     {
         let facts = app
             .agent
@@ -73,13 +75,13 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         }
         warnings.extend(sizes::together(
             &size,
-            on.iter().filter(|other| **other == host.id_unless_first()).count() as u32,
+            node_hosts.iter().filter(|other| **other == host.id_unless_first()).count() as u32,
             &facts,
         ));
     }
     let mut settings = cluster.settings.clone();
     let mut reasons = cluster.setup.reasons.clone();
-    for (name, recommended) in changes(app, cluster, &size, &on).await? {
+    for (name, recommended) in setting_changes(app, cluster, &size, &node_hosts).await? {
         settings.remove(&name);
         reasons.remove(&name);
         if let Some(RecommendedSetting { value, reason, .. }) = recommended {
@@ -87,7 +89,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
             reasons.insert(name, reason);
         }
     }
-    check(app, &topology, &size, &settings).await?;
+    check_size(app, &topology, &size, &settings).await?;
     let parameters = engines::get(app, &cluster.engine).await?.parameters;
     let differs = |name: &String| {
         topology
@@ -120,30 +122,43 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         primary_before: None,
         restart_needed: false,
     };
-    Ok(PlannedResize { size, changes, needs_restart, is_single: on.len() == 1, warnings, state })
+    Ok(PlannedResize {
+        size,
+        changes,
+        needs_restart,
+        is_single: node_hosts.len() == 1,
+        warnings,
+        state,
+    })
 }
 
-async fn changes(
+/// Returns the settings that change with the size; `None` resets one.
+async fn setting_changes(
     app: &App,
     cluster: &Cluster,
     size: &SizePlan,
-    on: &[Option<HostId>],
+    node_hosts: &[Option<HostId>],
 ) -> Result<BTreeMap<String, Option<RecommendedSetting>>> {
     let engine = cluster.engine.as_str();
     let version = cluster.version.as_str();
-    let old = settings::recommended(app, (engine, version, cluster.setup.plan.as_ref()), on, false)
-        .await?;
+    let old = settings::recommended(
+        app,
+        (engine, version, cluster.setup.plan.as_ref()),
+        node_hosts,
+        false,
+    )
+    .await?;
     let new = settings::recommended(
         app,
         (engine, version, Some(size).filter(|size| !size.shared)),
-        on,
+        node_hosts,
         false,
     )
     .await?;
     Ok(plan::clusters::resize::changes(cluster, &old, &new))
 }
 
-async fn check(
+async fn check_size(
     app: &App,
     topology: &Topology,
     size: &SizePlan,
@@ -202,7 +217,7 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
     if let Some(size) = size.as_ref().filter(|_| running(source).is_ok()) {
         // A source that does not answer can still be copied from its backup.
         let checked =
-            check(app, &topology::load(app, &source.id).await?, size, &sized.settings).await;
+            check_size(app, &topology::load(app, &source.id).await?, size, &sized.settings).await;
         if let Some(too_small) = checked.err().filter(|e| e.code == ErrorCode::DoesNotFit) {
             return Err(too_small);
         }
@@ -211,16 +226,16 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
     Ok(sized)
 }
 
-/// For one more node. `None` if it is like the others.
+/// Returns the size of an added node, or `None` if it is like the others.
 pub async fn of_new_node(
     app: &App,
     cluster: &Cluster,
-    wish: &SizeWish,
+    request: &SizeWish,
 ) -> Result<Option<NodeSize>> {
-    if wish.is_empty() {
+    if request.is_empty() {
         return Ok(None);
     }
-    of_size(app, cluster, choose(app, cluster, wish).await?).await.map(Some)
+    of_size(app, cluster, choose(app, cluster, request).await?).await.map(Some)
 }
 
 pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Result<NodeSize> {
@@ -229,7 +244,7 @@ pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Res
         .await?
         .map(|facts| facts.shared_settings)
         .unwrap_or_default();
-    let own = changes(app, cluster, &size, &[topology.primary()?.host.clone()])
+    let own = setting_changes(app, cluster, &size, &[topology.primary()?.host.clone()])
         .await?
         .into_iter()
         .filter(|(name, _)| !shared.contains(name));
@@ -240,10 +255,11 @@ pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Res
     let mut with_node = cluster.clone();
     let node = mainstay_model::NodeId::new();
     with_node.setup.node_sizes.insert(node.clone(), own.clone());
-    check(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
+    check_size(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
 }
 
-/// Replaces what was planned before. Without a size it is a restart.
+/// Plans a resize for a window, or a restart if there is no size. It replaces what was planned
+/// before.
 pub async fn plan_maintenance(
     app: &App,
     by: &Actor,

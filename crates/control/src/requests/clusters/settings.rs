@@ -51,10 +51,10 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
         let topology = topology::load(app, &cluster.id).await?;
         probe::probe_cluster(app, &topology).await?;
         if let Ok(plan) = topology.primary_plan() {
-            let shown =
+            let reply =
                 tokio::time::timeout(unlogged::ANSWERS, app.agent.call(&ShowSettings { plan }))
                     .await;
-            in_force = shown.ok().and_then(Result::ok).unwrap_or_default();
+            in_force = reply.ok().and_then(Result::ok).unwrap_or_default();
         }
     }
     let mut recommended = recommended_for(app, cluster).await?;
@@ -76,7 +76,7 @@ pub async fn recommended(
     are_new: bool,
 ) -> Result<Vec<RecommendedSetting>> {
     let host = crate::services::hosts::smallest(app, hosts).await?;
-    let there = {
+    let existing_nodes = {
         let mut conn = app.store.read().await?;
         let alive: BTreeSet<_> =
             store::clusters::all_alive(&mut conn).await?.into_iter().map(|c| c.id).collect();
@@ -86,9 +86,10 @@ pub async fn recommended(
             .filter(|n| alive.contains(&n.cluster) && n.host == host)
             .count()
     };
-    let nodes =
-        u32::try_from(there + hosts.iter().filter(|other| are_new && **other == host).count())
-            .unwrap_or(u32::MAX);
+    let nodes = u32::try_from(
+        existing_nodes + hosts.iter().filter(|other| are_new && **other == host).count(),
+    )
+    .unwrap_or(u32::MAX);
     app.agent
         .on(host.as_ref())
         .call(&RecommendSettings {
@@ -114,7 +115,7 @@ async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
     Ok(app.cluster_nodes(&cluster.id).await?.into_iter().map(|node| node.host).collect())
 }
 
-/// An error if the smallest of the hosts does not have the resources for these settings.
+/// Fails if the smallest of the hosts does not have the resources for these settings.
 pub async fn check(
     app: &App,
     (engine, version): (&str, &str),
@@ -136,7 +137,7 @@ pub async fn check(
         .map(drop)
 }
 
-/// How the values without a unit are read.
+/// Says in which units the values without a unit are read.
 pub async fn assumed_units(app: &App, engine: &str, settings: &Settings) -> Result<Vec<String>> {
     Ok(plan::clusters::settings::assumed_units(
         &engines::get(app, engine).await?.parameters,
@@ -166,10 +167,10 @@ pub async fn planned(
     let mut changes = change.settings.clone();
     reasons.retain(|name, _| !changes.contains_key(name));
     if change.recommended {
-        for r in recommended_for(app, cluster).await? {
-            if let Entry::Vacant(free) = changes.entry(r.name) {
-                reasons.insert(free.key().clone(), r.reason);
-                free.insert(Some(r.value));
+        for recommendation in recommended_for(app, cluster).await? {
+            if let Entry::Vacant(vacant) = changes.entry(recommendation.name) {
+                reasons.insert(vacant.key().clone(), recommendation.reason);
+                vacant.insert(Some(recommendation.value));
             }
         }
     }
@@ -195,13 +196,14 @@ pub async fn planned(
     })
 }
 
-/// What the planned settings would do to the data. Settings can also be changed while the primary
-/// does not answer.
+/// Returns warnings about the effect of the planned settings on the data. It does not fail, as
+/// settings can also be changed while the primary does not answer.
 pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
-    let asking =
+    let check_call =
         services::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
-    let late = |_| Err(Error::timed_out("the primary does not answer"));
-    let warnings = tokio::time::timeout(unlogged::ANSWERS, asking).await.unwrap_or_else(late);
+    let timed_out = |_| Err(Error::timed_out("the primary does not answer"));
+    let warnings =
+        tokio::time::timeout(unlogged::ANSWERS, check_call).await.unwrap_or_else(timed_out);
     warnings.unwrap_or_else(|e| {
         vec![format!("what these settings do to the data could not be checked: {e}")]
     })
@@ -230,9 +232,9 @@ pub async fn change(
 
 /// Warnings about the settings, each with what to do.
 pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<Message> {
-    let wait = |w: &PendingSetting| {
-        let now = match w.in_force.as_str() {
-            "" | "none" if w.name == mainstay_model::engine::PRELOAD_SETTING => {
+    let pending_note = |pending: &PendingSetting| {
+        let current = match pending.in_force.as_str() {
+            "" | "none" if pending.name == mainstay_model::engine::PRELOAD_SETTING => {
                 "not loaded yet".into()
             }
             "" => "not set now".into(),
@@ -240,8 +242,8 @@ pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<Message> {
         };
         let restart = ActionKind::RestartCluster.on(&cluster.name);
         let note = format!(
-            "{}={} needs a restart to take effect ({now}): {}",
-            w.name, w.value, restart.command
+            "{}={} needs a restart to take effect ({current}): {}",
+            pending.name, pending.value, restart.command
         );
         Message::new(note, [restart])
     };
@@ -250,5 +252,5 @@ pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<Message> {
         .refused
         .as_ref()
         .map(|refused| services::clusters::settings::refusal(cluster, refused).into());
-    refused.into_iter().chain(waiting.iter().map(wait)).collect()
+    refused.into_iter().chain(waiting.iter().map(pending_note)).collect()
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
 
-/// An error unless the hosts of all nodes confirm that they have no data.
+/// Fails unless the hosts of all nodes confirm that they have no data.
 pub async fn check(app: &App, cluster: &Cluster) -> Result<()> {
     clusters::alive(cluster)?;
     clusters::managed(cluster)?;
@@ -27,7 +27,7 @@ pub async fn start(
         .await
 }
 
-/// For a usual start, by the latest probes.
+/// Refuses a usual start if the latest probes show that no node has data.
 pub(super) async fn refuse_without_data(app: &App, cluster: &Cluster) -> Result<()> {
     let nodes = app.cluster_nodes(&cluster.id).await?;
     if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).needs_data()) {

@@ -91,10 +91,10 @@ async fn first_backup(
 }
 
 async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId) -> Result<()> {
-    let list = with(cluster_storages::ids(tx, cluster).await?, storage);
+    let list = with_storage(cluster_storages::ids(tx, cluster).await?, storage);
     cluster_storages::replace(tx, cluster, list).await?;
     if let Some(pitr) = &mut cluster.pitr {
-        pitr.storages = with(pitr.storages.clone(), storage);
+        pitr.storages = with_storage(pitr.storages.clone(), storage);
     }
     store::clusters::update(tx, cluster).await?;
     let schedules = store::schedules::of_cluster(tx, &cluster.id).await?;
@@ -130,11 +130,11 @@ async fn add_to_a_schedule(
     else {
         return Ok(());
     };
-    let storages = with(schedule.storages.clone(), storage);
+    let storages = with_storage(schedule.storages.clone(), storage);
     cluster_storages::store_in(tx, schedule, storages).await
 }
 
-fn with(mut list: Vec<StorageId>, storage: &StorageId) -> Vec<StorageId> {
+fn with_storage(mut list: Vec<StorageId>, storage: &StorageId) -> Vec<StorageId> {
     if !list.contains(storage) {
         list.push(storage.clone());
     }

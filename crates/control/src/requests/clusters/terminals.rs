@@ -30,7 +30,7 @@ use mainstay_rpc::{
 /// An open terminal.
 pub struct Terminal {
     pub opened: ConsoleOpened,
-    said: ChunkStream,
+    output: ChunkStream,
     pub line: TerminalInput,
     _seat: TerminalSlot,
 }
@@ -76,7 +76,7 @@ pub async fn open(
     TerminalOptions { asks, full }: TerminalOptions,
 ) -> Result<Terminal> {
     let (topology, node) = check(app, cluster, node).await?;
-    let seat = app.terminals.register(&by.name, &node)?;
+    let slot = app.terminals.register(&by.name, &node)?;
     let mut plan = topology.plan(&node)?;
     if let Some(database) = database {
         mainstay_model::db_user::check_name("database", database)?;
@@ -88,24 +88,24 @@ pub async fn open(
         };
         *plan.accounts.user.database.as_mut().ok_or_else(unnamed)? = database.into();
     }
-    let mut said = app
+    let mut output = app
         .agent
-        .call_streaming(&OpenConsole { plan, console: seat.id.clone(), asks, full })
+        .call_streaming(&OpenConsole { plan, console: slot.id.clone(), asks, full })
         .await?;
-    let ConsoleOutput::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else {
-        return Err(silent());
+    let ConsoleOutput::Opened(opened) = next(&mut output).await?.ok_or_else(closed_early)? else {
+        return Err(closed_early());
     };
     let line =
-        TerminalInput { agent: app.agent.client(node.host.as_ref())?, console: seat.id.clone() };
-    Ok(Terminal { opened, said, line, _seat: seat })
+        TerminalInput { agent: app.agent.client(node.host.as_ref())?, console: slot.id.clone() };
+    Ok(Terminal { opened, output, line, _seat: slot })
 }
 
-fn silent() -> Error {
+fn closed_early() -> Error {
     Error::unavailable(ErrorCode::EngineUnreachable, "the console closed before it was ready")
 }
 
-async fn next(said: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
-    let Some(chunk) = said.next().await else { return Ok(None) };
+async fn next(output: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
+    let Some(chunk) = output.next().await else { return Ok(None) };
     serde_json::from_slice(&chunk?)
         .map(Some)
         .map_err(|e| Error::internal(format!("the console's answer is not readable: {e}")))
@@ -114,7 +114,7 @@ async fn next(said: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
 impl Terminal {
     /// The next output; `None` when the terminal has ended.
     pub async fn next(&mut self) -> Result<Option<ConsoleOutput>> {
-        next(&mut self.said).await
+        next(&mut self.output).await
     }
 }
 

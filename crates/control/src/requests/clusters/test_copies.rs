@@ -52,15 +52,15 @@ pub struct NewCopy {
     pub token: Option<String>,
 }
 
-/// How `refresh` says that a copy keeps its data.
+/// The value of `refresh` for a copy that keeps its data.
 const OFF: &str = "off";
 /// How long the backup is kept that gives a copy the present data.
 const BACKUP_DAYS: i64 = 1;
 
-/// `None` if the copy is refreshed only on request.
-fn timing(refresh: Option<&str>) -> Result<Option<Timing>> {
+/// Parses the refresh times. Returns `None` if the copy is refreshed only on request.
+fn parse_timing(refresh: Option<&str>) -> Result<Option<Timing>> {
     let Some(text) = refresh.filter(|text| *text != OFF) else { return Ok(None) };
-    let bad = |_| {
+    let invalid = |_| {
         let examples = "hourly, daily, weekly, mon-fri 06:00, off";
         Error::invalid(
             "refresh",
@@ -70,10 +70,10 @@ fn timing(refresh: Option<&str>) -> Result<Option<Timing>> {
             ),
         )
     };
-    Timing::parse(text, &schedules::default_timing().time_zone).map(Some).map_err(bad)
+    Timing::parse(text, &schedules::default_timing().time_zone).map(Some).map_err(invalid)
 }
 
-fn next(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
+fn next_refresh(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
     Ok(timing
         .map(|timing| schedule::upcoming(timing, now, 1))
         .transpose()?
@@ -210,7 +210,7 @@ pub(crate) fn is_empty_script(script: &str) -> bool {
         .all(|line| line.is_empty() || line.starts_with("--") || line.starts_with(['#', '\\']))
 }
 
-/// What the copy would be, and a plan of its restore.
+/// Returns the plan of the copy's restore, and the copy's configuration.
 pub async fn plan(
     app: &App,
     source: &Cluster,
@@ -231,8 +231,8 @@ pub async fn plan(
             "a copy without a script has all databases; give a script, or name no database",
         ));
     }
-    let refresh = timing(new.refresh.as_deref())?;
-    let next_at = next(refresh.as_ref(), app.now())?;
+    let refresh = parse_timing(new.refresh.as_deref())?;
+    let next_at = next_refresh(refresh.as_ref(), app.now())?;
     let mut copy = CopyConfig {
         source: source.id.clone(),
         latest: new.latest,
@@ -263,8 +263,10 @@ pub async fn plan(
 /// Finds the copy that the same request has made before. Only a request with an expiry can be
 /// repeated.
 pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result<Option<Cluster>> {
-    let found = app.cluster_by_name(&source.project, &new.name).await.optional()?;
-    let Some(cluster) = found.filter(|_| new.lifetime_seconds.is_some()) else { return Ok(None) };
+    let existing = app.cluster_by_name(&source.project, &new.name).await.optional()?;
+    let Some(cluster) = existing.filter(|_| new.lifetime_seconds.is_some()) else {
+        return Ok(None);
+    };
     let has_same_data = cluster.setup.copy.as_ref().is_some_and(|copy| {
         (&copy.source, &copy.script, &copy.keep_databases, &copy.token, copy.latest)
             == (&source.id, &new.script, &new.keep_databases, &new.token, new.latest)
@@ -372,14 +374,16 @@ pub(crate) async fn tell(app: &App, cluster: &Cluster, problem: Option<String>) 
 /// Changes when the copy is refreshed.
 pub async fn set_refresh(app: &App, cluster: &Cluster, wanted: &str) -> Result<Cluster> {
     copy_of(cluster)?;
-    let refresh = timing(Some(wanted))?;
-    let next_at = next(refresh.as_ref(), app.now())?;
+    let refresh = parse_timing(Some(wanted))?;
+    let next_at = next_refresh(refresh.as_ref(), app.now())?;
     change_copy(app, cluster, |copy| (copy.refresh, copy.next_at) = (refresh, next_at)).await
 }
 
-/// Notes that a refresh was due now, whatever comes of it.
+/// Moves the next refresh forward, whatever comes of the one that is due now.
 pub(crate) async fn pass(app: &App, cluster: &Cluster) -> Result<()> {
-    let next_at =
-        next(cluster.setup.copy.as_ref().and_then(|copy| copy.refresh.as_ref()), app.now())?;
+    let next_at = next_refresh(
+        cluster.setup.copy.as_ref().and_then(|copy| copy.refresh.as_ref()),
+        app.now(),
+    )?;
     change_copy(app, cluster, |copy| copy.next_at = next_at).await.map(drop)
 }

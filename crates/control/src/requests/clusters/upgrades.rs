@@ -58,8 +58,8 @@ pub enum UpgradeMethod {
     Copy { node: NodeId, backup: Box<Backup> },
 }
 
-/// `version` may be only the beginning of one. `None` is the newest version that serves the same
-/// data.
+/// Plans an upgrade. `version` may be only the beginning of one. `None` is the newest version that
+/// serves the same data.
 pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<CheckedUpgrade> {
     running(cluster)?;
     // An upgrade that stopped halfway continues with the version that it has recorded.
@@ -77,41 +77,42 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     }
     let topology = topology::load(app, &cluster.id).await?;
     let node = topology.primary()?.id.clone();
-    let found = target(app, &topology, version).await?;
-    if found.version == cluster.version {
+    let upgrade_plan = plan_target(app, &topology, version).await?;
+    if upgrade_plan.version == cluster.version {
         return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?));
     }
-    if let Some(minor) = &found.minor {
-        minor_upgrades::check(app, &topology, &found.version, minor, version.is_some()).await?;
+    if let Some(minor) = &upgrade_plan.minor {
+        minor_upgrades::check(app, &topology, &upgrade_plan.version, minor, version.is_some())
+            .await?;
         // A backup is the only way back.
         if !minor.can_downgrade {
             newest_backup(app, cluster).await?;
         }
     }
-    let how = match found.restart_only {
+    let how = match upgrade_plan.restart_only {
         true => UpgradeMethod::Restart,
         false => UpgradeMethod::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
     };
     Ok(CheckedUpgrade {
-        to: VersionConfig { version: found.version, settings: found.settings },
-        warnings: found.warnings,
+        to: VersionConfig { version: upgrade_plan.version, settings: upgrade_plan.settings },
+        warnings: upgrade_plan.warnings,
         how,
-        minor: found.minor,
+        minor: upgrade_plan.minor,
     })
 }
 
 /// A cluster that runs on packages stays with packages wherever one matches.
-async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
+async fn plan_target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
     let cluster = &topology.cluster;
     let plan = topology.primary_plan()?;
-    let ask = |version: Option<&str>| PlanUpgrade {
+    let plan_verb = |version: Option<&str>| PlanUpgrade {
         plan: plan.clone(),
         version: version.map(Into::into),
     };
     if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
-        match app.agent.call(&ask(typed)).await {
+        match app.agent.call(&plan_verb(typed)).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && typed.is_some() => {}
-            found => return found,
+            upgrade_plan => return upgrade_plan,
         }
     }
     let entry = engines::get(app, &cluster.engine).await?;
@@ -127,7 +128,7 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         if typed.is_some_and(|typed| typed.contains('+')) {
             return Err(no_build(&entry, cluster, typed));
         }
-        return app.agent.call(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| {
+        return app.agent.call(&plan_verb(typed.or(Some(&cluster.version)))).await.map_err(|e| {
             match e.code {
                 ErrorCode::EngineNotInstalled if typed.is_some() || !entry.builds.is_empty() => {
                     let Error { message, actions, .. } = no_build(&entry, cluster, typed);
@@ -153,7 +154,7 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         &Vec::from_iter(topology.primary_first().map(|node| node.host.clone())),
     )
     .await?;
-    app.agent.call(&ask(Some(&version))).await
+    app.agent.call(&plan_verb(Some(&version))).await
 }
 
 fn no_downgrade(to: &str, cluster: &Cluster) -> Error {
@@ -167,10 +168,10 @@ fn no_downgrade(to: &str, cluster: &Cluster) -> Error {
 /// Whether every version that begins with `typed` is older than `current`.
 fn is_older(typed: &str, current: &str) -> bool {
     let wanted = version_numbers(typed);
-    let mut has = version_numbers(current);
-    has.truncate(wanted.len());
+    let mut current_version = version_numbers(current);
+    current_version.truncate(wanted.len());
     let is_number = typed.split('.').all(|part| part.parse::<u64>().is_ok());
-    is_number && wanted < has
+    is_number && wanted < current_version
 }
 
 /// Names the newer builds. A user who asks for extensions gets all builds, because the cluster's
@@ -181,18 +182,19 @@ fn build_choices(entry: &EngineEntry, cluster: &Cluster, wants_extensions: bool)
         builds.retain(|build| compare_versions(&build.version, &cluster.version).is_gt());
     }
     if builds.is_empty() {
-        let has = plain_version(&cluster.version);
+        let current_version = plain_version(&cluster.version);
         let update = ActionKind::UpdateEngines.action();
         let hint = format!(
-            "it knows no build that is newer than {has} ({update} searches for some); \
+            "it knows no build that is newer than {current_version} ({update} searches for some); \
              {OTHER_VERSIONS_HINT}"
         );
         return Message::new(hint, [update]);
     }
     let has_extensions = entry.builds.iter().any(|build| !build.extensions.is_empty());
-    let kept = if has_extensions { "a cluster keeps its extensions, and " } else { "" };
+    let extensions_note = if has_extensions { "a cluster keeps its extensions, and " } else { "" };
     let choices = describe_builds(&builds);
-    format!("with --to you can choose from {choices}; {kept}{OTHER_VERSIONS_HINT}").into()
+    format!("with --to you can choose from {choices}; {extensions_note}{OTHER_VERSIONS_HINT}")
+        .into()
 }
 
 fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
@@ -229,7 +231,7 @@ fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Erro
 
 fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     let name = &cluster.name;
-    let has = plain_version(&cluster.version);
+    let current_version = plain_version(&cluster.version);
     let extensions = entry
         .builds
         .iter()
@@ -245,7 +247,7 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     installed.dedup();
     let newer: Vec<_> = installed
         .iter()
-        .filter(|version| compare_versions(version, has).is_gt())
+        .filter(|version| compare_versions(version, current_version).is_gt())
         .map(|version| format!("`--to {version}`"))
         .collect();
     let update = ActionKind::UpdateEngines.action();
@@ -256,10 +258,10 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     };
     let sentence = match newer.is_empty() {
         true => format!(
-            "cluster {name} already has version {has}{with}, and no newer one is installed{search}"
+            "cluster {name} already has version {current_version}{with}, and no newer one is installed{search}"
         ),
         false => format!(
-            "cluster {name} has version {has}{with}; to upgrade, choose a newer one: {}",
+            "cluster {name} has version {current_version}{with}; to upgrade, choose a newer one: {}",
             newer.join(" or ")
         ),
     };
@@ -320,7 +322,7 @@ pub async fn upgrade(
     }
 }
 
-/// A second one would rehearse for nothing.
+/// Refuses a second upgrade, which would rehearse for nothing.
 async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
     let kind = Some(major::UpgradeCluster::KIND.into());
     let others = OperationFilter {
@@ -349,8 +351,8 @@ async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// Only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. A minor
-/// version needs neither.
+/// Starts only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. A
+/// minor version needs neither.
 pub async fn rehearse(
     app: &App,
     by: &Actor,
@@ -374,7 +376,7 @@ pub fn nothing_to_rehearse(to: &VersionConfig) -> Error {
     Error::conflict(ErrorCode::NothingToRehearse, sentence)
 }
 
-/// The upgrade that waits for its window does not start any more.
+/// Cancels the upgrade that waits for its window.
 pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.setup.planned_upgrade.is_none() {
         return Err(Error::conflict(
@@ -389,7 +391,7 @@ pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
     store::commit(tx).await
 }
 
-/// What an undo would return to, or why there is nothing.
+/// Returns the version that an undo would return to, or why there is none.
 pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     running(cluster)?;
     let missing = || {
@@ -422,7 +424,7 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     Ok(previous)
 }
 
-/// Clients would wait in vain for a version that was removed from the host.
+/// Refuses a version that was removed from the host, as clients would wait for it in vain.
 async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
     if is_pinned(version) {
         return builds::require(app, version, &[]).await;
@@ -430,13 +432,13 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
     let entry = engines::get(app, engine).await?;
     let needs_same =
         engines::facts(app, engine).await?.is_some_and(|facts| facts.needs_exact_version);
-    let serves = |installed: &String| {
+    let is_usable = |installed: &String| {
         installed == version
             || !needs_same
                 && !is_pinned(installed)
                 && installed.split('.').next() == version.split('.').next()
     };
-    if entry.versions.iter().any(serves) {
+    if entry.versions.iter().any(is_usable) {
         return Ok(());
     }
     let sentence = format!(

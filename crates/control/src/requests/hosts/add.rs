@@ -32,7 +32,7 @@ struct ReachedMachine {
     has_own_key: bool,
 }
 
-async fn reach(app: &App, Access { login, once }: &Access) -> Result<ReachedMachine> {
+async fn connect_and_inspect(app: &App, Access { login, once }: &Access) -> Result<ReachedMachine> {
     let (remote, has_own_key) = match (ssh::connect(app, login).await, once) {
         (Err(e), Some(once)) if e.code == ErrorCode::SshRefused => {
             (app.ssh.connect(login, once, app.options.own_addresses.clone()).await?, false)
@@ -70,13 +70,13 @@ pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()>
     }
     access.login.fingerprint =
         access.login.fingerprint.or(host.ssh.as_ref().and_then(|login| login.fingerprint.clone()));
-    let reached = reach(app, &access).await?;
+    let reached = connect_and_inspect(app, &access).await?;
     check_identity(host, &reached.facts)?;
     authorize(app, &access.login, &reached).await?;
     hosts::change(app, &host.id, |host| host.ssh = Some(access.login)).await
 }
 
-/// The name as it is stored. An error if a host or a machine has it.
+/// Returns the name as it is stored. Fails if a host or a machine has it.
 pub async fn free_name(app: &App, name: &str) -> Result<String> {
     let name = fleet::parse_name("name", name)?;
     match taken_names(app).await?.contains(&name) {
@@ -114,27 +114,30 @@ pub struct PlannedHost {
 }
 
 /// Signs in and checks the machine, and changes nothing there.
-pub async fn plan(app: &App, wish: NewHost, access: Access) -> Result<PlannedHost> {
-    let name = free_name(app, &wish.name).await?;
-    let labels = fleet::normalize_labels(wish.labels)?;
-    let region = wish.region.as_deref().map(super::join::region).transpose()?.flatten();
-    let given =
-        wish.address.map(|address| fleet::check_reachable("address", address)).transpose()?;
-    let reached = reach(app, &access).await?;
+pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<PlannedHost> {
+    let name = free_name(app, &new_host.name).await?;
+    let labels = fleet::normalize_labels(new_host.labels)?;
+    let region = new_host.region.as_deref().map(super::join::region).transpose()?.flatten();
+    let given_address =
+        new_host.address.map(|address| fleet::check_reachable("address", address)).transpose()?;
+    let reached = connect_and_inspect(app, &access).await?;
     let all = hosts::all(app).await?;
-    let (here, there) = reached.remote.addresses();
-    refuse_used(&all, &reached.facts, (here, there), given)?;
+    let (local_address, remote_address) = reached.remote.addresses();
+    refuse_used(&all, &reached.facts, (local_address, remote_address), given_address)?;
     plan::hosts::machines::check(&reached.facts, plan::hosts::machines::ARCH)?;
-    let known = all.first().and_then(|first| first.address);
-    if known.is_none()
-        && (fleet::check_reachable("ssh", here).is_err()
-            || fleet::is_public(there) && !fleet::is_public(here))
+    let first_host_address = all.first().and_then(|first| first.address);
+    if first_host_address.is_none()
+        && (fleet::check_reachable("ssh", local_address).is_err()
+            || fleet::is_public(remote_address) && !fleet::is_public(local_address))
     {
         let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
         return Err(Error::conflict(ErrorCode::NoHostAddress, why));
     }
-    let address = given.or(plan::hosts::machines::announced(known.unwrap_or(here), there));
-    let installs_etcd = installs_etcd(app, wish.no_etcd);
+    let address = given_address.or(plan::hosts::machines::announced(
+        first_host_address.unwrap_or(local_address),
+        remote_address,
+    ));
+    let installs_etcd = installs_etcd(app, new_host.no_etcd);
     if installs_etcd {
         add_host::check_etcd(app, &*reached.remote).await?;
     }
@@ -146,7 +149,9 @@ pub async fn plan(app: &App, wish: NewHost, access: Access) -> Result<PlannedHos
         (!reached.has_own_key).then(|| "Mainstay's SSH key will be added there; the key or password that you gave is not stored".into()),
     );
     summary.extend(
-        known.is_none().then(|| format!("other hosts will reach the first host at {here}")),
+        first_host_address
+            .is_none()
+            .then(|| format!("other hosts will reach the first host at {local_address}")),
     );
     let warnings = reached
         .facts
@@ -170,7 +175,7 @@ pub async fn plan(app: &App, wish: NewHost, access: Access) -> Result<PlannedHos
         summary,
         warnings,
         reached,
-        first_address: known.is_none().then_some(here),
+        first_address: first_host_address.is_none().then_some(local_address),
     })
 }
 
@@ -181,10 +186,12 @@ pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
 fn refuse_used(
     all: &[Host],
     facts: &MachineInspection,
-    (here, there): (IpAddr, IpAddr),
-    given: Option<IpAddr>,
+    (local_address, remote_address): (IpAddr, IpAddr),
+    given_address: Option<IpAddr>,
 ) -> Result<()> {
-    let is_first = |host: &Host| host.member.is_none() && here == there && !there.is_loopback();
+    let is_first = |host: &Host| {
+        host.member.is_none() && local_address == remote_address && !remote_address.is_loopback()
+    };
     if let Some(Host { name, .. }) =
         all.iter().find(|host| facts.host.as_ref() == Some(&host.id) || is_first(host))
     {
@@ -194,7 +201,7 @@ fn refuse_used(
         ));
     }
     if let Some(Host { name, .. }) =
-        all.iter().find(|host| host.address == Some(given.unwrap_or(there)))
+        all.iter().find(|host| host.address == Some(given_address.unwrap_or(remote_address)))
     {
         let remove = ActionKind::RemoveHost.target(name);
         let why = format!(

@@ -11,7 +11,8 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store};
 use std::net::IpAddr;
 
-/// Of the first host. It needs it when it is no longer the first.
+/// The key under which the first host's public key is stored. That host needs it when it is no
+/// longer the first.
 const PUBLIC_KEY: &str = "first_host_key";
 
 /// Copies an installation from its file to an empty store that several control planes can use, and
@@ -22,11 +23,11 @@ pub async fn share(
     address: Option<IpAddr>,
     now: Time,
 ) -> Result<Host> {
-    let known = store::hosts::all(&mut *file.read().await?)
+    let first_row = store::hosts::all(&mut *file.read().await?)
         .await?
         .into_iter()
         .find(|host| host.member.is_none());
-    let known = known.unwrap_or_else(|| crate::services::hosts::row_at(now, String::new()));
+    let first_row = first_row.unwrap_or_else(|| crate::services::hosts::row_at(now, String::new()));
     let missing = || {
         Error::invalid(
             "host_address",
@@ -34,9 +35,9 @@ pub async fn share(
         )
     };
     let first = Host {
-        address: Some(address.or(known.address).ok_or_else(missing)?),
+        address: Some(address.or(first_row.address).ok_or_else(missing)?),
         standby: true,
-        ..known
+        ..first_row
     };
     journal::transfer(file, shared).await?;
     let mut tx = shared.begin_write().await?;

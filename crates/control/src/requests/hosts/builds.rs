@@ -26,7 +26,7 @@ use mainstay_rpc::{
 };
 
 /// How many users of a build an error names.
-const NAMED: usize = 3;
+const MAX_NAMED_USERS: usize = 3;
 
 /// A build, and the hosts that have installed it.
 pub struct BuildPlacement {
@@ -36,7 +36,7 @@ pub struct BuildPlacement {
     pub unknown: Vec<(Host, String)>,
 }
 
-/// By name, and newest first. Hosts of a version without builds have none.
+/// Lists the builds by name, and newest first. Hosts of a version without builds have none.
 pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
     let mut all = hosts::all(app).await?;
     all.retain(|host| {
@@ -97,7 +97,7 @@ pub async fn resolve(app: &App, spec: &str) -> Result<BuildPlacement> {
 pub struct Install {
     /// In the order in which they need each other.
     pub builds: Vec<EngineBuild>,
-    /// Besides the first one.
+    /// The hosts besides the first one.
     pub hosts: Vec<(HostId, String)>,
 }
 
@@ -212,17 +212,17 @@ pub async fn verify(
     join_all(placed.hosts.iter().map(check)).await.into_iter().chain(unknown).collect()
 }
 
-/// An error while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
+/// Fails while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
 pub async fn refuse_in_use(app: &App, build: &EngineBuild) -> Result<()> {
     let users = builds::users(app, &build.id).await?;
     if users.is_empty() {
         return Ok(());
     }
-    let more = if users.len() > NAMED { " and more" } else { "" };
+    let more = if users.len() > MAX_NAMED_USERS { " and more" } else { "" };
     let sentence = format!(
         "{} cannot be removed; it is needed by {}{more}",
         build.label(),
-        users[..users.len().min(NAMED)].join(", ")
+        users[..users.len().min(MAX_NAMED_USERS)].join(", ")
     );
     let delete = Action { cluster: None, ..ActionKind::DeleteClusterPermanently.on("NAME") };
     let hint =

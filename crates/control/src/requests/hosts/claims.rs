@@ -46,7 +46,7 @@ pub async fn open(app: &App, storages: Option<Arc<dyn StorageClaims>>) -> Result
     Ok(())
 }
 
-/// The record has the time of the latest recovery already.
+/// Returns the kind of this start, and the claim's record with the time of the latest recovery.
 async fn load(app: &App) -> Result<(Start, Record)> {
     let mut conn = app.store.read().await?;
     let recovered_at = store::kv::get(&mut conn, RECOVERED_AT).await?;
@@ -89,11 +89,11 @@ pub async fn start(app: &App) -> Result<()> {
         return Ok(());
     }
     let (start, record) = load(app).await?;
-    let found =
+    let highest_claim =
         claims::find_highest(app, if start == Start::Recovered { BEFORE_CLAIM } else { AT_START })
             .await?;
     let machine = app.first_host_description().await?.host_name;
-    match decide(start, &record.claim, found, app.now(), &machine) {
+    match decide(start, &record.claim, highest_claim, app.now(), &machine) {
         Err(replaced) => app.leadership.step_down(replaced),
         Ok(_) if start == Start::Usual => {}
         Ok(claim) => {
@@ -137,13 +137,13 @@ pub async fn record_replacement(app: &App, replaced: &ReplacementCause) -> Resul
 
 /// Makes a claim above all others, and restarts Mainstay. `confirm` is the name of the first host.
 pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result<()> {
-    let leads = || {
+    let already_leads = || {
         Error::conflict(
             ErrorCode::FirstHost,
             "this Mainstay leads already; run the command on the machine that was replaced",
         )
     };
-    let replaced = app.leadership.replaced().ok_or_else(leads)?;
+    let replaced = app.leadership.replaced().ok_or_else(already_leads)?;
     app::require_confirmation(confirm, &first.name)?;
     let (_, record) = load(app).await?;
     let mut highest = claims::find_highest(app, BEFORE_CLAIM)

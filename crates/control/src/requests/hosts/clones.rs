@@ -4,8 +4,8 @@ use crate::{App, services::hosts};
 use mainstay_model::{HostId, Result};
 use std::net::IpAddr;
 
-/// A machine at `from` says that it lacks the address of `host`. It is a clone if that host
-/// answers. `None` is the first host.
+/// Handles the report of a machine at `from` that it lacks the address of `host`. Returns whether
+/// it is a clone, which it is if that host answers. `None` is the first host.
 pub async fn report(app: &App, host: Option<&HostId>, from: IpAddr) -> Result<bool> {
     let id = match host.and_then(|id| app.agent.joined_host(id)) {
         None => hosts::first(app).await?.id,

@@ -18,7 +18,7 @@ pub struct CoordinationView {
     /// Whether users should do something about it.
     pub is_unwell: bool,
     pub sentence: Message,
-    /// The one that was set last, also while it is being put in force.
+    /// The lease that was set last, also while it is being put in force.
     pub lease_ms: u64,
     /// Names of hosts or addresses, and whether etcd answers there; `None` before it was checked.
     pub members: Vec<(String, Option<bool>)>,
@@ -38,7 +38,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         .zip(stored.coordination.etcd_members())
         .map(|(name, id)| (name, app.failover.is_member_reachable(&id)))
         .collect();
-    let (has_rolled_back, warning, silence) = {
+    let (has_rolled_back, warning, first_error) = {
         let all = app.failover.etcd.lock();
         (
             all.values().any(|etcd| etcd.has_rolled_back),
@@ -46,29 +46,30 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
             all.values().filter_map(|etcd| etcd.first_error.clone()).min(),
         )
     };
-    let silent: Vec<&str> = members
+    let unreachable_members: Vec<&str> = members
         .iter()
         .filter(|(_, answers)| *answers == Some(false))
         .map(|(name, _)| name.as_str())
         .collect();
     let is_available =
         !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
-    let lacks = |host: &&mainstay_model::fleet::Host| {
+    let lacks_etcd = |host: &&mainstay_model::fleet::Host| {
         app.failover.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed)
     };
-    let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
+    let hosts_without_etcd: Vec<&str> =
+        all.iter().filter(lacks_etcd).map(|host| host.name.as_str()).collect();
     let rebuild = ActionKind::RebuildEtcd.action();
-    let mend = match external.is_empty() {
+    let advice = match external.is_empty() {
         true => format!(
             "if its host is gone for good, remove that host; if only etcd does not start (see \
              agent/etcd.log in the data directory), run {rebuild}"
         ),
         false => format!(
             "check it, and the flags --etcd… of `mainstay up` (last error: {})",
-            silence.as_deref().unwrap_or("none")
+            first_error.as_deref().unwrap_or("none")
         ),
     };
-    let sentence = match (&members[..], &silent[..]) {
+    let sentence = match (&members[..], &unreachable_members[..]) {
         _ if stored.is_rebuilding => {
             "etcd is being rebuilt, which needs all hosts to answer; until then there is no \
              failover between hosts"
@@ -77,13 +78,13 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         ([], _) if app.options.external_etcd.is_some() => {
             "the external etcd is used as soon as there are two hosts and all answer".into()
         }
-        ([], _) if lacking.is_empty() => format!(
+        ([], _) if hosts_without_etcd.is_empty() => format!(
             "failover between hosts needs three hosts, and this installation has {}",
             all.len()
         ),
         ([], _) => format!(
             "failover between hosts needs etcd on three hosts; {}",
-            how_to_install(&lacking)
+            how_to_install(&hosts_without_etcd)
         ),
         (_, []) if is_available => warning.clone().unwrap_or(
             if external.is_empty() {
@@ -101,25 +102,25 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
             )
         }
         _ if is_available => format!(
-            "etcd does not answer on {}; if another member fails, failover stops; {mend}",
-            silent.join(", ")
+            "etcd does not answer on {}; if another member fails, failover stops; {advice}",
+            unreachable_members.join(", ")
         ),
         _ => format!(
             "etcd has no majority, so no primary can be replaced or promoted. For each member \
-             that is down: {mend}"
+             that is down: {advice}"
         ),
     };
     let lease_ms = stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms());
     Ok(CoordinationView {
         lease_ms,
         is_available,
-        is_unwell: stored.is_rebuilding || !silent.is_empty() || warning.is_some(),
+        is_unwell: stored.is_rebuilding || !unreachable_members.is_empty() || warning.is_some(),
         sentence: Message::quoting(sentence, &[rebuild]),
         members,
     })
 }
 
-/// It is done in the background. Databases go on meanwhile.
+/// Has etcd rebuilt in the background. Databases go on meanwhile.
 pub async fn rebuild(app: &App) -> Result<()> {
     if !leaders::stored(app).await?.coordination.has_etcd() {
         return Err(Error::conflict(ErrorCode::NoEtcd, show(app).await?.sentence));
@@ -128,7 +129,7 @@ pub async fn rebuild(app: &App) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await
 }
 
-/// All hosts must change to it together, so etcd is rebuilt.
+/// Sets the lease. All hosts must change to it together, so etcd is rebuilt.
 pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
     let lease_ms = (seconds * 1000.0).round() as u64;
     if !(DEFAULT_LEASE_MS..=MAX_LEASE_MS).contains(&lease_ms) {
@@ -142,9 +143,9 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
         return Ok(());
     }
     require_all_hosts(app)?;
-    for known in app.agent.joined_hosts() {
-        hosts::check_health(app, &known).await;
-        app.agent.require_protocol(Some(&known.host.id), KNOWS_LEASE)?;
+    for entry in app.agent.joined_hosts() {
+        hosts::check_health(app, &entry).await;
+        app.agent.require_protocol(Some(&entry.host.id), KNOWS_LEASE)?;
     }
     let set = |stored: &mut leaders::StoredFailover| {
         stored.next_lease_ms = Some(lease_ms);
@@ -153,7 +154,7 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
     leaders::change(app, set).await
 }
 
-/// An error if a host of this protocol would take over before the primary's lease has ended.
+/// Fails if a host of this protocol would take over before the primary's lease has ended.
 pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
     let stored = leaders::stored(app).await?;
     if protocol < KNOWS_LEASE
@@ -171,10 +172,10 @@ pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
 }
 
 fn require_all_hosts(app: &App) -> Result<()> {
-    for known in app.agent.joined_hosts() {
+    for entry in app.agent.joined_hosts() {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
         app.agent
-            .client(Some(&known.host.id))
+            .client(Some(&entry.host.id))
             .map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e).with_hint(hint))?;
     }
     Ok(())

@@ -22,7 +22,8 @@ pub async fn with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Ma
     plan(app, by, &nodes, DeleteCluster::VOTES).await
 }
 
-/// An error unless its machine is destroyed. Returns also the warnings.
+/// Plans the destruction of the node's machine, and returns the warnings too. Fails if the machine
+/// has to stay.
 pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, Vec<String>)> {
     let machines = plan(app, by, std::slice::from_ref(node), RemoveNode::VOTES).await?;
     if let Some(sentence) = machines.kept.first() {
@@ -44,7 +45,8 @@ pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, 
     Ok((machines, warnings))
 }
 
-/// An error if the provider cannot be asked, or would not let Mainstay destroy one of them.
+/// Sorts the machines of these nodes into destroyed and kept ones. Fails if the provider cannot be
+/// asked, or would not let Mainstay destroy one of them.
 async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Machines> {
     if !by.administrator {
         return Err(Error::forbidden(
@@ -59,8 +61,8 @@ async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Mac
         if !nodes.iter().any(|node| node.host == host.id_unless_first()) {
             continue;
         }
-        let found = duties(app, host, &leaving, votes).await?;
-        match obstacle(&found) {
+        let host_duties = duties(app, host, &leaving, votes).await?;
+        match obstacle(&host_duties) {
             Some(why) => machines.kept.push(stays(&machine, &why)),
             None => {
                 check_destroy(app, &machine).await?;

@@ -20,7 +20,7 @@ use mainstay_rpc::verbs::{DiskStatus, GetNodeUsage, LimitDiskUse, MeasureDiskUse
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Less is not worth cancelling a query or deleting a replication slot.
+/// Fewer bytes are not worth cancelling a query or deleting a replication slot.
 const LEAST_BYTES: u64 = 16 << 20;
 
 pub struct DiskUse {
@@ -32,7 +32,8 @@ pub struct DiskUse {
     pub command: Option<String>,
 }
 
-/// What the project's clusters have on this disk, largest first. `None` if its host does not tell.
+/// Returns the space that the project's clusters use on this disk, largest first, or `None` if its
+/// host does not answer.
 pub async fn on_disk(
     app: &App,
     disk: &DiskStatus,
@@ -53,7 +54,7 @@ pub async fn on_disk(
     Ok(tokio::time::timeout(MEASURE_TIMEOUT, measure(app, &nodes)).await.ok().and_then(Result::ok))
 }
 
-/// The nodes are on one host.
+/// All `nodes` must be on one host.
 async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
     let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
     let verb = MeasureDiskUse { nodes: nodes.iter().map(|(_, node)| node.id.clone()).collect() };
@@ -77,9 +78,9 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
             ));
         }
         let has_slots = app.engine_supports(&topology.cluster.engine, "slots").await?;
-        for found in measured.iter().filter(|found| found.node == node.id) {
-            let command = match found.kind {
-                // They are a part of its data.
+        for disk_use in measured.iter().filter(|disk_use| disk_use.node == node.id) {
+            let command = match disk_use.kind {
+                // These files count as a part of a fenced node's data.
                 DiskUseKind::Log | DiskUseKind::TemporaryFiles if node.is_fenced() => continue,
                 // The server deletes or reuses all other WAL by itself.
                 DiskUseKind::Log if has_slots => delete_slot_command(app, &topology.cluster),
@@ -87,7 +88,7 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
                 DiskUseKind::Log => (!topology.accounts.has_replication_user())
                     .then(|| format!("mainstay disk free {cluster}")),
                 DiskUseKind::WalBuffer => Some(format!("mainstay cluster pitr off {cluster}")),
-                DiskUseKind::TemporaryFiles if found.bytes < LEAST_BYTES => None,
+                DiskUseKind::TemporaryFiles if disk_use.bytes < LEAST_BYTES => None,
                 DiskUseKind::TemporaryFiles => {
                     Some(format!("mainstay cluster activity {cluster} --cancel SESSION"))
                 }
@@ -95,14 +96,15 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
                     Some(format!("mainstay disk free {cluster} --replaced-data"))
                 }
             };
-            all.push(row(found.kind, found.bytes, command));
+            all.push(row(disk_use.kind, disk_use.bytes, command));
         }
     }
-    all.sort_by_key(|found| Reverse(found.bytes));
+    all.sort_by_key(|disk_use| Reverse(disk_use.bytes));
     Ok(all)
 }
 
-/// For the slot that holds the most WAL, unless its consumer is connected.
+/// Returns the command that deletes the slot that holds the most WAL, unless its consumer is
+/// connected.
 fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
     let slot = app.slots.get(&cluster.id)?.into_iter().max_by_key(|slot| slot.retained_bytes)?;
     let is_worth_it = !slot.active && slot.retained_bytes? >= LEAST_BYTES;
@@ -170,7 +172,7 @@ async fn total_bytes(app: &App, topology: &Topology, hosts: &[Option<HostId>]) -
             .map(|node| node.id.clone())
             .collect();
         let measured = app.agent.on(host.as_ref()).call(&MeasureDiskUse { nodes }).await?;
-        total += measured.iter().map(|found| found.bytes).sum::<u64>();
+        total += measured.iter().map(|disk_use| disk_use.bytes).sum::<u64>();
     }
     Ok(total)
 }

@@ -34,49 +34,49 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     let places: Vec<(PathBuf, StorageRow)> =
         storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
     let now = app.now();
-    let mut found = app
+    let mut disks = app
         .agent
         .call(&verbs::ListDisks { places: places.iter().map(|(path, _)| path.clone()).collect() })
         .await?;
-    for known in app.agent.joined_hosts() {
-        let there = app
+    for entry in app.agent.joined_hosts() {
+        let on_disk = app
             .agent
-            .on(Some(&known.host.id))
+            .on(Some(&entry.host.id))
             .call(&verbs::ListDisks { places: vec![] })
             .await
             .unwrap_or_default();
-        found.extend(there.into_iter().map(|disk| DiskStatus {
-            path: format!("{}:{}", known.host.name, disk.path.display()).into(),
+        disks.extend(on_disk.into_iter().map(|disk| DiskStatus {
+            path: format!("{}:{}", entry.host.name, disk.path.display()).into(),
             ..disk
         }));
     }
-    app.disks.record(found, now);
-    let staying: Vec<_> = cache.not_deleting().collect();
+    app.disks.record(disks, now);
+    let topologies: Vec<_> = cache.not_deleting().collect();
     let mut owners = HashMap::new();
-    for (n, topology) in staying.iter().enumerate() {
-        owners.extend(topology.nodes.iter().map(|node| (&node.id, n)));
+    for (index, topology) in topologies.iter().enumerate() {
+        owners.extend(topology.nodes.iter().map(|node| (&node.id, index)));
     }
     let tenants = |disk: &DiskStatus| {
         let mut all = vec![];
-        let there: BTreeSet<usize> =
+        let on_disk: BTreeSet<usize> =
             disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
-        for cluster in there.into_iter().map(|n| &staying[n].cluster) {
-            let held = thresholds.holding(&cluster.project, Some(&cluster.id));
-            let tenant = Tenant::among(&mut all, &cluster.project, &held);
+        for cluster in on_disk.into_iter().map(|index| &topologies[index].cluster) {
+            let limits = thresholds.holding(&cluster.project, Some(&cluster.id));
+            let tenant = Tenant::among(&mut all, &cluster.project, &limits);
             tenant.clusters.push((cluster.id.clone(), cluster.name.to_string()));
         }
         for (_, row) in places.iter().filter(|(path, _)| disk.places.contains(path)) {
-            let held = thresholds.holding(&row.project, None);
-            Tenant::among(&mut all, &row.project, &held).storages.push(row.name.to_string());
+            let limits = thresholds.holding(&row.project, None);
+            Tenant::among(&mut all, &row.project, &limits).storages.push(row.name.to_string());
         }
         all
     };
-    let usage = |k: &DiskHistory| DiskUsage {
+    let usage = |history: &DiskHistory| DiskUsage {
         tenants: vec![],
-        days_to_full: recent_metrics::days_to_full(&k.history),
-        steady_days_to_full: steady_days_to_full(&k.history),
-        is_known: k.at == now,
-        disk: k.disk.clone(),
+        days_to_full: recent_metrics::days_to_full(&history.history),
+        steady_days_to_full: steady_days_to_full(&history.history),
+        is_known: history.at == now,
+        disk: history.disk.clone(),
     };
     // Every request for a cluster needs the lock.
     let all: Vec<DiskUsage> = app.disks.lock().iter().map(usage).collect();
@@ -102,9 +102,9 @@ pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage
 
 /// Reserves disk space, if there is plenty and none is reserved yet.
 pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
-    for known in app.agent.joined_hosts() {
-        // One that does not answer has an alert of its own.
-        let _ = app.agent.on(Some(&known.host.id)).call(&AllocateReserve {}).await;
+    for entry in app.agent.joined_hosts() {
+        // A host that does not answer has an alert of its own.
+        let _ = app.agent.on(Some(&entry.host.id)).call(&AllocateReserve {}).await;
     }
     app.agent.call(&AllocateReserve {}).await.map(drop)
 }
@@ -125,14 +125,14 @@ pub async fn release_for_request(app: &App) -> bool {
     release(app, Some(SPACE_FOR_REQUEST)).await.is_ok_and(|bytes| bytes > 0)
 }
 
-/// The same before a request, if the disk with the first host's reserve had no room for it at the
-/// latest measurement.
+/// Calls [`release_for_request`] before a request, if the disk with the first host's reserve had no
+/// room for it at the latest measurement.
 pub async fn make_room_for_request(app: &App) {
     // The disks of other hosts are named `host:path`.
     let has_no_room = |disk: &DiskStatus| {
         disk.path.is_absolute() && disk.reserve_bytes > 0 && disk.free_bytes < SPACE_FOR_REQUEST
     };
-    let is_needed = app.disks.lock().iter().any(|known| has_no_room(&known.disk));
+    let is_needed = app.disks.lock().iter().any(|entry| has_no_room(&entry.disk));
     if is_needed {
         release_for_request(app).await;
     }

@@ -53,33 +53,34 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
     }
 }
 
-/// A refused request does not use the token up.
-pub async fn join(app: &App, asked: JoinInstallation, from: IpAddr) -> Result<JoinedHost> {
-    crate::requests::hosts::coordination::admit(app, asked.protocol).await?;
+/// Adds the machine as a host. A refused request does not use the token up.
+pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<JoinedHost> {
+    crate::requests::hosts::coordination::admit(app, request.protocol).await?;
     let first = hosts::first(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;
-    let fits = |kept: &&mut StoredHostToken| {
-        kept.hash == hash(&asked.secret)
-            && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key)
+    let is_usable = |kept: &&mut StoredHostToken| {
+        kept.hash == hash(&request.secret)
+            && kept.used_by.as_ref().is_none_or(|key| *key == request.public_key)
     };
-    let spent = || {
+    let token_refused = || {
         let create = ActionKind::CreateHostToken.action();
         let why = format!("the token has expired or was used already; get a new one with {create}");
         Error::forbidden(why).with_action(create)
     };
-    let token = tokens.iter_mut().find(fits).ok_or_else(spent)?;
-    token.used_by = Some(asked.public_key.clone());
+    let token = tokens.iter_mut().find(is_usable).ok_or_else(token_refused)?;
+    token.used_by = Some(request.public_key.clone());
     let others = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.id != first.id);
-    let mut host = row(app, &asked, token, &others.chain([first.clone()]).collect::<Vec<_>>())?;
-    let (chain, certificate_until) = app.agent.network()?.sign_host(&host, &asked.public_key)?;
-    leaders::change_in(&mut tx, |stored| _ = stored.removed.remove(&asked.public_key)).await?;
-    host.member = Some(HostIdentity { public_key: asked.public_key, certificate_until });
+    let mut host =
+        host_row(app, &request, token, &others.chain([first.clone()]).collect::<Vec<_>>())?;
+    let (chain, certificate_until) = app.agent.network()?.sign_host(&host, &request.public_key)?;
+    leaders::change_in(&mut tx, |stored| _ = stored.removed.remove(&request.public_key)).await?;
+    host.member = Some(HostIdentity { public_key: request.public_key, certificate_until });
     store::hosts::put(&mut tx, &host).await?;
     store::audit::append(
         &mut tx,
-        &AuditEntry { project: Some(project), ..entry(app.now(), &host, &token.by, from) },
+        &AuditEntry { project: Some(project), ..audit_entry(app.now(), &host, &token.by, from) },
     )
     .await?;
     keep(&mut tx, &tokens).await?;
@@ -88,15 +89,20 @@ pub async fn join(app: &App, asked: JoinInstallation, from: IpAddr) -> Result<Jo
     Ok(JoinedHost { host: host.id, name: host.name, chain })
 }
 
-fn row(app: &App, asked: &JoinInstallation, token: &StoredHostToken, all: &[Host]) -> Result<Host> {
-    let address = Some(fleet::check_reachable("address", asked.address)?);
-    let listen_address = asked.listen_address;
+fn host_row(
+    app: &App,
+    request: &JoinInstallation,
+    token: &StoredHostToken,
+    all: &[Host],
+) -> Result<Host> {
+    let address = Some(fleet::check_reachable("address", request.address)?);
+    let listen_address = request.listen_address;
     let before = all.iter().find(|host| {
-        host.member.as_ref().is_some_and(|member| member.public_key == asked.public_key)
+        host.member.as_ref().is_some_and(|member| member.public_key == request.public_key)
     });
     let own = before.map(|host| &host.id);
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
-        let address = asked.address;
+        let address = request.address;
         let name = &other.name;
         let remove = ActionKind::RemoveHost.target(name);
         let why = format!(
@@ -117,12 +123,12 @@ fn row(app: &App, asked: &JoinInstallation, token: &StoredHostToken, all: &[Host
         }
         return Ok(Host { address, listen_address, ..before.clone() });
     }
-    if asked.has_nodes {
+    if request.has_nodes {
         let why = "this data directory has nodes of a host that was removed, or of another installation; stop them with `mainstay down \
                    --engines`, then delete the directory or choose another with --data-dir";
         return Err(Error::conflict(ErrorCode::HasNodes, why));
     }
-    let name = fleet::parse_name("name", &asked.name)?;
+    let name = fleet::parse_name("name", &request.name)?;
     refuse_taken(all, &name, None)?;
     let id = token.host.clone().unwrap_or_default();
     let drained = token.host.is_some();
@@ -131,7 +137,7 @@ fn row(app: &App, asked: &JoinInstallation, token: &StoredHostToken, all: &[Host
     Ok(Host { id, address, listen_address, region, labels, drained, ..hosts::row(app, name) })
 }
 
-fn entry(at: Time, host: &Host, by: &str, from: IpAddr) -> AuditEntry {
+fn audit_entry(at: Time, host: &Host, by: &str, from: IpAddr) -> AuditEntry {
     let detail = serde_json::json!({ "address": host.address });
     let entry =
         AuditEntry::new(at, "joinHost", detail).with_object("host", host.id.as_str(), &host.name);

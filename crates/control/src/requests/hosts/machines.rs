@@ -32,12 +32,15 @@ use mainstay_model::{
 };
 use mainstay_operations::{LockMode, Operation, OperationFilter};
 
+/// Prices that differ by less than half a cent count as equal.
+const PRICE_TOLERANCE: f64 = 0.005;
+
 #[derive(Debug, Clone, Default)]
 pub struct RentalRequest {
     pub provider: String,
     pub region: String,
     pub plan: String,
-    /// As the user saw it.
+    /// The price that the user saw.
     pub price_per_month: Option<f64>,
     pub no_etcd: bool,
 }
@@ -52,21 +55,22 @@ pub struct PlannedRental {
 
 /// Which machines should be on different physical servers.
 pub enum SpreadRule {
-    /// So many new ones in a row: the nodes of a new cluster, or of each of its shards.
+    /// Each run of so many new machines: the nodes of a new cluster, or of each of its shards.
     InRowsOf(usize),
     /// The new ones, and those of these hosts.
     FromHosts(Vec<HostId>),
-    /// All, as any of them may get nodes of the same cluster.
+    /// All machines, as any of them may get nodes of the same cluster.
     FromAll,
 }
 
-/// Everything that can be known before paying. Without a name, the machines get names of their own.
+/// Checks everything that can be known before paying. Without a name, the machines get generated
+/// names.
 pub async fn plan(
     app: &App,
     order: &RentalRequest,
     machines: usize,
     name: Option<&str>,
-    apart: &SpreadRule,
+    spread_rule: &SpreadRule,
 ) -> Result<PlannedRental> {
     let account = providers::resolve(app, &order.provider).await?;
     check_limit(&account, &providers::machines(app).await?, machines)?;
@@ -74,7 +78,7 @@ pub async fn plan(
     let provider = providers::open(app, &account.id).await?;
     let (region, plans) =
         requests::hosts::provider_accounts::plans(app, &account.id, &order.region).await?;
-    let plan = choose(plans, order).map_err(|e| {
+    let plan = choose_plan(plans, order).map_err(|e| {
         e.with_hint(format!("see `mainstay provider plans {} --region {region}`", account.name))
     })?;
     provider.image(&region, &plan.architecture).await?;
@@ -94,24 +98,24 @@ pub async fn plan(
         account.name,
         Price::format_total(plan.price.as_ref(), machines)
     );
-    let new_host = |name| host_to_add(app, order, unordered(app, &account, name, &region, &plan));
+    let new_host = |name| host_to_add(app, order, new_machine(app, &account, name, &region, &plan));
     let hosts: Vec<_> = names.into_iter().map(new_host).collect();
     let warnings = provider.check_order(&firewalls::rules(app).await?, machines).await?;
     let spread = provider.spread_strategy(&region, &plan.name).await?;
-    let mut ordered = PlannedRental { hosts, plan, sentence, warnings };
+    let mut rental = PlannedRental { hosts, plan, sentence, warnings };
     let mut existing = providers::machines(app).await?;
     existing.retain(|machine| machine.provider == account.id && machine.region == region);
-    match keep_apart(&spread, &mut ordered.hosts, &existing, apart) {
+    match keep_apart(&spread, &mut rental.hosts, &existing, spread_rule) {
         Some(true) => {
-            ordered.sentence = format!("{}; {}", ordered.sentence, spread::promise(&spread))
+            rental.sentence = format!("{}; {}", rental.sentence, spread::promise(&spread))
         }
-        Some(false) => ordered.warnings.push(spread::warning(&spread, &account.name, &region)),
+        Some(false) => rental.warnings.push(spread::warning(&spread, &account.name, &region)),
         None => {}
     }
-    Ok(ordered)
+    Ok(rental)
 }
 
-fn unordered(
+fn new_machine(
     app: &App,
     account: &ProviderAccount,
     name: String,
@@ -149,12 +153,12 @@ fn host_to_add(app: &App, order: &RentalRequest, machine: Machine) -> add_host::
 
 /// Gives the new machines their groups or zones. Returns what [`spread::are_apart`] says of them.
 fn keep_apart(
-    how: &SpreadStrategy,
+    strategy: &SpreadStrategy,
     hosts: &mut [add_host::State],
     existing: &[Machine],
-    apart: &SpreadRule,
+    spread_rule: &SpreadRule,
 ) -> Option<bool> {
-    let is_peer = |machine: &&Machine| match apart {
+    let is_peer = |machine: &&Machine| match spread_rule {
         SpreadRule::InRowsOf(_) => false,
         SpreadRule::FromHosts(hosts) => hosts.contains(&machine.host),
         SpreadRule::FromAll => true,
@@ -165,18 +169,18 @@ fn keep_apart(
     let machines: Vec<&mut Machine> =
         hosts.iter_mut().filter_map(|host| host.machine.as_mut()).collect();
     let new: Vec<_> = machines.iter().map(|machine| machine.id.clone()).collect();
-    let copies = if let SpreadRule::InRowsOf(copies) = apart { *copies } else { new.len() };
+    let copies = if let SpreadRule::InRowsOf(copies) = spread_rule { *copies } else { new.len() };
     let order =
         spread::SpreadRequest { new: &new, copies: copies.max(1), peers: &peers, taken: &taken };
-    let placements = spread::place(how, &order);
+    let placements = spread::place(strategy, &order);
     for (machine, placement) in machines.into_iter().zip(&placements) {
         machine.placement.clone_from(placement);
     }
-    spread::are_apart(how, &order, &placements)
+    spread::are_apart(strategy, &order, &placements)
 }
 
 fn refuse_private(host: &Host) -> Result<()> {
-    let way_out = match host.member {
+    let remedy = match host.member {
         _ if host.address.is_some_and(|address| address.is_ipv4() && fleet::is_public(address)) => {
             return Ok(());
         }
@@ -184,13 +188,13 @@ fn refuse_private(host: &Host) -> Result<()> {
         Some(_) => "let it join again with --address IP, or remove it",
     };
     let why = format!(
-        "a provider's machines must reach host {}, but it has no public IPv4 address; {way_out}",
+        "a provider's machines must reach host {}, but it has no public IPv4 address; {remedy}",
         host.name
     );
     Err(Error::conflict(ErrorCode::NoHostAddress, why))
 }
 
-fn choose(plans: Vec<MachinePlan>, order: &RentalRequest) -> Result<MachinePlan> {
+fn choose_plan(plans: Vec<MachinePlan>, order: &RentalRequest) -> Result<MachinePlan> {
     let missing = || {
         Error::invalid(
             "plan",
@@ -208,7 +212,7 @@ fn choose(plans: Vec<MachinePlan>, order: &RentalRequest) -> Result<MachinePlan>
         ));
     }
     if order.price_per_month.is_some_and(|seen| {
-        plan.price.as_ref().is_none_or(|price| (price.per_month - seen).abs() >= 0.005)
+        plan.price.as_ref().is_none_or(|price| (price.per_month - seen).abs() >= PRICE_TOLERANCE)
     }) {
         let why = format!(
             "the price has changed; the plan {} now costs {}",
@@ -240,7 +244,7 @@ pub async fn list(
     let rows = providers::machines(app).await?;
     let hosts = hosts::all(app).await?;
     let mut all = vec![];
-    let is_adding = adding(app).await?.is_some();
+    let is_adding = active_host_addition(app).await?.is_some();
     for (account, answer) in accounts.iter().zip(&answers) {
         let listed = answer.as_deref().unwrap_or_default();
         for row in rows.iter().filter(|row| row.provider == account.id) {
@@ -286,8 +290,8 @@ pub async fn list(
     Ok((all, answers.into_iter().filter_map(Result::err).collect()))
 }
 
-/// An operation that adds a host.
-async fn adding(app: &App) -> Result<Option<OperationId>> {
+/// Returns an active operation that adds a host.
+async fn active_host_addition(app: &App) -> Result<Option<OperationId>> {
     let active = app
         .runner
         .list(OperationFilter { active_only: true, ..OperationFilter::default() }, None, 500)
@@ -307,19 +311,19 @@ fn status(
     is_adding: bool,
 ) -> (MachineStatus, Option<Message>) {
     let name = &row.name;
-    let way_out = match has_nodes {
+    let remedy = match has_nodes {
         Some(_) => ActionKind::RemoveHostAndMachine.target(name),
         None => ActionKind::DestroyMachine.target(name),
     };
     let advise = |text: &str, action: &Action| {
         Some(Message::new(format!("{text} {action}"), [action.clone()]))
     };
-    let unused = advise(&format!("it costs {}; to end that, run", row.format_cost()), &way_out);
+    let unused = advise(&format!("it costs {}; to end that, run", row.format_cost()), &remedy);
     match (found, has_nodes) {
         _ if is_adding && !row.is_set_up => (MachineStatus::Creating, None),
         (None, _) => (
             MachineStatus::Missing,
-            advise("it was deleted or lost its labels; to remove its record, run", &way_out),
+            advise("it was deleted or lost its labels; to remove its record, run", &remedy),
         ),
         (Some(found), Some(has_nodes)) if found.address != row.address => (
             if has_nodes { MachineStatus::InUse } else { MachineStatus::Idle },
@@ -348,8 +352,7 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
         .ok_or_else(|| Error::not_found("machine", id_or_name).with_hint(hint))
 }
 
-/// An error if the provider cannot be asked, or the machine has lost its labels or may hold
-/// backups.
+/// Fails if the provider cannot be asked, or the machine has lost its labels or may hold backups.
 pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
     let Some(remote_id) = &machine.remote_id else { return Ok(()) };
     let Some(found) = providers::open(app, &machine.provider)
@@ -372,7 +375,7 @@ pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
     Err(Error::conflict(ErrorCode::MachineInUse, sentence))
 }
 
-/// For a machine that is no host.
+/// Checks the destruction of a machine that is no host.
 pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
     if let Some(Host { name, .. }) =
         hosts::all(app).await?.iter().find(|host| host.id == machine.host)
@@ -381,7 +384,7 @@ pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
         let why = format!("this machine is a host; run {remove}");
         return Err(Error::conflict(ErrorCode::MachineInUse, why).with_action(remove));
     }
-    if let Some(adding) = adding(app).await?.filter(|_| !machine.is_set_up) {
+    if let Some(adding) = active_host_addition(app).await?.filter(|_| !machine.is_set_up) {
         let cancel = ActionKind::CancelOperation.target(&adding);
         let why = format!("a host is being added; wait for {adding}, or end it with {cancel}");
         let why = Message::new(why, [cancel]);
@@ -418,9 +421,9 @@ pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<Message>> {
     let sentence = |machine: &Machine| {
         let Host { name, .. } =
             hosts.iter().find(|host| host.id == machine.host && host.member.is_some())?;
-        let there: Vec<_> =
+        let on_machine: Vec<_> =
             nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();
-        (!there.is_empty() && there.iter().all(|node| leaving.contains(&node.id))).then(|| {
+        (!on_machine.is_empty() && on_machine.iter().all(|node| leaving.contains(&node.id))).then(|| {
             let remove = ActionKind::RemoveHostAndMachine.target(name);
             let warning = format!(
                 "host {name} is left without nodes, and costs {} until its machine is destroyed, \

@@ -19,7 +19,7 @@ const MAX_MACHINES: u32 = 1000;
 /// One order asks for the plans several times, and their list may have many pages.
 const PLANS_SECONDS: f64 = 60.0;
 
-/// What is `None` stays, or is the default.
+/// A field that is `None` stays as it is, or gets the default.
 #[derive(Default)]
 pub struct ProviderSettings {
     pub token: Option<Secret>,
@@ -96,7 +96,7 @@ pub async fn add(
     name: &str,
     kind: &str,
     endpoint: Option<&str>,
-    wish: ProviderSettings,
+    settings: ProviderSettings,
 ) -> Result<ProviderAccount> {
     let id = ProviderId::new();
     let name = fleet::parse_name("name", name)?;
@@ -114,7 +114,7 @@ pub async fn add(
         max_machines: DEFAULT_MAX_MACHINES,
         created_at: app.now(),
     };
-    let (account, secret) = wish.apply(new)?;
+    let (account, secret) = settings.apply(new)?;
     let secret = secret.ok_or_else(|| {
         Error::invalid("token", "a provider needs a token, or an access key and its secret key")
     })?;
@@ -139,14 +139,15 @@ async fn save(app: &App, account: ProviderAccount, secret: &Secret) -> Result<Pr
 pub async fn change(
     app: &App,
     old: ProviderAccount,
-    wish: ProviderSettings,
+    settings: ProviderSettings,
 ) -> Result<ProviderAccount> {
     let old_key = old.access_key.clone();
-    let kept = store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id)
-        .await?;
-    let (account, secret) = wish.apply(old)?;
+    let stored_secret =
+        store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id)
+            .await?;
+    let (account, secret) = settings.apply(old)?;
     let is_new = secret.is_some() || account.access_key != old_key;
-    let secret = secret.unwrap_or(kept);
+    let secret = secret.unwrap_or(stored_secret);
     if is_new {
         let provider = providers::open_with(app, account.clone(), secret.clone()).await?;
         provider.regions().await?;
@@ -207,8 +208,9 @@ pub async fn remove(
 
 /// The region as the provider writes it, and its plans, the cheapest first.
 pub async fn plans(app: &App, id: &ProviderId, region: &str) -> Result<(String, Vec<MachinePlan>)> {
-    let kept = app.machine_plans.get(&(id.clone(), region.into()));
-    if let Some((_, plans)) = kept.filter(|(at, _)| app.now().seconds_since(*at) < PLANS_SECONDS) {
+    let cached = app.machine_plans.get(&(id.clone(), region.into()));
+    if let Some((_, plans)) = cached.filter(|(at, _)| app.now().seconds_since(*at) < PLANS_SECONDS)
+    {
         return Ok((region.into(), plans));
     }
     let (region, plans) = ask_plans(&*providers::open(app, id).await?, region).await?;
@@ -246,7 +248,7 @@ async fn ask_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec
     Ok((region.clone(), plans))
 }
 
-/// Each call that changes nothing, and what it found.
+/// Makes each call to the provider that changes nothing, and returns its result.
 pub async fn check(
     app: &App,
     account: &ProviderAccount,

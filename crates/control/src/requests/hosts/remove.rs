@@ -17,14 +17,14 @@ use mainstay_model::{
     remedy,
 };
 
-/// What removing the host means for each of its nodes. An error if it cannot be removed.
+/// Says what removing the host means for each of its nodes. Fails if it cannot be removed.
 pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
     let name = &host.name;
     refuse_first(host)?;
     let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
     if !nodes.is_empty() && (seen.health_error.is_none() || !is_gone) {
         let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
-        let way = match seen.health_error {
+        let remedy = match seen.health_error {
             None => {
                 let drain = ActionKind::DrainHost.target(name);
                 Message::new(format!("move them with {drain}"), [drain])
@@ -40,11 +40,11 @@ pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Me
         };
         return Err(Error::conflict(
             ErrorCode::HostInUse,
-            format!("host {name} has the nodes {}; {way}", names.join(", ")),
+            format!("host {name} has the nodes {}; {remedy}", names.join(", ")),
         )
-        .with_actions(way.actions));
+        .with_actions(remedy.actions));
     }
-    Ok(nodes.iter().map(what_is_lost).collect())
+    Ok(nodes.iter().map(loss_warning).collect())
 }
 
 fn refuse_first(host: &Host) -> Result<()> {
@@ -57,7 +57,7 @@ fn refuse_first(host: &Host) -> Result<()> {
     }
 }
 
-fn what_is_lost((cluster, node): &(Cluster, Node)) -> Message {
+fn loss_warning((cluster, node): &(Cluster, Node)) -> Message {
     let name = &node.name;
     if cluster.desired_state == DesiredState::Deleted {
         return format!("{name} loses its data").into();
@@ -78,8 +78,8 @@ pub struct Removal {
     pub ssh_key_left: Option<String>,
 }
 
-/// Its certificate is good for nothing from now on. Nodes of a host that is gone are placed anew
-/// when they get data again.
+/// Removes the host, whose certificate is refused from now on. Nodes of a host that is gone are
+/// placed anew when they get data again.
 pub async fn remove(
     app: &App,
     host: &Host,
@@ -113,7 +113,7 @@ pub struct Replacement {
     pub ssh_key_left: Option<String>,
 }
 
-/// The old host as it looks now. An error if it cannot be replaced by the new one.
+/// Returns the current view of the old host. Fails if it cannot be replaced by the new one.
 pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
     refuse_first(old)?;
     if old.id == new.id {
@@ -126,12 +126,12 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
         view.nodes.iter().filter(|(cluster, _)| cluster.desired_state != DesiredState::Deleted)
     {
         if view.seen.health_error.is_some() && !is_gone && cluster.is_sole_primary(&node.id) {
-            let of = &cluster.name;
+            let cluster_name = &cluster.name;
             let name = &node.name;
             let gone = ActionKind::OptionHostGone.target(&old.name);
-            let hint = remedy::repair_hint(of.as_str());
+            let hint = remedy::repair_hint(cluster_name.as_str());
             let why = format!(
-                "host {} does not answer, and {name} there is the primary of {of}; add {} to give \
+                "host {} does not answer, and {name} there is the primary of {cluster_name}; add {} to give \
                  up its data. Otherwise, {hint}",
                 old.name, gone.command
             );
@@ -162,14 +162,15 @@ pub async fn replace(
     let ssh_key_left = revoke_ssh_key(app, old).await?;
     forget(app, old, true, Some(new)).await?;
     let mut begun = vec![];
-    for there in nodes
+    for cluster_nodes in nodes
         .chunk_by(|a, b| a.0.id == b.0.id)
-        .filter(|there| there[0].0.desired_state != DesiredState::Deleted)
+        .filter(|cluster_nodes| cluster_nodes[0].0.desired_state != DesiredState::Deleted)
     {
-        let cluster = &there[0].0;
-        let names = there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
-        let rebuilt = match there.iter().find(|(_, node)| cluster.is_sole_primary(&node.id)) {
-            Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
+        let cluster = &cluster_nodes[0].0;
+        let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
+        let rebuilt = match cluster_nodes.iter().find(|(_, node)| cluster.is_sole_primary(&node.id))
+        {
+            Some(primary) => Err(Error::conflict(ErrorCode::NoData, loss_warning(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await
                 .map_err(|e| e.with_hint(remedy::repair_hint(cluster.name.as_str()))),

@@ -29,18 +29,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// More than the waits below add up to.
 pub const LONGEST: Duration = Duration::from_secs(360);
-/// Operations that are under way get so long from the announcement.
-const FOR_OPERATIONS: Duration = Duration::from_secs(30);
+/// How long after the announcement the operations under way are waited for.
+const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(30);
 /// No promotion begins later than this after the announcement.
 const LAST_BEGIN: Duration = Duration::from_secs(180);
-const FOR_PROMOTION: Duration = Duration::from_secs(120);
-const FOR_UNDO: Duration = Duration::from_secs(20);
-/// For the other hosts to learn of the new roles, and of the replicas that go.
-const FOR_HOSTS: Duration = Duration::from_secs(10);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
+const UNDO_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the other hosts get to learn of the new roles, and of the replicas that go.
+const HOSTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the hand-over, Mainstay stops on the host within this time.
 const STOPS_WITHIN_SECONDS: i64 = 30;
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// Promotions at the same time. More of them would pause each one's clients for longer.
+/// The number of promotions at the same time. More of them would pause each one's clients for
+/// longer.
 const AT_ONCE: usize = 4;
 
 struct HostShutdown<'a> {
@@ -62,9 +63,9 @@ pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     } else {
         shutdowns::note(app, key.clone(), LONGEST.as_secs().cast_signed());
         let announced = HostShutdown { app, host, hosts: &all, at: Instant::now() };
-        let done = announced.all_clusters().await;
+        let result = announced.all_clusters().await;
         shutdowns::note(app, key, STOPS_WITHIN_SECONDS);
-        done?
+        result?
     };
     if let Err(e) = audit(app, host, &sentences).await {
         sentences.push(format!("the shutdown is not in the audit log: {e}"));
@@ -79,20 +80,20 @@ impl HostShutdown<'_> {
 
     async fn all_clusters(&self) -> Result<Vec<String>> {
         let cache = cached_clusters(self.app).await?;
-        let mut each = vec![];
+        let mut handovers = vec![];
         for topology in cache.not_deleting() {
             // The operations of all clusters stop with the first host.
             let is_concerned = self.host.id_unless_first().is_none() || self.has_node(topology);
             if is_concerned && !topology.cluster.setup.attached {
-                each.push(Box::pin(async move {
-                    let done = self.cluster(&topology.cluster.id).await;
-                    done.unwrap_or_else(|e| {
+                handovers.push(Box::pin(async move {
+                    let result = self.cluster(&topology.cluster.id).await;
+                    result.unwrap_or_else(|e| {
                         vec![format!("cluster {} was not handed over: {e}", topology.cluster.name)]
                     })
                 }));
             }
         }
-        let mut sentences = stream::iter(each)
+        let mut sentences = stream::iter(handovers)
             .buffer_unordered(AT_ONCE)
             .collect::<Vec<Vec<String>>>()
             .await
@@ -105,7 +106,7 @@ impl HostShutdown<'_> {
     }
 
     async fn cluster(&self, id: &ClusterId) -> Result<Vec<String>> {
-        while self.at.elapsed() < FOR_OPERATIONS && is_worked_on(self.app, id).await? {
+        while self.at.elapsed() < OPERATIONS_TIMEOUT && is_worked_on(self.app, id).await? {
             sleep(CHECK_EVERY).await;
         }
         let topology = shards::load(self.app, id).await?;
@@ -117,8 +118,8 @@ impl HostShutdown<'_> {
         }
         for old in &topology.nodes {
             if old.host == self.host.id_unless_first() && topology.is_primary(old) {
-                let done = self.replace(id, &old.id).await;
-                sentences.push(done.unwrap_or_else(|e| {
+                let result = self.replace(id, &old.id).await;
+                sentences.push(result.unwrap_or_else(|e| {
                     format!("the primary {} was not handed over: {e}", old.name)
                 }));
             }
@@ -215,7 +216,7 @@ impl HostShutdown<'_> {
 
     /// The task `leaders` tells the hosts. Returns a sentence if it has not done so in time.
     async fn wait_for_hosts(&self) -> Result<Option<String>> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             let cache = cached_clusters(self.app).await?;
             let mut unsettled = vec![];
@@ -230,7 +231,7 @@ impl HostShutdown<'_> {
             if unsettled.is_empty() {
                 return Ok(None);
             }
-            if began.elapsed() > FOR_HOSTS {
+            if started_at.elapsed() > HOSTS_TIMEOUT {
                 return Ok(Some(format!(
                     "other hosts may still rely on nodes of {} here, so clients may pause",
                     unsettled.join(", ")
@@ -252,10 +253,10 @@ async fn is_worked_on(app: &App, cluster: &ClusterId) -> Result<bool> {
 /// `None` if the promotion has succeeded. One that takes too long is cancelled, so that it holds no
 /// clients while the host is down.
 async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Option<String>> {
-    if timeout(FOR_PROMOTION, app.runner.wait(operation)).await.is_err()
+    if timeout(PROMOTION_TIMEOUT, app.runner.wait(operation)).await.is_err()
         && app.runner.cancel(operation, &by.name).await.is_ok()
     {
-        let _ = timeout(FOR_UNDO, app.runner.wait(operation)).await;
+        let _ = timeout(UNDO_TIMEOUT, app.runner.wait(operation)).await;
     }
     let view = app.runner.get(operation).await?;
     let why = view.error.map(|e| format!(": {e}")).unwrap_or_default();
@@ -273,11 +274,11 @@ fn is_settled(app: &App, topology: &Topology) -> bool {
             || key.replication == ReplicationMode::Strict
             || key.candidates.is_disjoint(&leaving)
     };
-    let settled = app.failover.synced.lock();
-    let Some(standing) = settled.clusters.get(&topology.cluster.id) else { return false };
-    standing.leaving == leaving
-        && standing.topology.cluster.primary == topology.cluster.primary
-        && standing.record.as_ref().is_none_or(does_without)
+    let synced = app.failover.synced.lock();
+    let Some(cluster_state) = synced.clusters.get(&topology.cluster.id) else { return false };
+    cluster_state.leaving == leaving
+        && cluster_state.topology.cluster.primary == topology.cluster.primary
+        && cluster_state.record.as_ref().is_none_or(does_without)
 }
 
 async fn audit(app: &App, host: &Host, sentences: &[String]) -> Result<()> {

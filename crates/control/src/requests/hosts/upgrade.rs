@@ -1,4 +1,4 @@
-//! Bringing hosts to the first host's version.
+//! Upgrades hosts to the first host's version.
 
 use super::resolve;
 use crate::{
@@ -22,8 +22,8 @@ pub struct PlannedHostUpgrade {
     pub warnings: Vec<Message>,
 }
 
-/// Those of these hosts, or of all, that run another program. Each of them is signed in to, so that
-/// the operation does not end half way.
+/// Finds the hosts that run another program, among the named ones or all. It signs in to each of
+/// them, so that the operation does not end half way.
 pub async fn plan(app: &App, names: &[String]) -> Result<PlannedHostUpgrade> {
     let mut planned = PlannedHostUpgrade::default();
     let mut chosen = hosts::all(app).await?;

@@ -18,9 +18,11 @@ use mainstay_store::{
 use serde_json::json;
 
 pub(crate) const CRASHED: &str = "engineCrashed";
-const MOST: usize = 10;
+/// The pages of operations that are read for a graph: enough for a month of hourly backups.
+const GRAPH_PAGES: usize = 20;
+const MAX_EVENTS: usize = 10;
 /// More than are returned, as child operations are left out.
-const OPERATIONS: usize = 50;
+const OPERATIONS_READ: usize = 50;
 
 /// Records a crash or a kill in the audit log, unless it is there.
 pub(crate) async fn note_crash(
@@ -32,12 +34,12 @@ pub(crate) async fn note_crash(
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     // It may have been recorded before Mainstay was restarted.
-    let known = entries(&mut tx, cluster, action).await?;
+    let recorded = entries(&mut tx, cluster, action).await?;
     // Newer entries of other nodes may have pushed it out of those that were read.
-    if known.len() == MOST && known.iter().all(|e| e.at > crash.at) {
+    if recorded.len() == MAX_EVENTS && recorded.iter().all(|e| e.at > crash.at) {
         return Ok(());
     }
-    if known.iter().any(|e| e.at == crash.at && e.detail["node"] == node.name.as_str()) {
+    if recorded.iter().any(|e| e.at == crash.at && e.detail["node"] == node.name.as_str()) {
         return Ok(());
     }
     let seconds = app.now().seconds_since(crash.at).max(1.0).ceil();
@@ -63,29 +65,29 @@ async fn entries(
         object: Some(ObjectFilter::Id(cluster.id.to_string())),
         ..AuditFilter::default()
     };
-    let newest = Paging { limit: MOST as u32, cursor: None };
+    let newest = Paging { limit: MAX_EVENTS as u32, cursor: None };
     Ok(store::audit::list(conn, &filter, &newest).await?.items)
 }
 
-/// Newest first.
+/// Returns the cluster's latest events, newest first.
 pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
     let of_cluster =
         OperationFilter { cluster_key: Some(cluster.id.to_string()), ..OperationFilter::default() };
-    let operations = app.runner.list(of_cluster, None, OPERATIONS).await?.items;
+    let operations = app.runner.list(of_cluster, None, OPERATIONS_READ).await?.items;
     let (alerts, crashes) = {
         let mut conn = app.store.read().await?;
         let filter = AlertFilter { cluster: Some(cluster.id.clone()), ..AlertFilter::default() };
-        let newest = Paging { limit: MOST as u32, cursor: None };
+        let newest = Paging { limit: MAX_EVENTS as u32, cursor: None };
         let mut ends = vec![];
         for action in [CRASHED, KILLED, OUT_OF_MEMORY] {
             ends.extend(entries(&mut conn, cluster, action).await?);
         }
         (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
     };
-    Ok(activity::latest(&operations, &alerts, &crashes, MOST))
+    Ok(activity::latest(&operations, &alerts, &crashes, MAX_EVENTS))
 }
 
-/// What a graph marks, oldest first: when it happened, and its kind.
+/// Returns the time and the kind of the events that a graph marks, oldest first.
 pub async fn marks(
     app: &App,
     cluster: &Cluster,
@@ -116,8 +118,7 @@ pub async fn marks(
         ..OperationFilter::default()
     };
     let mut cursor: Option<String> = None;
-    // Enough for a month of hourly backups.
-    for _ in 0..20 {
+    for _ in 0..GRAPH_PAGES {
         let page = app.runner.list(filter.clone(), cursor.as_deref(), 100).await?;
         all.extend(page.items.iter().filter_map(|o| {
             Some((o.created_at, MARKED.iter().find(|(kind, _)| *kind == o.kind)?.1))

@@ -23,7 +23,8 @@ pub async fn acknowledge(app: &App, by: &Actor, alert: &Alert) -> Result<Alert> 
     let mut tx = app.store.begin_write().await?;
     let mut alert = store::alerts::get(&mut tx, &alert.id).await?;
     if alert.acknowledged_at.is_none() {
-        (alert.acknowledged_at, alert.acknowledged_by) = (Some(app.now()), Some(by.name.clone()));
+        alert.acknowledged_at = Some(app.now());
+        alert.acknowledged_by = Some(by.name.clone());
         store::alerts::update(&mut tx, &alert).await?;
     }
     store::commit(tx).await?;

@@ -200,7 +200,7 @@ async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
     Ok(keys)
 }
 
-/// Done as well if the finding was not accepted.
+/// Withdraws the acceptance. It also succeeds if the finding was not accepted.
 pub async fn reopen(app: &App, target: &Target) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::kv::delete(&mut tx, &stored_key(&target.id, target.check)).await?;

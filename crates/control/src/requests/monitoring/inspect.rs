@@ -28,8 +28,8 @@ use mainstay_rpc::{
 const MAX_LOG_ENTRIES: u64 = 5_000;
 const TOP_QUERIES: usize = 50;
 
-/// The replies of the nodes that answer, primary first, and a sentence for each of the others. An
-/// error if none answers.
+/// The replies of the nodes that answer, primary first, and a sentence for each of the others.
+/// Fails if none answers.
 pub(super) async fn ask_all<V: Verb>(
     app: &App,
     cluster: &Cluster,
@@ -58,14 +58,14 @@ pub(super) async fn ask_all<V: Verb>(
     }
 }
 
-/// With warnings about nodes and hosts that did not answer.
+/// Lists the sessions, with warnings about nodes and hosts that did not answer.
 pub async fn sessions(
     app: &App,
     cluster: &Cluster,
     hides_queries: bool,
 ) -> Result<(Vec<DbSession>, Vec<String>)> {
     let (replies, warnings) = ask_all(app, cluster, |plan| ListSessions { plan }).await?;
-    // After the nodes, so that the gateways know every session that is still open.
+    // The gateways are asked after the nodes, so that they know every session that is still open.
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
     let clients = session_clients(&reports);
     let topology = topology::load(app, &cluster.id).await?;
@@ -73,16 +73,16 @@ pub async fn sessions(
         let node = topology.nodes.iter().find(|node| node.name == session.node)?;
         clients.get(&(node.address.to_string(), session.peer.clone()?)).cloned()
     };
-    let shown = |session: DbSession| DbSession {
+    let for_display = |session: DbSession| DbSession {
         client: client(&session),
         query: session.query.filter(|_| !hides_queries),
         ..session
     };
-    Ok((replies.into_iter().flatten().map(shown).collect(), [warnings, left_out].concat()))
+    Ok((replies.into_iter().flatten().map(for_display).collect(), [warnings, left_out].concat()))
 }
 
-/// Those of the primaries that answer probes, with warnings about the ones that could not list
-/// them.
+/// Lists the prepared transactions of the primaries that answer probes, with warnings about those
+/// that could not list them.
 pub async fn prepared_transactions(
     app: &App,
     cluster: &Cluster,
@@ -96,7 +96,7 @@ pub async fn prepared_transactions(
     let mut warnings = vec![];
     for node in primaries {
         match app.agent.call(&ListPrepared { plan: topology.plan(node)? }).await {
-            Ok(found) => all.extend(found),
+            Ok(reply_data) => all.extend(reply_data),
             Err(e) => warnings.push(format!(
                 "the prepared transactions of {} are left out: {}",
                 node.name, e.message
@@ -115,12 +115,12 @@ pub async fn end_session(
 ) -> Result<()> {
     let topology = clusters::serving(app, cluster).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
-    let gone = Error::new(
+    let no_session = Error::new(
         ErrorKind::NotFound,
         ErrorCode::SessionEnded,
         format!("{} has no client session {session}; it may have ended", plan.name),
     );
-    // So that a dry run is refused too.
+    // A dry run ends no session, so it needs this check to be refused too.
     if mainstay_store::dry_run::is_active()
         && app
             .agent
@@ -129,12 +129,12 @@ pub async fn end_session(
             .iter()
             .all(|known| known.id != session)
     {
-        return Err(gone);
+        return Err(no_session);
     }
     if app.agent.call(&EndSession { plan, session, terminates }).await? {
         Ok(())
     } else {
-        Err(gone)
+        Err(no_session)
     }
 }
 
@@ -148,7 +148,7 @@ pub(super) fn check_period(since: Time, until: Time) -> Result<()> {
     Ok(())
 }
 
-/// Of all nodes together, with warnings about those that did not answer.
+/// Returns the top queries of all nodes together, with warnings about those that did not answer.
 pub async fn top_queries(
     app: &App,
     cluster: &Cluster,
@@ -158,11 +158,13 @@ pub async fn top_queries(
     check_period(since, until)?;
     let (replies, warnings) =
         ask_all(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
-    let covers =
-        replies.iter().filter_map(|found| found.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-    let needs_setting = replies.iter().find_map(|found| found.needs_setting.clone());
+    let covers = replies
+        .iter()
+        .filter_map(|reply_data| reply_data.covers)
+        .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    let needs_setting = replies.iter().find_map(|reply_data| reply_data.needs_setting.clone());
     let mut queries: Vec<QueryStats> = vec![];
-    for query in replies.into_iter().flat_map(|found| found.queries) {
+    for query in replies.into_iter().flat_map(|reply_data| reply_data.queries) {
         match queries.iter_mut().find(|sum| sum.id == query.id) {
             Some(sum) => sum.add(&query),
             None => {
@@ -177,16 +179,17 @@ pub async fn top_queries(
 
 /// The name of a key can be a secret, such as a session token.
 pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<LargestItems> {
-    let mut found = app.agent.call(&ListLargest { plan: primary(app, cluster).await? }).await?;
-    found
+    let mut reply_data =
+        app.agent.call(&ListLargest { plan: primary_plan(app, cluster).await? }).await?;
+    reply_data
         .items
         .iter_mut()
         .filter(|item| hides_keys && item.kind != LargeItem::TABLE)
         .for_each(|item| item.name = None);
-    Ok(found)
+    Ok(reply_data)
 }
 
-async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
+async fn primary_plan(app: &App, cluster: &Cluster) -> Result<NodePlan> {
     crate::services::nodes::shards::refuse(
         cluster,
         "its keys cannot be listed here",
@@ -196,11 +199,11 @@ async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
 }
 
 pub async fn items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {
-    app.agent.call(&BrowseItems { plan: primary(app, cluster).await?, request }).await
+    app.agent.call(&BrowseItems { plan: primary_plan(app, cluster).await?, request }).await
 }
 
 pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
-    let verb = BrowseRows { plan: primary(app, cluster).await?, request };
+    let verb = BrowseRows { plan: primary_plan(app, cluster).await?, request };
     let page = app.agent.call(&verb).await?;
     page.check_selection(&verb.request.selection)?;
     Ok(page)
@@ -220,7 +223,7 @@ async fn refuse_unfiltered(app: &App, cluster: &Cluster, filter: &LogFilter) -> 
     )))
 }
 
-/// With the name of the node.
+/// Returns the name of the node, and the matching entries of its log.
 pub async fn logs(
     app: &App,
     cluster: &Cluster,
@@ -258,7 +261,7 @@ pub async fn logs(
     ))
 }
 
-/// With the name of the node.
+/// Returns the name of the node, and its log as a stream.
 pub async fn download_logs(
     app: &App,
     cluster: &Cluster,

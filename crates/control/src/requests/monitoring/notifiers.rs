@@ -22,9 +22,9 @@ use mainstay_store::{
 use std::{net::SocketAddr, sync::Arc};
 
 /// The most notifiers of a project, as each one multiplies the messages.
-const MAX: usize = 20;
+const MAX_NOTIFIERS: usize = 20;
 /// How many undelivered notifications are shown.
-const SHOWN: i64 = 20;
+const UNDELIVERED_SHOWN: i64 = 20;
 
 /// The options of `notifier add`.
 #[derive(Debug, Clone)]
@@ -84,10 +84,12 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
         revision: 0,
     };
     let mut tx = app.store.begin_write().await?;
-    if store::notifiers::list(&mut tx, project).await?.len() >= MAX {
+    if store::notifiers::list(&mut tx, project).await?.len() >= MAX_NOTIFIERS {
         return Err(Error::conflict(
             ErrorCode::TooManyNotifiers,
-            format!("a project can have at most {MAX} notification channels; remove one first"),
+            format!(
+                "a project can have at most {MAX_NOTIFIERS} notification channels; remove one first"
+            ),
         ));
     }
     store::notifiers::insert(&mut tx, app.store.sealer(), &row, &sealed(&spec)?).await?;
@@ -131,7 +133,7 @@ async fn manual_path(app: &App, notice: &Notification) -> Result<Option<String>>
     Ok(alert.map(|alert| manual::alert_path(alert.condition.kind)))
 }
 
-/// With links to the page that shows what it is about, and to the manual.
+/// Sends the notification, with links to the page that shows what it is about, and to the manual.
 pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notification) -> Result<String> {
     let project = store::projects::get(&mut *app.store.read().await?, &notice.project).await?.name;
     let page = match (&notice.cluster, notice.object_kind.as_str()) {
@@ -227,7 +229,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 pub async fn view(app: &App, row: NotifierRow) -> Result<NotifierView> {
     let mut conn = app.store.read().await?;
     let counts = store::outbox::counts(&mut conn, &row.id).await?;
-    let undelivered = store::outbox::undelivered(&mut conn, &row.id, SHOWN).await?;
+    let undelivered = store::outbox::undelivered(&mut conn, &row.id, UNDELIVERED_SHOWN).await?;
     Ok(NotifierView { row, counts, undelivered })
 }
 
@@ -240,7 +242,7 @@ pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
     Ok(views)
 }
 
-/// Those of all projects that are enabled and want this.
+/// Returns the enabled notifiers of all projects that want this kind of notification.
 pub(crate) async fn wanting(app: &App, kind: NotificationKind) -> Result<Vec<NotifierRow>> {
     let mut conn = app.store.read().await?;
     let mut all = vec![];
@@ -307,7 +309,7 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
     row.events = changes.events.unwrap_or(row.events);
     row.target = target.unwrap_or(row.target);
     row.enabled = changes.enabled.unwrap_or(row.enabled);
-    at_once(app, &mut row);
+    retry_now(app, &mut row);
     store::notifiers::update(&mut tx, &row).await?;
     if let Some(spec) = &spec {
         store::notifiers::set_spec(&mut tx, app.store.sealer(), &row.id, &sealed(spec)?).await?;
@@ -316,8 +318,8 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
     Ok(row)
 }
 
-/// Queued notifications are sent now, as the change may have fixed the problem.
-fn at_once(app: &App, row: &mut NotifierRow) {
+/// Lets queued notifications be sent now, as the change may have fixed the problem.
+fn retry_now(app: &App, row: &mut NotifierRow) {
     if let Some(failing) = &mut row.failing {
         failing.next_at = app.now();
     }
@@ -343,17 +345,17 @@ pub async fn test(app: &App, row: &NotifierRow) -> Result<String> {
         text: format!("This is a test of the notification channel {}. It works.", row.name),
     };
     let notice = notices::notice(&row.project, draft, app.now());
-    let said = send(app, &row.id, &notice).await?;
+    let response = send(app, &row.id, &notice).await?;
     let mut tx: sqlx::Transaction<'static, sqlx::Any> = app.store.begin_write().await?;
-    works(app, &mut tx, row).await?;
+    retry_if_failing(app, &mut tx, row).await?;
     store::commit(tx).await?;
-    Ok(said)
+    Ok(response)
 }
 
-async fn works(app: &App, tx: &mut Tx, row: &NotifierRow) -> Result<()> {
+async fn retry_if_failing(app: &App, tx: &mut Tx, row: &NotifierRow) -> Result<()> {
     let mut row = store::notifiers::get(tx, &row.id).await?;
     if row.failing.is_some() {
-        at_once(app, &mut row);
+        retry_now(app, &mut row);
         store::notifiers::update(tx, &row).await?;
     }
     Ok(())

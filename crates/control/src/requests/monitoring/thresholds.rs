@@ -18,8 +18,8 @@ pub struct AllThresholds(BTreeMap<String, Thresholds>);
 
 impl AllThresholds {
     pub async fn read(conn: &mut AnyConnection) -> Result<AllThresholds> {
-        let kept = store::kv::get(conn, NAME).await?;
-        kept.map_or(Ok(AllThresholds::default()), |text| {
+        let stored = store::kv::get(conn, NAME).await?;
+        stored.map_or(Ok(AllThresholds::default()), |text| {
             serde_json::from_str(&text).map(AllThresholds).map_err(Error::internal)
         })
     }
@@ -54,7 +54,7 @@ pub async fn view(
     let all = AllThresholds::read(&mut *app.store.read().await?).await?;
     let of_cluster = cluster.map(|c| all.set_by(c.id.as_str())).unwrap_or_default();
     let of_project = all.set_by(project.as_str());
-    let one = |row: &'static ThresholdSpec| match (
+    let to_view = |row: &'static ThresholdSpec| match (
         of_cluster.get(row.threshold),
         of_project.get(row.threshold),
     ) {
@@ -62,7 +62,7 @@ pub async fn view(
         (_, Some(value)) => ThresholdView { row, value, from: "project" },
         _ => ThresholdView { row, value: row.default, from: "default" },
     };
-    Ok(ALL.iter().map(one).collect())
+    Ok(ALL.iter().map(to_view).collect())
 }
 
 /// Sets thresholds of the cluster, or of the project without one. `None` resets a threshold.

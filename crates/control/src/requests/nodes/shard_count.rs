@@ -51,30 +51,32 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     } else {
         shards::states(app, &topology)?
     };
-    let now = if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };
-    let numbers = slot_map::numbers(now.keys().copied(), count);
-    let moves = slot_map::moves(&now, &slot_map::balanced(&now, &numbers));
+    let current_slots =
+        if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };
+    let numbers = slot_map::numbers(current_slots.keys().copied(), count);
+    let moves = slot_map::moves(&current_slots, &slot_map::balanced(&current_slots, &numbers));
     slot_map::refuse_without_memory(&states, &moves)?;
     let added: Vec<u32> =
-        numbers.iter().copied().filter(|number| !now.contains_key(number)).collect();
-    let each = cluster.setup.shards.first().map_or(topology.nodes.len(), |shard| shard.nodes.len());
+        numbers.iter().copied().filter(|number| !current_slots.contains_key(number)).collect();
+    let nodes_per_shard =
+        cluster.setup.shards.first().map_or(topology.nodes.len(), |shard| shard.nodes.len());
     let placed = placement::choose_shards(
         app,
         &Cluster { mode: ClusterMode::Sharded, ..cluster.clone() },
         added.len(),
-        each,
+        nodes_per_shard,
         &[],
     )
     .await?;
     let new = added
         .into_iter()
-        .zip(placed.hosts.chunks(each))
+        .zip(placed.hosts.chunks(nodes_per_shard))
         .map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
     let new: BTreeMap<_, _> = new.collect();
-    let goes = |node: &NodeId| {
+    let is_removed = |node: &NodeId| {
         cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number))
     };
-    let mut warnings = plan::nodes::shards::warnings(count as usize, each - 1);
+    let mut warnings = plan::nodes::shards::warnings(count as usize, nodes_per_shard - 1);
     // A sharded cluster has its clients, and loses only its failover.
     if !converts {
         warnings = warnings.split_off(if count < plan::nodes::shards::LEAST_FOR_FAILOVER as u32 {
@@ -93,13 +95,17 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     Ok(PlannedReshard {
         converts,
         lower_sizes,
-        slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
-        keys_to_move: (!converts)
-            .then(|| moves.iter().map(|one| slot_map::share(&states, one, |from| from.keys)).sum()),
+        slots_to_move: moves.iter().map(|slot_move| slot_move.slots.len() as u64).sum(),
+        keys_to_move: (!converts).then(|| {
+            moves
+                .iter()
+                .map(|slot_move| slot_map::share(&states, slot_move, |from| from.keys))
+                .sum()
+        }),
         removed: topology
             .nodes
             .iter()
-            .filter(|node| goes(&node.id))
+            .filter(|node| is_removed(&node.id))
             .map(|node| node.name.clone())
             .collect(),
         warnings,
@@ -134,13 +140,13 @@ async fn lower_sizes(
 async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> Result<Vec<String>> {
     let mut searches = vec![];
     // The moves of one shard follow each other.
-    for of_shard in moves.chunk_by(|one, next| one.from == next.from) {
+    for of_shard in moves.chunk_by(|slot_move, next| slot_move.from == next.from) {
         let source = if topology.cluster.is_sharded() {
             topology.shard_primary(of_shard[0].from)?
         } else {
             topology.primary()?
         };
-        let slots = of_shard.iter().flat_map(|one| one.slots.iter()).collect();
+        let slots = of_shard.iter().flat_map(|slot_move| slot_move.slots.iter()).collect();
         let verb = FindLargeKeys { plan: topology.plan(source)?, slots };
         searches.push(async move {
             plan::nodes::shards::large_key_warnings(&source.name, app.agent.call(&verb).await)

@@ -41,7 +41,7 @@ pub struct Accept<'a> {
     pub agent: &'a str,
 }
 
-fn used() -> Error {
+fn link_used() -> Error {
     let why = "this link was already used or has expired; ask for a new one. The link for the first administrator is printed by \
                `mainstay up` on the host";
     Error::new(ErrorKind::NotFound, ErrorCode::LinkUsed, why)
@@ -55,13 +55,13 @@ fn cannot_sign_in() -> Error {
     Error::forbidden(why).with_code(ErrorCode::SsoRequired)
 }
 
-async fn put(tx: &mut Tx, link: &OneTimeLink) -> Result<Secret> {
+async fn store_link(tx: &mut Tx, link: &OneTimeLink) -> Result<Secret> {
     let secret = tokens::draw(PREFIX);
     store::links::insert(tx, link, &tokens::hash(secret.reveal())).await?;
     Ok(secret)
 }
 
-fn new(app: &App, kind: LinkKind, seconds: i64, made_by: &str) -> OneTimeLink {
+fn new_link(app: &App, kind: LinkKind, seconds: i64, made_by: &str) -> OneTimeLink {
     let now = app.now();
     OneTimeLink {
         id: LinkId::new(),
@@ -86,7 +86,8 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     {
         store::links::remove(&mut tx, &old.id).await?;
     }
-    let secret = put(&mut tx, &new(app, LinkKind::First, FIRST_SECONDS, "mainstay")).await?;
+    let secret =
+        store_link(&mut tx, &new_link(app, LinkKind::First, FIRST_SECONDS, "mainstay")).await?;
     store::commit(tx).await?;
     Ok(Some(secret))
 }
@@ -107,7 +108,7 @@ pub async fn invite(
         project: Some(project.id.clone()),
         role: Some(role),
         email: Some(user::parse_email(email)?),
-        ..new(app, LinkKind::Invitation, days * 86_400, &actor.name)
+        ..new_link(app, LinkKind::Invitation, days * 86_400, &actor.name)
     };
     let mut tx = app.store.begin_write().await?;
     // A new invitation replaces the previous one for the same address.
@@ -117,7 +118,7 @@ pub async fn invite(
             store::links::remove(&mut tx, &old.id).await?;
         }
     }
-    let secret = put(&mut tx, &link).await?;
+    let secret = store_link(&mut tx, &link).await?;
     store::commit(tx).await?;
     Ok((link, secret))
 }
@@ -131,30 +132,30 @@ pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<OneTimeL
     let missing = || Error::not_found("invitation", id);
     let id = LinkId::parse(id).ok_or_else(missing)?;
     let mut tx = app.store.begin_write().await?;
-    let found = store::links::of_project(&mut tx, &project.id, app.now())
+    let invitation = store::links::of_project(&mut tx, &project.id, app.now())
         .await?
         .into_iter()
         .find(|l| l.id == id)
         .ok_or_else(missing)?;
     store::links::remove(&mut tx, &id).await?;
     store::commit(tx).await?;
-    Ok(found)
+    Ok(invitation)
 }
 
 /// A link for a user who forgot the password. The old password works until the link is used.
-pub async fn password_link(app: &App, actor: &Actor, of: &User) -> Result<(OneTimeLink, Secret)> {
+pub async fn password_link(app: &App, actor: &Actor, user: &User) -> Result<(OneTimeLink, Secret)> {
     let link = OneTimeLink {
-        user: Some(of.id.clone()),
-        email: Some(of.email.clone()),
-        ..new(app, LinkKind::Password, PASSWORD_SECONDS, &actor.name)
+        user: Some(user.id.clone()),
+        email: Some(user.email.clone()),
+        ..new_link(app, LinkKind::Password, PASSWORD_SECONDS, &actor.name)
     };
     let mut tx = app.store.begin_write().await?;
     for old in
-        store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&of.id))
+        store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&user.id))
     {
         store::links::remove(&mut tx, &old.id).await?;
     }
-    let secret = put(&mut tx, &link).await?;
+    let secret = store_link(&mut tx, &link).await?;
     store::commit(tx).await?;
     Ok((link, secret))
 }
@@ -163,7 +164,7 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
     let mut conn = app.store.read().await?;
     let link = store::links::by_hash(&mut conn, &tokens::hash(token), app.now())
         .await?
-        .ok_or_else(used)?;
+        .ok_or_else(link_used)?;
     let project = match &link.project {
         Some(id) => Some(store::projects::get(&mut conn, id).await?.name.to_string()),
         None => None,
@@ -186,35 +187,38 @@ pub async fn accept(
     let link =
         store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now())
             .await?
-            .ok_or_else(used)?;
+            .ok_or_else(link_used)?;
     // The other links come from administrators, and are the way in if the identity provider fails.
     if link.kind == LinkKind::Invitation {
         sso::refuse_if_sso_required(app).await?;
     }
-    let known = match (&link.kind, &link.email) {
+    let existing_user = match (&link.kind, &link.email) {
         (LinkKind::Invitation, Some(email)) => {
             store::users::named(&mut *app.store.read().await?, email).await?
         }
         _ => None,
     };
-    if let Some((user, hash)) = &known {
+    if let Some((user, hash)) = &existing_user {
         if !passwords::verify(answer.password, Some(hash)).await? || user.disabled_at.is_some() {
             return Err(wrong());
         }
     } else {
         check_new_password(app, &link, &answer).await?;
     }
-    let hash =
-        if known.is_some() { String::new() } else { passwords::hash(answer.password).await? };
+    let hash = if existing_user.is_some() {
+        String::new()
+    } else {
+        passwords::hash(answer.password).await?
+    };
     let mut tx = app.store.begin_write().await?;
     // If the link is used twice at the same time, the second one fails.
     if !store::links::remove(&mut tx, &link.id).await? {
-        return Err(used());
+        return Err(link_used());
     }
-    let user = match (link.kind, known) {
+    let user = match (link.kind, existing_user) {
         (LinkKind::Invitation, Some((user, _))) => user,
-        (LinkKind::Password, _) => renewed(&mut tx, &link, &hash).await?,
-        _ => newcomer(app, &mut tx, &link, &answer, &hash).await?,
+        (LinkKind::Password, _) => reset_password(&mut tx, &link, &hash).await?,
+        _ => create_user(app, &mut tx, &link, &answer, &hash).await?,
     };
     if link.kind == LinkKind::Password {
         sso::unlink(&mut tx, &user, app.now()).await?;
@@ -245,7 +249,7 @@ async fn check_new_password(app: &App, link: &OneTimeLink, answer: &Accept<'_>) 
     passwords::check_new(answer.password, &user.name, &user.email).await
 }
 
-async fn newcomer(
+async fn create_user(
     app: &App,
     tx: &mut Tx,
     link: &OneTimeLink,
@@ -254,7 +258,7 @@ async fn newcomer(
 ) -> Result<User> {
     let needed = |field: &str| Error::invalid(field, "this field is required");
     if link.kind == LinkKind::First && store::users::count(tx).await? > 0 {
-        return Err(used());
+        return Err(link_used());
     }
     // An invitation is valid for one e-mail address.
     let email = match &link.email {
@@ -276,11 +280,11 @@ async fn newcomer(
     Ok(user)
 }
 
-async fn renewed(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<User> {
-    let id = link.user.as_ref().ok_or_else(used)?;
+async fn reset_password(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<User> {
+    let id = link.user.as_ref().ok_or_else(link_used)?;
     let user = store::users::get(tx, id).await?;
     if user.disabled_at.is_some() {
-        return Err(used());
+        return Err(link_used());
     }
     store::users::set_password(tx, id, hash).await?;
     store::sessions::end_of_user(tx, id, None).await?;
@@ -296,11 +300,17 @@ pub(super) async fn join(app: &App, tx: &mut Tx, link: &OneTimeLink, user: &User
         (LinkKind::Invitation, Some(project), Some(role)) => (project.clone(), role),
         _ => return Ok(()),
     };
-    let held = store::members::of_user(tx, &user.id)
+    let current_role = store::members::of_user(tx, &user.id)
         .await?
         .into_iter()
         .find(|(p, _)| p == &project)
         .map(|(_, role)| role);
-    store::members::put(tx, &project, &user.id, held.map_or(role, |held| held.max(role)), app.now())
-        .await
+    store::members::put(
+        tx,
+        &project,
+        &user.id,
+        current_role.map_or(role, |current_role| current_role.max(role)),
+        app.now(),
+    )
+    .await
 }

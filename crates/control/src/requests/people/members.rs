@@ -28,11 +28,11 @@ pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Resul
     }
     store::members::put(&mut tx, &project.id, &user.id, role, app.now()).await?;
     store::commit(tx).await?;
-    found(app, &project.id, user.id.as_str()).await
+    find_member(app, &project.id, user.id.as_str()).await
 }
 
 /// Finds a member of the project by ID, name or e-mail address. Other users stay hidden.
-async fn found(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
+async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
     let all = members(app, project).await?;
     if let Some(member) = all.into_iter().find(|m| is(&m.user, named)) {
         return Ok(member);
@@ -52,10 +52,10 @@ async fn found(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
 
 async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Result<()> {
     let owners = store::members::of_project(tx, &project.id).await?;
-    let others = owners.iter().any(|m| {
+    let has_other_owner = owners.iter().any(|m| {
         m.role == Role::Owner && m.user.id != leaving.user.id && m.user.disabled_at.is_none()
     });
-    if leaving.role != Role::Owner || others {
+    if leaving.role != Role::Owner || has_other_owner {
         return Ok(());
     }
     let why =
@@ -64,7 +64,7 @@ async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Resu
 }
 
 pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> Result<Member> {
-    let member = found(app, &project.id, named).await?;
+    let member = find_member(app, &project.id, named).await?;
     let mut tx = app.store.begin_write().await?;
     if role < Role::Owner {
         keep_an_owner(&mut tx, project, &member).await?;
@@ -78,7 +78,7 @@ pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> 
 
 /// Also deletes the user's tokens for the project. A user without any project is signed out.
 pub async fn remove(app: &App, project: &Project, named: &str) -> Result<Member> {
-    let member = found(app, &project.id, named).await?;
+    let member = find_member(app, &project.id, named).await?;
     let mut tx = app.store.begin_write().await?;
     keep_an_owner(&mut tx, project, &member).await?;
     store::members::remove(&mut tx, &project.id, &member.user.id).await?;
@@ -92,7 +92,7 @@ pub async fn remove(app: &App, project: &Project, named: &str) -> Result<Member>
     Ok(member)
 }
 
-/// An error if the user is the only owner of a project.
+/// Fails if the user is the only owner of a project.
 pub(crate) async fn may_leave(tx: &mut Tx, user: &UserId) -> Result<()> {
     for (id, _) in store::members::of_user(tx, user).await? {
         let project = store::projects::get(tx, &id).await?;

@@ -56,18 +56,18 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
         ));
     }
     let hash = hash.filter(|hash| is_set(hash));
-    let known = hash.is_some();
+    let has_hash = hash.is_some();
     let hash = match hash {
         Some(hash) => hash.to_string(),
         None => NO_USER.get_or_try_init(|| self::hash("nobody has this password")).await?.clone(),
     };
     let password = password.to_string();
-    let right = in_turn(move || -> Result<bool> {
+    let is_right = in_turn(move || -> Result<bool> {
         let hash = PasswordHash::new(&hash)
             .map_err(|e| Error::integrity(format!("the password hash is not readable: {e}")))?;
         Ok(Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
     });
-    Ok(right.await?? && known)
+    Ok(is_right.await?? && has_hash)
 }
 
 async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {

@@ -90,10 +90,11 @@ pub(super) async fn admit(
 /// it.
 pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
     sso::refuse_if_sso_required(app).await?;
-    let found = store::users::named(&mut *app.store.read().await?, name).await?;
-    let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
+    let user_row = store::users::named(&mut *app.store.read().await?, name).await?;
+    let is_right =
+        passwords::verify(password, user_row.as_ref().map(|(_, hash)| hash.as_str())).await?;
     let (user, _) =
-        found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+        user_row.filter(|(user, _)| is_right && user.disabled_at.is_none()).ok_or_else(wrong)?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
     if factor.is_enabled() || !is_required(&mut tx).await? {

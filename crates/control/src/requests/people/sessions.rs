@@ -36,10 +36,11 @@ pub async fn sign_in(
     agent: &str,
 ) -> Result<((User, UserSession, Secret), Option<CodeKind>)> {
     sso::refuse_if_sso_required(app).await?;
-    let found = store::users::named(&mut *app.store.read().await?, name).await?;
-    let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
+    let stored = store::users::named(&mut *app.store.read().await?, name).await?;
+    let is_right =
+        passwords::verify(password, stored.as_ref().map(|(_, hash)| hash.as_str())).await?;
     let (user, _) =
-        found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+        stored.filter(|(user, _)| is_right && user.disabled_at.is_none()).ok_or_else(wrong)?;
     let mut tx = app.store.begin_write().await?;
     let proof = match second_factors::admit(app, &mut tx, &user.id, code).await? {
         Ok(proof) => proof,
@@ -124,11 +125,11 @@ pub async fn stays(
         let Some(row) = all.iter().find(|row| &row.id == token && row.is_valid(app.now())) else {
             return Ok(false);
         };
-        let maker = match &row.made_by {
+        let creator = match &row.made_by {
             Some(person) => Some(store::users::get(&mut conn, person).await?),
             None => None,
         };
-        return Ok(maker.is_none_or(|user| user.disabled_at.is_none())
+        return Ok(creator.is_none_or(|user| user.disabled_at.is_none())
             && sso::allows_token(&mut conn, row, app.now()).await?);
     }
     let Some(person) = &actor.signed_in else { return Ok(false) };
@@ -145,17 +146,17 @@ pub async fn stays(
 
 /// The addresses from which the user has signed in before.
 pub async fn known_addresses(app: &App, name: &str) -> Result<Vec<IpAddr>> {
-    let found = store::users::named(&mut *app.store.read().await?, name).await?;
-    Ok(found.map(|(user, _)| user.signed_in_from).unwrap_or_default())
+    let stored = store::users::named(&mut *app.store.read().await?, name).await?;
+    Ok(stored.map(|(user, _)| user.signed_in_from).unwrap_or_default())
 }
 
 /// Records that the session was used.
 pub async fn touch(app: &App, session: &SessionId) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
-    if let Some(found) = store::sessions::get(&mut tx, session).await? {
+    if let Some(stored) = store::sessions::get(&mut tx, session).await? {
         store::sessions::touch(&mut tx, session, now).await?;
-        let user = store::users::get(&mut tx, &found.user).await?;
+        let user = store::users::get(&mut tx, &stored.user).await?;
         store::users::update(&mut tx, &User { last_seen_at: Some(now), ..user }).await?;
     }
     store::commit(tx).await
@@ -171,7 +172,7 @@ pub async fn sessions(app: &App, user: &UserId) -> Result<Vec<UserSession>> {
 pub async fn end(app: &App, user: &UserId, id: &SessionId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     match store::sessions::get(&mut tx, id).await? {
-        Some(found) if &found.user == user => store::sessions::end(&mut tx, id).await?,
+        Some(stored) if &stored.user == user => store::sessions::end(&mut tx, id).await?,
         _ => return Err(Error::not_found("session", id.as_str())),
     }
     store::commit(tx).await

@@ -23,6 +23,8 @@ use std::net::IpAddr;
 
 /// How long a person may take at the provider.
 pub const PENDING_SECONDS: i64 = 600;
+/// The most characters taken from the name at the provider, which leaves room for a number.
+const BASE_NAME_CHARS: usize = 56;
 const SEAL_OWNER: &str = "sso";
 const SEAL_KIND: &str = "pending sign-in";
 
@@ -284,7 +286,7 @@ async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
         .unwrap_or_default()
         .chars()
         .take_while(|c| *c != '@')
-        .take(56)
+        .take(BASE_NAME_CHARS)
         .collect();
     let base = user::parse_name(&wanted).unwrap_or_else(|_| "user".into());
     let mut name = base.clone();

@@ -111,21 +111,21 @@ pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
         prove(app, id, new.password.as_deref().ok_or_else(needed)?).await?;
     }
     let mut tx = app.store.begin_write().await?;
-    let now = store::users::get(&mut tx, id).await?;
+    let current = store::users::get(&mut tx, id).await?;
     let after = User {
         name: new
             .name
             .as_deref()
             .map(user::parse_name)
             .transpose()?
-            .unwrap_or_else(|| now.name.clone()),
+            .unwrap_or_else(|| current.name.clone()),
         email,
         preferences: new
             .preferences
             .map(user::check_preferences)
             .transpose()?
-            .unwrap_or_else(|| now.preferences.clone()),
-        ..now
+            .unwrap_or_else(|| current.preferences.clone()),
+        ..current
     };
     store::users::update(&mut tx, &after).await?;
     store::commit(tx).await?;

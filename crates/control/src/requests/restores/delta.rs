@@ -21,8 +21,8 @@ pub(super) struct Overwrite {
 }
 
 impl Overwrite {
-    /// Turns the plan of an ordinary restore in place into that of this one, or says why this one
-    /// is not possible.
+    /// Turns the plan of an ordinary restore in place into that of a delta restore, or says why a
+    /// delta restore is not possible.
     pub async fn complete(
         &self,
         app: &App,

@@ -57,7 +57,7 @@ pub trait Watcher: Sync {
     fn progress(&self, operation: OperationView);
 }
 
-/// Waits for the operation. An error unless it succeeds.
+/// Waits for the operation. Fails unless it succeeds.
 async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Result<()> {
     let mut waiting = std::pin::pin!(app.runner.wait(operation));
     let ended = loop {

@@ -39,7 +39,7 @@ pub struct ExtractRequest {
 pub struct Extraction {
     pub target: Cluster,
     pub state: extract::State,
-    /// Of the copied data.
+    /// The time of the copied data.
     pub recovery_point: Time,
     /// As far as the backup's facts tell.
     pub rows: Option<u64>,
@@ -47,7 +47,7 @@ pub struct Extraction {
     pub seconds: Option<f64>,
 }
 
-/// An error before anything is restored for nothing.
+/// Fails if the engine cannot restore parts, before anything is restored for nothing.
 pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
     let entry = engines::get(app, engine).await?;
     if entry.capabilities.iter().any(|c| c == "extract") {
@@ -60,7 +60,8 @@ pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoExtract, why))
 }
 
-/// If so, only the agent can find out how much space is needed.
+/// Whether the engine restores only the needed part. Only the agent can then find out how much
+/// space that takes.
 pub(super) async fn restores_in_part(app: &App, engine: &str) -> Result<bool> {
     Ok(engines::get(app, engine).await?.capabilities.iter().any(|c| c == "partial_restore"))
 }
@@ -136,7 +137,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     })
 }
 
-/// What is replaced has to be confirmed with the cluster's name.
+/// Starts the extraction. A replacement has to be confirmed with the cluster's name.
 pub async fn run(
     app: &App,
     by: &Actor,

@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long a backup stays open.
 pub const OPEN_SECONDS: u64 = 30 * 60;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request waits for an instance that is starting. Proxies often give up after a minute.
 const STARTS_WITHIN: Duration = Duration::from_secs(50);
 
@@ -129,7 +130,7 @@ impl OpenedDatabase {
             {
                 return Err(error);
             }
-            sleep(Duration::from_millis(200)).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

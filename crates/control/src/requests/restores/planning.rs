@@ -58,7 +58,7 @@ pub struct PlannedRestore {
     pub(super) accept_differences: bool,
     /// The version that the target gets together with the data.
     pub(super) upgrade: Option<VersionConfig>,
-    /// Of a new cluster.
+    /// The number of shards of a new cluster.
     pub(super) shards: Option<u32>,
     /// The node with which a new copy shares its blocks. The agent checks the space for the rest.
     pub(super) shares_with: Option<Node>,
@@ -135,7 +135,7 @@ pub async fn plan(
     Ok(planned)
 }
 
-fn base(
+fn base_plan(
     source: &Source,
     copy: &StoredCopy,
     target: &str,
@@ -212,8 +212,13 @@ async fn plan_into(
     }
     refuse_lost_extensions(app, backup, &target, upgrade.as_ref()).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
-    let mut plan =
-        base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
+    let mut plan = base_plan(
+        &source,
+        &copy,
+        target.name.as_str(),
+        action,
+        restore_in_place::RestoreInPlace::STEPS,
+    );
     if request.undoes.is_none() {
         plan.loses.push(format!(
             "all changes to {} since {} will be lost",
@@ -290,7 +295,7 @@ async fn plan_into(
     })
 }
 
-/// What the target loses besides its newer writes.
+/// Returns the losses of the target besides its newer writes.
 async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<Vec<String>> {
     let slots = services::clusters::slots::lost_with_data(app, &target.id).await?;
     let contents = source.backup.metadata.as_ref().and_then(|facts| facts.contents.as_ref());
@@ -307,18 +312,19 @@ async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Resu
                 && backup.engine == target.engine
                 && plain_version(&backup.engine_version) != plain_version(&target.version) =>
         {
-            let made = &backup.engine_version;
-            let has = &target.version;
+            let backup_version = &backup.engine_version;
+            let cluster_version = &target.version;
             let can_undo = target
                 .setup
                 .previous_version
                 .as_ref()
-                .is_some_and(|previous| previous.release.version == *made);
+                .is_some_and(|previous| previous.release.version == *backup_version);
             let undo = ActionKind::UndoUpgrade.on(&target.name).short();
-            let or = if can_undo { format!(", or run {undo} first") } else { String::new() };
+            let alternative =
+                if can_undo { format!(", or run {undo} first") } else { String::new() };
             let why = format!(
-                "the backup needs exactly version {made}, but {} has {has}; restore it to a new \
-                 cluster{or}",
+                "the backup needs exactly version {backup_version}, but {} has {cluster_version}; restore it to a new \
+                 cluster{alternative}",
                 target.name
             );
             Err(Error::invalid("to", Message::quoting(why, &[undo]))
@@ -387,21 +393,23 @@ async fn newer_release(
     backup: &Backup,
 ) -> Result<Option<VersionConfig>> {
     let cluster = &topology.cluster;
-    let made = &backup.engine_version;
-    if backup.engine != cluster.engine || compare_versions(made, &cluster.version).is_le() {
+    let backup_version = &backup.engine_version;
+    if backup.engine != cluster.engine || compare_versions(backup_version, &cluster.version).is_le()
+    {
         return Ok(None);
     }
     let (_, version) =
-        engines::choose_for_data(app, &backup.engine, made, ClusterMode::Single, false).await?;
+        engines::choose_for_data(app, &backup.engine, backup_version, ClusterMode::Single, false)
+            .await?;
     if version == cluster.version {
         return Ok(None);
     }
     services::hosts::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
-    let found = app
+    let upgrade_plan = app
         .agent
         .call(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) })
         .await?;
-    Ok(Some(VersionConfig { version: found.version, settings: found.settings }))
+    Ok(Some(VersionConfig { version: upgrade_plan.version, settings: upgrade_plan.settings }))
 }
 
 async fn plan_new(
@@ -414,12 +422,12 @@ async fn plan_new(
 ) -> Result<PlannedRestore> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if app.cluster_by_name(project, name.as_str()).await.is_ok() {
-        let way_out = if request.is_copy {
+        let advice = if request.is_copy {
             "refresh it if it is a copy"
         } else {
             "restore into the existing cluster"
         };
-        let why = format!("a cluster {name} already exists; choose another name, or {way_out}");
+        let why = format!("a cluster {name} already exists; choose another name, or {advice}");
         return Err(Error::conflict(ErrorCode::NameTaken, why).with_field("new"));
     }
     let shards = request
@@ -440,8 +448,13 @@ async fn plan_new(
     )
     .await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;
-    let mut plan =
-        base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
+    let mut plan = base_plan(
+        &source,
+        &copy,
+        name.as_str(),
+        Action::NewCluster,
+        restore_new::RestoreNew::STEPS,
+    );
     plan.warn_all(source.emptied());
     plan.warn_all(restore::other_build(&source.backup.engine_version, &version));
     let origin = app.cluster(&source.backup.cluster).await.optional()?;
@@ -519,7 +532,7 @@ async fn engine_warnings(
     app.agent.call(&CheckRestoreTarget { names, settings: settings.clone(), facts }).await
 }
 
-/// An error if rows of the backup cannot be copied to the server. The backup runs with its own
+/// Fails if rows of the backup cannot be copied to the server. The backup runs with its own
 /// version, and a newer server reads what an older one writes.
 pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     let is_older =
@@ -527,7 +540,7 @@ pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str
     if is_older { Ok(()) } else { check_engine(backup, engine, version) }
 }
 
-/// An error if the server cannot read the backup: another engine or another major version.
+/// Fails if the server cannot read the backup: another engine or another major version.
 fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     if backup.engine != engine {
         return Err(Error::invalid(

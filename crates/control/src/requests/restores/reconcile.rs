@@ -42,14 +42,15 @@ use std::{collections::HashSet, path::Path, sync::Arc};
 /// The key for the time when Mainstay's own database was last restored.
 pub(crate) const RECOVERED_AT: &str = "recovered_at";
 
-const WHY: &str = "interrupted by a recovery of Mainstay's own database";
+const INTERRUPTED: &str = "interrupted by a recovery of Mainstay's own database";
 
 /// Where the backup of the database came from.
 pub struct Origin<'a> {
     /// The storage that it was in, by its ID at the time of the backup.
     pub storage: Option<StorageId>,
     pub place: &'a StorageLocation,
-    /// What logged in there. The credentials in the backup may have expired or been replaced since.
+    /// The credentials that worked there. Those in the backup may have expired or been replaced
+    /// since.
     pub secret: Option<&'a Secret>,
     /// The directory of the storage `local` in the new data directory.
     pub local: &'a Path,
@@ -57,36 +58,36 @@ pub struct Origin<'a> {
 
 /// Corrects the restored database. Can be repeated safely.
 pub async fn settle(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     origin: &Origin<'_>,
-    believe: Believe,
+    check_snapshot: Believe,
     now: Time,
 ) -> Result<ReconcileReport> {
-    let journal = Journal::open(Arc::new(StoreDatabase(opened.clone()))).await?;
+    let journal = Journal::open(Arc::new(StoreDatabase(database.clone()))).await?;
     let why = Error::failed(
         ErrorCode::Recovered,
         format!(
-            "{WHY}, and it will not continue; check the current state and start it again if needed"
+            "{INTERRUPTED}, and it will not continue; check the current state and start it again if needed"
         ),
     );
-    let mut settled = ReconcileReport {
+    let mut report = ReconcileReport {
         interrupted_operations: journal.fail_unfinished(&why, now).await?,
         ..ReconcileReport::default()
     };
-    let mut tx = opened.begin_write().await?;
-    settled.to_old_folders = move_storages(opened, &mut tx, origin).await?;
-    revoke_the_file(&mut tx, now).await?;
+    let mut tx = database.begin_write().await?;
+    report.to_old_folders = move_storages(database, &mut tx, origin).await?;
+    revoke_administrator_token(&mut tx, now).await?;
     end_backups(&mut tx, now).await?;
     end_restores(&mut tx, now).await?;
     histories::infer_once(&mut tx).await?;
     for cluster in store::clusters::all_alive(&mut tx).await? {
         let lineage = histories::lineage(&mut tx, &cluster.id).await?;
         histories::set_recovered(&mut tx, &cluster.id, lineage).await?;
-        settled.clusters.push(cluster.name.to_string());
-        release(&mut tx, cluster).await?;
+        report.clusters.push(cluster.name.to_string());
+        clear_phases(&mut tx, cluster).await?;
     }
-    settled.hosts = store::hosts::all(&mut tx)
+    report.hosts = store::hosts::all(&mut tx)
         .await?
         .into_iter()
         .filter(|host| host.member.is_some())
@@ -100,55 +101,55 @@ pub async fn settle(
     .await?;
     store::kv::put(&mut tx, RECOVERED_AT, &now.to_string()).await?;
     store::commit(tx).await?;
-    let rows = store::storages::all(&mut *opened.read().await?).await?;
-    settled.clusters.sort();
-    search(opened, storages, &rows, origin.local, believe, now, &mut settled).await?;
-    Ok(settled)
+    let rows = store::storages::all(&mut *database.read().await?).await?;
+    report.clusters.sort();
+    search(database, storages, &rows, origin.local, check_snapshot, now, &mut report).await?;
+    Ok(report)
 }
 
 /// Searches the storages that could not be read when the database was recovered.
 pub async fn search_again(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     local: &Path,
-    believe: Believe,
+    check_snapshot: Believe,
     now: Time,
 ) -> Result<()> {
-    let mut settled = ReconcileReport {
-        gaps: Gaps::load(&mut *opened.read().await?).await?,
+    let mut report = ReconcileReport {
+        gaps: Gaps::load(&mut *database.read().await?).await?,
         ..ReconcileReport::default()
     };
-    let unread = std::mem::take(&mut settled.gaps.unread);
-    let mut rows = store::storages::all(&mut *opened.read().await?).await?;
+    let unread = std::mem::take(&mut report.gaps.unread);
+    let mut rows = store::storages::all(&mut *database.read().await?).await?;
     rows.retain(|row| unread.iter().any(|unread| unread.storage == row.id));
     if rows.is_empty() {
         return Ok(());
     }
-    search(opened, storages, &rows, local, believe, now, &mut settled).await
+    search(database, storages, &rows, local, check_snapshot, now, &mut report).await
 }
 
 /// Corrects the records by these storages, and saves what is left open.
 async fn search(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     rows: &[StorageRow],
     local: &Path,
-    believe: Believe,
+    check_snapshot: Believe,
     now: Time,
-    settled: &mut ReconcileReport,
+    report: &mut ReconcileReport,
 ) -> Result<()> {
-    let promises = lineages::promises(opened).await?;
-    let seen = look_for_copies(opened, storages, rows, local, settled).await?;
-    adopt::all(opened, storages, &seen, believe, now, settled).await?;
-    wal_parts::all(opened, storages, &seen, settled).await?;
-    lineages::note_broken(opened, promises, &mut settled.gaps).await?;
-    settled.gaps.save(opened).await
+    let expected_points = lineages::promises(database).await?;
+    let contents = mark_lost_copies(database, storages, rows, local, report).await?;
+    adopt::all(database, storages, &contents, check_snapshot, now, report).await?;
+    wal_parts::all(database, storages, &contents, report).await?;
+    lineages::note_broken(database, expected_points, &mut report.gaps).await?;
+    report.gaps.save(database).await
 }
 
 /// The storage `local` is in the data directory. The old one becomes a storage for the folder that
 /// the backup came from, or for its previous folder, and a new, empty `local` replaces it.
-async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
-    let mut left = vec![];
+async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
+    let mut old_folder_notes = vec![];
     let named = store::storages::all(tx)
         .await?
         .into_iter()
@@ -166,22 +167,29 @@ async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Resu
             let is_origin =
                 named.as_ref().is_some_and(|named| named.id == row.id || is_edition(named));
             if let Some(secret) = origin.secret.filter(|_| is_origin) {
-                store::secrets::put(tx, opened.sealer(), row.id.as_str(), storages::SECRET, secret)
-                    .await?;
+                store::secrets::put(
+                    tx,
+                    database.sealer(),
+                    row.id.as_str(),
+                    storages::SECRET,
+                    secret,
+                )
+                .await?;
             }
             let place = if is_origin { origin.place.clone() } else { old };
-            let here = matches!(&place, StorageLocation::Local { path } if path == origin.local);
-            let name = if row.name.as_str() == storages::DEFAULT && !here {
-                unused(tx, &row).await?
+            let is_new_local =
+                matches!(&place, StorageLocation::Local { path } if path == origin.local);
+            let name = if row.name.as_str() == storages::DEFAULT && !is_new_local {
+                unused_name(tx, &row).await?
             } else {
                 row.name.clone()
             };
             if let Some(path) = place.directory().filter(|_| name != row.name) {
-                for s in store::schedules::of_storage(tx, &project.id, &row.id).await? {
-                    left.push(format!(
+                for schedule in store::schedules::of_storage(tx, &project.id, &row.id).await? {
+                    old_folder_notes.push(format!(
                         "schedule {} of {} goes to {name}, {}",
-                        s.name,
-                        s.owner,
+                        schedule.name,
+                        schedule.owner,
                         path.display()
                     ));
                 }
@@ -192,12 +200,12 @@ async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Resu
                 .await?;
         }
     }
-    Ok(left)
+    Ok(old_folder_notes)
 }
 
 /// The administrator's token was in a file on the lost machine, where it may be found. A new one is
 /// created.
-async fn revoke_the_file(tx: &mut Tx, now: Time) -> Result<()> {
+async fn revoke_administrator_token(tx: &mut Tx, now: Time) -> Result<()> {
     for token in store::tokens::list(tx).await? {
         if token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none() {
             store::tokens::revoke(tx, &token.id, now).await?;
@@ -206,7 +214,7 @@ async fn revoke_the_file(tx: &mut Tx, now: Time) -> Result<()> {
     Ok(())
 }
 
-async fn unused(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
+async fn unused_name(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
     let taken: HashSet<String> =
         store::storages::list(tx, &row.project).await?.iter().map(|r| r.name.to_string()).collect();
     let names = (1..)
@@ -223,10 +231,12 @@ async fn end_backups(tx: &mut Tx, now: Time) -> Result<()> {
             return Ok(());
         }
         for mut backup in page {
-            (backup.status, backup.error, backup.finished_at) =
-                (BackupStatus::Failed, Some(WHY.into()), Some(now));
+            backup.status = BackupStatus::Failed;
+            backup.error = Some(INTERRUPTED.into());
+            backup.finished_at = Some(now);
             for copy in backup.copies.iter_mut().filter(|c| c.status == BackupStatus::Running) {
-                (copy.status, copy.error) = (BackupStatus::Failed, Some(WHY.into()));
+                copy.status = BackupStatus::Failed;
+                copy.error = Some(INTERRUPTED.into());
             }
             store::backups::update(tx, &backup).await?;
         }
@@ -241,8 +251,9 @@ async fn end_restores(tx: &mut Tx, now: Time) -> Result<()> {
             return Ok(());
         }
         for mut restore in page {
-            (restore.status, restore.error, restore.finished_at) =
-                (RestoreStatus::Failed, Some(WHY.into()), Some(now));
+            restore.status = RestoreStatus::Failed;
+            restore.error = Some(INTERRUPTED.into());
+            restore.finished_at = Some(now);
             store::restores::update(tx, &restore).await?;
         }
     }
@@ -250,16 +261,16 @@ async fn end_restores(tx: &mut Tx, now: Time) -> Result<()> {
 
 /// Removes the phases that operations had set. A cluster that was being created or deleted has to
 /// be created or deleted again.
-async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
-    let unfinished =
+async fn clear_phases(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
+    let is_unfinished =
         matches!(cluster.phase, Some(ClusterStatus::Creating | ClusterStatus::Deleting));
     if cluster.desired_state == DesiredState::Deleted {
         cluster.desired_state = DesiredState::Running;
     }
     // Otherwise a restart that fails much later would return to the version before that update.
     cluster.setup.rolling_update = None;
-    let reason = format!("{WHY}; delete the cluster, or restore a backup into it");
-    (cluster.phase, cluster.phase_reason) = match unfinished {
+    let reason = format!("{INTERRUPTED}; delete the cluster, or restore a backup into it");
+    (cluster.phase, cluster.phase_reason) = match is_unfinished {
         true => (Some(ClusterStatus::Failed), Some(reason)),
         false => (cluster.phase.filter(|p| *p == ClusterStatus::Failed), cluster.phase_reason),
     };
@@ -271,21 +282,22 @@ async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-async fn look_for_copies(
-    opened: &Store,
+/// Lists the repositories in each storage, and marks the copies that have none as lost.
+async fn mark_lost_copies(
+    database: &Store,
     storages: &dyn Storages,
     rows: &[StorageRow],
     local: &Path,
-    settled: &mut ReconcileReport,
+    report: &mut ReconcileReport,
 ) -> Result<Seen> {
-    let mut seen = Seen::new();
+    let mut contents = Seen::new();
     let mut emptied = HashSet::new();
-    let projects = store::projects::list(&mut *opened.read().await?).await?;
+    let projects = store::projects::list(&mut *database.read().await?).await?;
     for row in rows {
-        let spec = storages::spec(opened, row).await?;
-        match content(storages, &spec, location::is_offsite(row)).await {
+        let spec = storages::spec(database, row).await?;
+        match list_repositories(storages, &spec, location::is_offsite(row)).await {
             Ok(listed) => {
-                repositories::account(opened, storages, row, &listed, &mut settled.gaps).await?;
+                repositories::account(database, storages, row, &listed, &mut report.gaps).await?;
                 let of_edition = listed.into_iter().filter(|(.., edition)| *edition == row.edition);
                 let found: Lying =
                     of_edition.map(|(project, cluster, _)| (project, cluster)).collect();
@@ -294,30 +306,31 @@ async fn look_for_copies(
                 {
                     emptied.insert(row.id.clone());
                 }
-                seen.insert(row.id.clone(), found);
+                contents.insert(row.id.clone(), found);
             }
-            Err(e) => settled.note_unread(row, None, e),
+            Err(e) => report.note_unread(row, None, e),
         }
     }
-    let mut tx = opened.begin_write().await?;
+    let mut tx = database.begin_write().await?;
     for project in &projects {
         let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
         let mut paging = Paging::default();
         loop {
             let page = store::backups::list(&mut tx, &filter, &paging).await?;
             for backup in page.items {
-                settled.lost_copies += lost(&mut tx, backup, &seen, &emptied).await?;
+                report.lost_copies += mark_lost(&mut tx, backup, &contents, &emptied).await?;
             }
             let Some(next) = page.next else { break };
             paging.cursor = Some(next);
         }
     }
     store::commit(tx).await?;
-    Ok(seen)
+    Ok(contents)
 }
 
-/// A missing directory is empty, unless it is off-site; a storage that does not respond is unknown.
-async fn content(
+/// Lists the storage's repositories. A missing directory is empty, unless it is off-site; a storage
+/// that does not respond is unknown.
+async fn list_repositories(
     storages: &dyn Storages,
     spec: &StorageSpec,
     is_offsite: bool,
@@ -334,15 +347,17 @@ async fn content(
 
 /// Marks missing copies as failed. Those in `emptied` storages are gone for good: new backups may
 /// go there at once.
-async fn lost(
+async fn mark_lost(
     tx: &mut Tx,
     mut backup: Backup,
-    seen: &Seen,
+    contents: &Seen,
     emptied: &HashSet<StorageId>,
 ) -> Result<u64> {
-    let at = (findings::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
+    let repository =
+        (findings::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
     let is_lost = |c: &StoredCopy| {
-        c.is_good() && seen.get(&c.storage).is_some_and(|lying| !lying.contains(&at))
+        c.is_good()
+            && contents.get(&c.storage).is_some_and(|present| !present.contains(&repository))
     };
     let mut count = 0;
     for copy in backup.copies.iter_mut().filter(|c| is_lost(c)) {
@@ -351,13 +366,15 @@ async fn lost(
             "not found when Mainstay's own database was recovered; if the storage is available \
              again, run {verify}"
         );
-        (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, Some(why));
+        copy.status = BackupStatus::Failed;
+        copy.verified_at = None;
+        copy.error = Some(why);
         copy.error_actions = vec![verify];
         count += 1;
     }
-    let mut forgotten = false;
+    let mut has_forgotten = false;
     for copy in backup.copies.iter_mut().filter(|c| emptied.contains(&c.storage)) {
-        forgotten |= copy.snapshot.take().is_some();
+        has_forgotten |= copy.snapshot.take().is_some();
     }
     // The operation that deleted the backup is gone. So the deletion is announced again, and is due
     // at once.
@@ -370,7 +387,7 @@ async fn lost(
         copy.deleting_until = copy.expires_at;
         resumed += usize::from(copy.expires_at.is_some());
     }
-    if count > 0 || resumed > 0 || forgotten {
+    if count > 0 || resumed > 0 || has_forgotten {
         back_up::settle(&mut backup);
         store::backups::update(tx, &backup).await?;
     }

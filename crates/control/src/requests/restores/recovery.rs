@@ -106,7 +106,7 @@ pub async fn list(
     app.agent.call(&DiscoverStorage { storage: from.spec(app).await?, recovery: key.clone() }).await
 }
 
-/// What somebody deleted or overwrote there, newest first.
+/// Returns the deletions and overwrites in the place, newest first.
 pub async fn incidents(app: &App, from: &RecoverySource) -> Result<Vec<Incident>> {
     Ok(deletions::incidents(
         app.agent
@@ -117,7 +117,7 @@ pub async fn incidents(app: &App, from: &RecoverySource) -> Result<Vec<Incident>
 }
 
 /// The project's storage at this place, or a new one.
-async fn storage(
+async fn find_or_add_storage(
     app: &App,
     project: &ProjectId,
     from: RecoverySource,
@@ -168,13 +168,13 @@ pub async fn recover(
     project: &ProjectId,
     request: Request,
 ) -> Result<(Restore, OperationId)> {
-    let found = list(app, &request.from, &request.key).await?;
-    let (repository, backup) = choose(&found, &request.cluster, request.backup.as_deref())?;
-    refuse_anothers(app, project, repository).await?;
+    let discovered = list(app, &request.from, &request.key).await?;
+    let (repository, backup) = choose(&discovered, &request.cluster, request.backup.as_deref())?;
+    refuse_other_project(app, project, repository).await?;
     let name = ClusterName::parse(request.name.as_deref().unwrap_or(&repository.name))
         .map_err(|e| e.with_field("as"))?;
-    if let Ok(there) = app.cluster_by_name(project, name.as_str()).await {
-        return repeated(app, &there, repository).await;
+    if let Ok(existing) = app.cluster_by_name(project, name.as_str()).await {
+        return repeated_recovery(app, &existing, repository).await;
     }
     if !request.use_installed {
         services::hosts::found_builds::learn_from_backup(app, &backup.facts).await?;
@@ -187,7 +187,7 @@ pub async fn recover(
         request.use_installed,
     )
     .await?;
-    let storage = storage(app, project, request.from, repository.edition).await?;
+    let storage = find_or_add_storage(app, project, request.from, repository.edition).await?;
     let project = projects::resolve(app, project.as_str()).await?;
     let deployment = clusters::Deployment {
         hosts: vec![],
@@ -270,7 +270,7 @@ async fn submit(
 
 /// The repository of the requested cluster, and the backup to restore.
 pub fn choose<'a>(
-    found: &'a [DiscoveredRepository],
+    discovered: &'a [DiscoveredRepository],
     cluster: &str,
     backup: Option<&str>,
 ) -> Result<(&'a DiscoveredRepository, &'a mainstay_drivers::storage::DiscoveredBackup)> {
@@ -279,29 +279,32 @@ pub fn choose<'a>(
             && (r.name == cluster || r.cluster.as_str() == cluster)
     };
     // A cluster with such an ID would share its place in every storage with Mainstay's own backups.
-    let all: Vec<&DiscoveredRepository> = found
+    let all: Vec<&DiscoveredRepository> = discovered
         .iter()
         .filter(named)
         .filter(|r| !control_plane_key::is_repository(&r.cluster))
         .collect();
     // After a change of the encryption key, a cluster has several repositories: the latest one
     // counts.
-    let holds = |r: &&&DiscoveredRepository| {
+    let has_backup = |r: &&&DiscoveredRepository| {
         backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id))
     };
     let newest = |r: &DiscoveredRepository| {
         r.backups.iter().rev().find(|b| b.may_be_usable()).map(|b| b.created_at)
     };
-    let one_cluster = all.windows(2).all(|two| two[0].cluster == two[1].cluster);
+    let is_one_cluster = all.windows(2).all(|pair| pair[0].cluster == pair[1].cluster);
     let repository = match all.as_slice() {
-        [one] => *one,
+        [only] => *only,
         [] => {
-            found.iter().try_for_each(DiscoveredRepository::refuse_unlisted)?;
-            return Err(nothing_of(found, cluster));
+            discovered.iter().try_for_each(DiscoveredRepository::refuse_unlisted)?;
+            return Err(no_backup_error(discovered, cluster));
         }
-        several if one_cluster => {
-            several.iter().filter(holds).max_by_key(|r| newest(r)).copied().unwrap_or(several[0])
-        }
+        several if is_one_cluster => several
+            .iter()
+            .filter(has_backup)
+            .max_by_key(|r| newest(r))
+            .copied()
+            .unwrap_or(several[0]),
         several => {
             let ids: Vec<&str> = several.iter().map(|r| r.cluster.as_str()).collect();
             let why = format!(
@@ -315,7 +318,7 @@ pub fn choose<'a>(
     };
     let chosen = match backup {
         None => {
-            check_later_editions(found, repository)?;
+            check_later_editions(discovered, repository)?;
             suspicious::chosen(&repository.backups, &repository.name)?
         }
         Some(id) => {
@@ -324,7 +327,7 @@ pub fn choose<'a>(
         }
     };
     let Some(chosen) = chosen else {
-        let mut editions = found.iter().filter(|r| r.cluster == repository.cluster);
+        let mut editions = discovered.iter().filter(|r| r.cluster == repository.cluster);
         editions.try_for_each(DiscoveredRepository::refuse_unlisted)?;
         return Err(Error::not_found("backup", backup.unwrap_or("any")));
     };
@@ -332,16 +335,16 @@ pub fn choose<'a>(
     Ok((repository, chosen))
 }
 
-fn nothing_of(found: &[DiscoveredRepository], cluster: &str) -> Error {
-    let also = describe_unopened(found);
+fn no_backup_error(discovered: &[DiscoveredRepository], cluster: &str) -> Error {
+    let also = describe_unopened(discovered);
     let mut e = Error::not_found("cluster", cluster);
     e.message =
         format!("the storage has no readable backup of a cluster {}{also}", sanitize(cluster));
     e
 }
 
-/// An error if the cluster belongs to another project of this installation.
-async fn refuse_anothers(
+/// Fails if the cluster belongs to another project of this installation.
+async fn refuse_other_project(
     app: &App,
     project: &ProjectId,
     repository: &DiscoveredRepository,
@@ -369,20 +372,20 @@ async fn refuse_anothers(
 }
 
 /// Returns the running recovery if the request is repeated.
-async fn repeated(
+async fn repeated_recovery(
     app: &App,
-    there: &Cluster,
+    existing: &Cluster,
     repository: &DiscoveredRepository,
 ) -> Result<(Restore, OperationId)> {
     let taken = || {
         Error::conflict(
             ErrorCode::NameTaken,
-            format!("a cluster {} already exists; choose another name", there.name),
+            format!("a cluster {} already exists; choose another name", existing.name),
         )
         .with_field("as")
     };
     let filter = OperationFilter {
-        cluster_key: Some(there.id.to_string()),
+        cluster_key: Some(existing.id.to_string()),
         kind: Some(recover_cluster::RecoverCluster::KIND.into()),
         ..OperationFilter::default()
     };
@@ -390,12 +393,12 @@ async fn repeated(
     let operation = operation
         .filter(|o| o.status == ExecutionStatus::Succeeded || o.status.is_active())
         .ok_or_else(taken)?;
-    let filter = RestoreFilter { target: Some(there.id.clone()), ..RestoreFilter::default() };
+    let filter = RestoreFilter { target: Some(existing.id.clone()), ..RestoreFilter::default() };
     let restores =
         store::restores::list(&mut *app.store.read().await?, &filter, &Paging::default())
             .await?
             .items;
-    let same = |r: &&Restore| repository.backups.iter().any(|b| b.backup == r.backup);
-    let restore = restores.iter().rfind(same).cloned().ok_or_else(taken)?;
+    let is_from_repository = |r: &&Restore| repository.backups.iter().any(|b| b.backup == r.backup);
+    let restore = restores.iter().rfind(is_from_repository).cloned().ok_or_else(taken)?;
     Ok((restore, operation.id))
 }

@@ -20,7 +20,7 @@ use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
 /// The most keys of a project, as opening a repository tries each in turn.
-const MOST: usize = 8;
+const MAX_KEYS: usize = 8;
 
 /// The result of the last check with a recovery key alone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ fn checked_key(project: &ProjectId) -> String {
     format!("recovery_check/{project}")
 }
 
-async fn keep(tx: &mut Tx, project: &ProjectId, named: &[AdditionalKey]) -> Result<()> {
+async fn save_key_list(tx: &mut Tx, project: &ProjectId, named: &[AdditionalKey]) -> Result<()> {
     store::kv::put(
         tx,
         &recovery_keys::list_key(project),
@@ -98,7 +98,7 @@ pub(crate) async fn is_in_place(app: &App, project: &ProjectId) -> Result<bool> 
 }
 
 /// Records that the keys have changed and still have to be applied.
-async fn changed(tx: &mut Tx, project: &ProjectId) -> Result<()> {
+async fn mark_pending(tx: &mut Tx, project: &ProjectId) -> Result<()> {
     store::kv::put(tx, &recovery_keys::applied_key(project), "pending").await
 }
 
@@ -125,10 +125,10 @@ pub async fn add(
     if named.iter().any(|n| n.name == name) {
         return Err(taken());
     }
-    if named.len() + 1 >= MOST {
+    if named.len() + 1 >= MAX_KEYS {
         return Err(Error::conflict(
             ErrorCode::TooManyKeys,
-            format!("a project can have at most {MOST} recovery keys; remove one first"),
+            format!("a project can have at most {MAX_KEYS} recovery keys; remove one first"),
         ));
     }
     let key = new_key();
@@ -141,7 +141,7 @@ pub async fn add(
     )
     .await?;
     named.push(AdditionalKey { name, created_at: app.now() });
-    keep(&mut tx, &project.id, &named).await?;
+    save_key_list(&mut tx, &project.id, &named).await?;
     Ok((key, submit(app, by, project, tx).await?))
 }
 
@@ -167,7 +167,7 @@ pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Res
     if named.len() == before {
         return Err(Error::not_found("recovery key", name));
     }
-    keep(&mut tx, &project.id, &named).await?;
+    save_key_list(&mut tx, &project.id, &named).await?;
     submit(app, by, project, tx).await
 }
 
@@ -181,7 +181,7 @@ pub(super) async fn submit(
     project: &Project,
     mut tx: sqlx::Transaction<'static, sqlx::Any>,
 ) -> Result<OperationId> {
-    changed(&mut tx, &project.id).await?;
+    mark_pending(&mut tx, &project.id).await?;
     let operation = app.runner.submit_in(&mut tx, submission(project, &by.name)?).await?;
     store::commit(tx).await?;
     app.runner.wake();

@@ -58,7 +58,7 @@ pub async fn make(app: &App, project: &Project) -> Result<Kit> {
         key,
         storages: places,
         borg,
-        by_hand: by_hand(app, project).await?,
+        by_hand: restore_guides(app, project).await?,
     })
 }
 
@@ -100,9 +100,9 @@ async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
     keys
 }
 
-async fn by_hand(app: &App, project: &Project) -> Result<Vec<KitRestoreGuide>> {
+async fn restore_guides(app: &App, project: &Project) -> Result<Vec<KitRestoreGuide>> {
     let mut all = Vec::new();
-    for backup in newest(app, project).await? {
+    for backup in newest_backups(app, project).await? {
         let copies = backups::commands(app, &backup).await?;
         let engine = backup.engine;
         let engine_version = backup.engine_version;
@@ -120,7 +120,7 @@ async fn by_hand(app: &App, project: &Project) -> Result<Vec<KitRestoreGuide>> {
 
 /// The latest good backup of each cluster. A safety backup only if there is no other, as it
 /// contains the data that a restore replaced.
-async fn newest(app: &App, project: &Project) -> Result<Vec<Backup>> {
+async fn newest_backups(app: &App, project: &Project) -> Result<Vec<Backup>> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
     let mut all: Vec<Backup> = Vec::new();
     let mut paging = Paging::default();

@@ -25,7 +25,7 @@ use mainstay_store as store;
 /// Finds a deleted cluster by ID or name.
 pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
     let mut conn = app.store.read().await?;
-    let mut found: Vec<Cluster> = match ClusterId::parse(id_or_name) {
+    let mut matching: Vec<Cluster> = match ClusterId::parse(id_or_name) {
         Some(id) => store::clusters::get(&mut conn, &id)
             .await
             .optional()?
@@ -38,16 +38,16 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
             .filter(|c| c.bin.is_some())
             .collect(),
     };
-    if found.len() > 1 {
-        let ids: Vec<_> = found.iter().map(|c| c.id.to_string()).collect();
+    if matching.len() > 1 {
+        let ids: Vec<_> = matching.iter().map(|c| c.id.to_string()).collect();
         let why = format!(
             "{} deleted clusters have the name {id_or_name}; use an ID instead: {}",
-            found.len(),
+            matching.len(),
             ids.join(", ")
         );
         return Err(Error::conflict(ErrorCode::AmbiguousName, why));
     }
-    match found.pop() {
+    match matching.pop() {
         Some(c) if c.deleted_at.is_some() => Ok(c),
         Some(c) => Err(purge::not_in_bin(c.name.as_str())),
         None if store::clusters::by_name(&mut conn, project, id_or_name).await.is_ok() => {
@@ -63,16 +63,16 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
     let inventory = offsite::inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let all = &inventory.backups;
-    let counts = |b: &&Backup| match b.kind {
+    let is_preferred = |b: &&Backup| match b.kind {
         BackupKind::Final => b.is_restorable(),
         BackupKind::PreRestore => false,
         _ => b.is_good(),
     };
     let live = || all.iter().filter(|backup| inventory.is_live(backup, None));
-    let found = live()
-        .find(counts)
+    let chosen = live()
+        .find(is_preferred)
         .or_else(|| live().find(|b| b.is_good()))
-        .or_else(|| all.iter().find(counts))
+        .or_else(|| all.iter().find(is_preferred))
         .or_else(|| all.iter().find(|b| b.is_good()))
         .or_else(|| all.iter().find(|b| b.is_restorable()));
     let none = || {
@@ -81,8 +81,8 @@ pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
             format!("cluster {} has no backup left to restore it from", cluster.name),
         )
     };
-    let found = found.ok_or_else(none)?;
-    crate::services::hosts::engines::refuse_attached(app, found).await.map(|()| found.clone())
+    let chosen = chosen.ok_or_else(none)?;
+    crate::services::hosts::engines::refuse_attached(app, chosen).await.map(|()| chosen.clone())
 }
 
 /// Whether the cluster gets its previous address again. Otherwise clients need a new connection
@@ -135,11 +135,12 @@ pub async fn undelete(
         bin: None,
         ..deleted.clone()
     };
-    (cluster.phase, cluster.phase_reason) =
-        (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
+    cluster.phase = Some(ClusterStatus::Restoring);
+    cluster.phase_reason = Some("being restored from the recycle bin".into());
     cluster.read_write.port = entry.default_port;
-    // It is no copy any more: its backups are of data that was changed already.
-    (cluster.read_only, cluster.setup) = (None, deleted.setup.clone().for_new_nodes());
+    // The cluster is no copy any more: its backups are of data that was changed already.
+    cluster.read_only = None;
+    cluster.setup = deleted.setup.clone().for_new_nodes();
     let nodes = clusters::node_rows(app, &mut cluster, shards, count, &[]).await?;
     let restore = restores::begun(app, &backup.id, &cluster, false);
     let create = create_cluster::State {
@@ -210,7 +211,7 @@ pub async fn purge(
     requests::submit::submit::<purge::PurgeCluster>(app, by, deleted, &state).await
 }
 
-/// An error while a restore reads one of its backups.
+/// Fails while a restore reads one of the cluster's backups.
 pub async fn may_purge(app: &App, deleted: &Cluster) -> Result<()> {
     backups::all_unread(&mut *app.store.read().await?, &deleted.id).await
 }

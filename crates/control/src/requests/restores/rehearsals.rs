@@ -34,10 +34,11 @@ async fn change(
     change: impl FnOnce(&mut Rehearsals) -> Result<()>,
 ) -> Result<Rehearsals> {
     let mut tx = app.store.begin_write().await?;
-    let mut all = read(&mut tx).await?;
-    change(&mut all)?;
-    store::kv::put(&mut tx, KEY, &serde_json::to_string(&all).map_err(Error::internal)?).await?;
-    store::commit(tx).await.map(|()| all)
+    let mut rehearsals = read(&mut tx).await?;
+    change(&mut rehearsals)?;
+    store::kv::put(&mut tx, KEY, &serde_json::to_string(&rehearsals).map_err(Error::internal)?)
+        .await?;
+    store::commit(tx).await.map(|()| rehearsals)
 }
 
 pub async fn list(app: &App) -> Result<Rehearsals> {
@@ -71,7 +72,7 @@ async fn require_offsite_storage(app: &App) -> Result<()> {
 /// The rehearsal begins within seconds.
 pub async fn request(app: &App) -> Result<Rehearsals> {
     require_offsite_storage(app).await?;
-    change(app, |all| match all.requested_at.replace(app.now()) {
+    change(app, |rehearsals| match rehearsals.requested_at.replace(app.now()) {
         Some(at) => {
             let list = ActionKind::ShowRehearsals.action();
             let why = format!("a rehearsal has been running since {at}; see {list}");
@@ -100,9 +101,9 @@ pub async fn schedule(
     if every_days.is_some() {
         require_offsite_storage(app).await?;
     }
-    change(app, |all| {
-        (all.every_days, all.next_at) =
-            (every_days, every_days.map(|_| first_at.unwrap_or(app.now())));
+    change(app, |rehearsals| {
+        rehearsals.every_days = every_days;
+        rehearsals.next_at = every_days.map(|_| first_at.unwrap_or(app.now()));
         Ok(())
     })
     .await
@@ -110,14 +111,18 @@ pub async fn schedule(
 
 /// Whether a rehearsal is to begin now. It is recorded as running then.
 pub async fn begin_if_due(app: &App) -> Result<bool> {
-    let known = list(app).await?;
+    let current = list(app).await?;
     let now = app.now();
-    if known.requested_at.is_none() && known.next_at.is_none_or(|at| at > now) {
+    if current.requested_at.is_none() && current.next_at.is_none_or(|at| at > now) {
         return Ok(false);
     }
-    change(app, |all| {
-        all.next_at = all.next_at.zip(all.every_days).map(|(at, days)| next_after(at, days, now));
-        (all.requested_at, all.started_at) = (all.requested_at.or(Some(now)), Some(now));
+    change(app, |rehearsals| {
+        rehearsals.next_at = rehearsals
+            .next_at
+            .zip(rehearsals.every_days)
+            .map(|(at, days)| next_after(at, days, now));
+        rehearsals.requested_at = rehearsals.requested_at.or(Some(now));
+        rehearsals.started_at = Some(now);
         Ok(())
     })
     .await
@@ -199,10 +204,11 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
             sentence,
         )
     });
-    change(app, |all| {
-        (all.requested_at, all.started_at) = (None, None);
-        all.items.insert(0, report);
-        all.items.truncate(REPORTS_KEPT);
+    change(app, |rehearsals| {
+        rehearsals.requested_at = None;
+        rehearsals.started_at = None;
+        rehearsals.items.insert(0, report);
+        rehearsals.items.truncate(REPORTS_KEPT);
         Ok(())
     })
     .await?;

@@ -19,7 +19,7 @@ use mainstay_rpc::verbs::GetBackupMetadata;
 use std::time::Duration;
 
 /// How long a storage may take to say that it has a copy, before another one is preferred.
-const COPY_ANSWERS: Duration = Duration::from_secs(15);
+const COPY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The options of `restore plan` and `restore run`: either `to` or `new`, and a backup, a point in
 /// time, or both.
@@ -71,7 +71,7 @@ pub(super) struct Replay {
     pub bytes: u64,
     /// The snapshots of the WAL archive that are needed.
     pub parts: Vec<String>,
-    /// What the cluster can be restored to.
+    /// The times to which the cluster can be restored.
     pub view: pitr::View,
 }
 
@@ -112,11 +112,11 @@ pub(super) async fn find(
     let until = Time::from(
         time_input::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp(),
     );
-    let (cluster, keeping) = from_cluster(app, project, request, named.as_ref()).await?;
+    let (cluster, config) = from_cluster(app, project, request, named.as_ref()).await?;
     let chosen = wal_catalogue::choose_for_restore(app, &cluster, named.as_ref(), until).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
     let parts = chosen.parts.iter().map(|p| p.snapshot.clone()).collect();
-    let view = pitr::view_of(app, &cluster, keeping).await?;
+    let view = pitr::view_of(app, &cluster, config).await?;
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
 }
 
@@ -186,8 +186,9 @@ pub(super) async fn choose_copy(
     storage: Option<&str>,
 ) -> Result<StoredCopy> {
     let wanted = storage_id(app, project, storage).await?;
-    let fits = |c: &&StoredCopy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
-    let mut copies: Vec<&StoredCopy> = backup.copies.iter().filter(fits).collect();
+    let is_candidate =
+        |c: &&StoredCopy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
+    let mut copies: Vec<&StoredCopy> = backup.copies.iter().filter(is_candidate).collect();
     copies.sort_by_key(|c| c.kind != REFLINK_KIND);
     let mut slow = None;
     let mut unreadable = Vec::new();
@@ -223,8 +224,9 @@ pub(super) async fn choose_copy(
             Error::unavailable(ErrorCode::NoReadableCopy, why).with_hint(hint).with_action(check)
         }
         Some(name) => {
-            let let_go = |c: &StoredCopy| wanted.as_ref() == Some(&c.storage) && c.is_discarded();
-            let why = if backup.copies.iter().any(let_go) { ": it had expired" } else { "" };
+            let has_expired =
+                |c: &StoredCopy| wanted.as_ref() == Some(&c.storage) && c.is_discarded();
+            let why = if backup.copies.iter().any(has_expired) { ": it had expired" } else { "" };
             Error::invalid(
                 "storage",
                 format!("backup {} has no good copy in storage {name}{why}", backup.id),
@@ -234,12 +236,12 @@ pub(super) async fn choose_copy(
     })
 }
 
-/// Asks the storage for the copy. `false` if it does not answer in time.
+/// Asks the storage for the copy. Returns `false` if it does not answer in time.
 async fn readable(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<bool> {
     let (repository, snapshot) =
         services::backups::good_copy(app, backup, Some(&copy.storage)).await?;
-    let look = GetBackupMetadata { repository, snapshot };
-    match tokio::time::timeout(COPY_ANSWERS, app.agent.call(&look)).await {
+    let verb = GetBackupMetadata { repository, snapshot };
+    match tokio::time::timeout(COPY_TIMEOUT, app.agent.call(&verb)).await {
         Ok(found) => found.map(|_| true),
         Err(_) => Ok(false),
     }

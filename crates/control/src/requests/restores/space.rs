@@ -43,7 +43,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// `None` if that is unknown.
+/// Returns the space that is left after a restore next to the current data, or `None` if that is
+/// unknown.
 async fn left_beside(
     app: &App,
     target: &Cluster,

@@ -12,14 +12,14 @@ use mainstay_store as store;
 
 /// Must run before the runner starts, as that assigns new numbers.
 pub async fn check(app: &App) -> Result<()> {
-    let acts = app.agent.call(&GetAgentRecords {}).await?;
-    let known = app.runner.last_generation().await?;
-    if acts.generation <= known {
+    let records = app.agent.call(&GetAgentRecords {}).await?;
+    let database_generation = app.runner.last_generation().await?;
+    if records.generation <= database_generation {
         return Ok(());
     }
     let mut unknown = vec![];
     let mut tx = app.store.begin_write().await?;
-    for (id, name) in &acts.nodes {
+    for (id, name) in &records.nodes {
         let is_known = match mainstay_model::NodeId::parse(id) {
             Some(id) => store::nodes::get(&mut tx, &id).await.is_ok(),
             None => false,
@@ -28,7 +28,7 @@ pub async fn check(app: &App) -> Result<()> {
             unknown.push(format!("{name} (nodes/{id})"));
         }
     }
-    let sentence = sentence(Time(known), Time(acts.generation), &unknown);
+    let sentence = sentence(Time(database_generation), Time(records.generation), &unknown);
     tracing::warn!("{sentence}");
     let detail = serde_json::json!({ "sentence": sentence, "unknown_nodes": unknown });
     let entry = AuditEntry {
@@ -39,10 +39,14 @@ pub async fn check(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-fn sentence(known: Time, done: Time, unknown: &[String]) -> String {
-    let from = if known.micros() > 0 { format!("at {known}") } else { "before any changes".into() };
+fn sentence(database_generation: Time, agent_generation: Time, unknown: &[String]) -> String {
+    let from = if database_generation.micros() > 0 {
+        format!("at {database_generation}")
+    } else {
+        "before any changes".into()
+    };
     let mut text = format!(
-        "Mainstay's own database is older than the nodes: it ends {from}, but the nodes on this host were changed or backed up until {done}. \
+        "Mainstay's own database is older than the nodes: it ends {from}, but the nodes on this host were changed or backed up until {agent_generation}. \
          Running databases are not affected. Backups, settings and operations after that time are missing in Mainstay; `mainstay recover --from \
          STORAGE --key KEY` lists the backups in a storage"
     );

@@ -23,17 +23,17 @@ use mainstay_store::{self as store, storages::StorageRow};
 
 /// The name of the row in the result of `storage check`.
 const ROW: &str = "contents";
-/// So many missing items are named.
-const NAMED: usize = 10;
+/// The most missing items that are named.
+const MAX_NAMED: usize = 10;
 /// After so many repositories in a row have not answered, the storage is taken to be down.
 const MAX_SILENT: usize = 3;
 
 /// The result of a comparison.
 #[derive(Default)]
 pub struct Findings {
-    /// What the storage lacks, in words.
+    /// Describes each item that the storage lacks.
     missing: Vec<String>,
-    /// The clusters that it lacks something of.
+    /// The clusters of which the storage lacks something.
     clusters: Vec<Cluster>,
     /// The number of records that were added or are good again.
     gained: usize,
@@ -63,9 +63,9 @@ impl Findings {
     pub(crate) fn row(&self) -> Check {
         let mut clauses = vec![];
         if !self.missing.is_empty() {
-            let mut named: Vec<String> = self.missing.iter().take(NAMED).cloned().collect();
-            if self.missing.len() > NAMED {
-                named.push(format!("and {} more", self.missing.len() - NAMED));
+            let mut named: Vec<String> = self.missing.iter().take(MAX_NAMED).cloned().collect();
+            if self.missing.len() > MAX_NAMED {
+                named.push(format!("and {} more", self.missing.len() - MAX_NAMED));
             }
             clauses.push(format!(
                 "missing in the storage: {}; put the files back and repeat the check, or let \
@@ -135,20 +135,20 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
         Ok(false) => {}
         Err(e) => findings.errors.push(e),
     }
-    let mut silent = 0;
+    let mut unanswered = 0;
     for cluster in &clusters {
         match compare_cluster(app, row, cluster, adopts).await {
             Ok((missing, gained)) => {
                 findings.note_missing(cluster, &missing);
                 findings.gained += gained;
-                silent = 0;
+                unanswered = 0;
             }
             Err(e) => {
-                silent += usize::from(e.is_transient());
+                unanswered += usize::from(e.is_transient());
                 findings.errors.push(e.context(format!("cluster {}", cluster.name)));
             }
         }
-        if silent == MAX_SILENT {
+        if unanswered == MAX_SILENT {
             break;
         }
     }

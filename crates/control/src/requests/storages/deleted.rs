@@ -20,13 +20,17 @@ use mainstay_rpc::verbs::FindDeletions;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 use std::collections::BTreeMap;
 
-/// A time for `as_of`, as it was typed.
+/// How often a bucket is searched while the list of its backups keeps changing.
+const MAX_SEARCHES: u32 = 3;
+/// How far a client's clock may be ahead.
+const CLOCK_SKEW_SECONDS: i64 = 60;
+
+/// Parses a time for `as_of`, which must not be in the future.
 pub fn past_time(text: &str, now: Time) -> Result<Time> {
     match Time::from(
         time_input::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp(),
     ) {
-        // The client's clock may be a little ahead.
-        time if time > now.plus_seconds(60) => Err(Error::invalid(
+        time if time > now.plus_seconds(CLOCK_SKEW_SECONDS) => Err(Error::invalid(
             "as_of",
             format!("{time} is in the future; use a time before the deletion"),
         )),
@@ -34,22 +38,23 @@ pub fn past_time(text: &str, now: Time) -> Result<Time> {
     }
 }
 
-/// The row of the storage's check; `None` if it keeps no versions.
+/// Returns the row of the storage's check about deletions, or `None` if the storage keeps no
+/// versions.
 pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     if !matches!(location::place_of(row)?, StorageLocation::S3(place) if place.as_of.is_none()) {
         return Ok(None);
     }
     let storage = storages::spec(&app.store, row).await?;
-    let mut looks = 0;
+    let mut attempts = 0;
     loop {
-        let before = expected(app, row).await?;
-        looks += 1;
-        let found = match app
+        let before = expected_repositories(app, row).await?;
+        attempts += 1;
+        let deleted = match app
             .agent
             .call(&FindDeletions { storage: storage.clone(), expected: Some(before.clone()) })
             .await
         {
-            Ok(found) => found,
+            Ok(deleted) => deleted,
             Err(e) => {
                 return Ok(alarm(row).or_else(|| {
                     Some(Check::skipped(deletions::CHECK, format!("unknown: {}", e.message)))
@@ -57,16 +62,16 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
             }
         };
         // A backup may have expired meanwhile.
-        if found.as_ref().is_none_or(Vec::is_empty)
-            || looks == 3
-            || expected(app, row).await? == before
+        if deleted.as_ref().is_none_or(Vec::is_empty)
+            || attempts == MAX_SEARCHES
+            || expected_repositories(app, row).await? == before
         {
-            return Ok(found.map(|found| deletions::row(row.name.as_str(), &found)));
+            return Ok(deleted.map(|deleted| deletions::row(row.name.as_str(), &deleted)));
         }
     }
 }
 
-/// What the last check found. It stands until a search finds otherwise.
+/// Returns the deletions that the last check found. They stand until a search finds otherwise.
 pub(super) fn alarm(row: &StorageRow) -> Option<Check> {
     row.last_check
         .iter()
@@ -75,7 +80,7 @@ pub(super) fn alarm(row: &StorageRow) -> Option<Check> {
         .cloned()
 }
 
-async fn expected(app: &App, row: &StorageRow) -> Result<Vec<ExpectedRepository>> {
+async fn expected_repositories(app: &App, row: &StorageRow) -> Result<Vec<ExpectedRepository>> {
     let mut copies: BTreeMap<ClusterId, (Vec<String>, Vec<Time>)> = BTreeMap::new();
     let filter = BackupFilter { project: Some(row.project.clone()), ..BackupFilter::default() };
     let mut paging = Paging::new(Some(500), None)?;
@@ -116,14 +121,14 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<ExpectedRepository>
 /// The time that [`undelete`] would use, or why it would refuse.
 pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
     let place = location::place_of(row)?;
-    let asked = as_of.map(|text| past_time(text, app.now())).transpose()?;
+    let requested = as_of.map(|text| past_time(text, app.now())).transpose()?;
     let missing = || {
         let check = ActionKind::CheckStorage.target(&row.name);
         Error::invalid("as_of", format!("a time is required; {check} suggests one"))
             .with_action(check)
     };
     place.clone().with_as_of(Some(app.now())).map_err(|e| e.with_field("storage"))?;
-    let time = asked.or(place.as_of()).ok_or_else(missing)?;
+    let time = requested.or(place.as_of()).ok_or_else(missing)?;
     if place.as_of().is_none() {
         return Ok(time);
     }

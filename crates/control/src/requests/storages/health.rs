@@ -27,25 +27,25 @@ pub async fn with_uploads(app: &App, mut rows: Vec<StorageRow>) -> Result<Vec<St
     let mut failures: HashMap<StorageId, Vec<FailedUpload>> = HashMap::new();
     let mut conn = app.store.read().await?;
     for (storage, failure) in
-        [of_backups(&mut conn).await?, of_wal(&mut conn, app.now()).await?].concat()
+        [backup_failures(&mut conn).await?, wal_failures(&mut conn, app.now()).await?].concat()
     {
         failures.entry(storage).or_default().push(failure);
     }
     drop(conn);
     for row in rows.iter_mut().filter(|row| location::takes_backups(row)) {
         let mut failures = failures.remove(&row.id).unwrap_or_default();
-        failures.extend(of_own_backup(app, row).await?);
+        failures.extend(own_backup_failure(app, row).await?);
         row.last_check = health::with_uploads(row.last_check.as_ref(), &failures);
     }
     Ok(rows)
 }
 
-/// The same for one storage.
+/// Like [`with_uploads`], for one storage.
 pub async fn one_with_uploads(app: &App, row: StorageRow) -> Result<StorageRow> {
     Ok(with_uploads(app, vec![row]).await?.remove(0))
 }
 
-/// Of each cluster, the newest finished backup if it has this status.
+/// Returns each cluster's newest finished backup if it has this status.
 async fn newest_with(conn: &mut AnyConnection, status: BackupStatus) -> Result<Vec<Backup>> {
     let newest = store::backups::newest_bad_of_all(conn).await?;
     Ok(newest
@@ -76,7 +76,7 @@ pub(crate) async fn failed_backups(conn: &mut AnyConnection) -> Result<HashMap<S
     Ok(latest)
 }
 
-async fn of_backups(conn: &mut AnyConnection) -> Result<Vec<(StorageId, FailedUpload)>> {
+async fn backup_failures(conn: &mut AnyConnection) -> Result<Vec<(StorageId, FailedUpload)>> {
     let mut all = vec![];
     for backup in newest_with(conn, BackupStatus::Partial).await? {
         for (copy, at) in missing_copies(&backup) {
@@ -91,39 +91,42 @@ async fn of_backups(conn: &mut AnyConnection) -> Result<Vec<(StorageId, FailedUp
     Ok(all)
 }
 
-async fn of_wal(conn: &mut AnyConnection, now: Time) -> Result<Vec<(StorageId, FailedUpload)>> {
+async fn wal_failures(
+    conn: &mut AnyConnection,
+    now: Time,
+) -> Result<Vec<(StorageId, FailedUpload)>> {
     let mut all = vec![];
     for (id, archive) in store::storages::wal_archives(conn).await? {
         for (storage, place) in archive.storages {
-            let Some(trouble) = place
+            let Some(failure) = place
                 .last_error
-                .filter(|trouble| now.seconds_since(trouble.since) >= WAL_GRACE_SECONDS)
+                .filter(|failure| now.seconds_since(failure.since) >= WAL_GRACE_SECONDS)
             else {
                 continue;
             };
             let cluster = store::clusters::get(conn, &id).await?;
             if cluster.deleted_at.is_none()
-                && cluster.pitr.is_some_and(|keeping| keeping.storages.contains(&storage))
+                && cluster.pitr.is_some_and(|config| config.storages.contains(&storage))
             {
                 let is_ongoing =
                     cluster.desired_state == DesiredState::Running && archive.last_error.is_none();
                 let sentence = format!(
                     "the WAL of cluster {} was not stored: {}",
-                    cluster.name, trouble.sentence
+                    cluster.name, failure.sentence
                 );
-                all.push((storage, FailedUpload { at: trouble.since, is_ongoing, sentence }));
+                all.push((storage, FailedUpload { at: failure.since, is_ongoing, sentence }));
             }
         }
     }
     Ok(all)
 }
 
-async fn of_own_backup(app: &App, row: &StorageRow) -> Result<Option<FailedUpload>> {
-    let standing = self_backup::standing(app, row).await?;
+async fn own_backup_failure(app: &App, row: &StorageRow) -> Result<Option<FailedUpload>> {
+    let status = self_backup::standing(app, row).await?;
     let failure = |(why, at)| FailedUpload {
         at,
         is_ongoing: false,
         sentence: format!("Mainstay's own backup was not stored: {why}"),
     };
-    Ok(standing.error.zip(standing.tried_at).map(failure))
+    Ok(status.error.zip(status.tried_at).map(failure))
 }

@@ -8,7 +8,7 @@ use mainstay_drivers::{
 use mainstay_model::{Error, Result, Secret, backup::Check, error::sanitize, host_name};
 use std::{net::SocketAddr, path::Path, time::Duration};
 
-const RESOLVE: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The field to name if the whole place is wrong.
 pub fn field(place: &StorageLocation) -> &'static str {
@@ -38,24 +38,24 @@ pub fn field_of_failure<'a>(place: &StorageLocation, rows: &'a [Check]) -> &'a s
 pub fn admit(place: &StorageLocation, secret: Option<&Secret>) -> Result<()> {
     match place {
         StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
-            admit_directory("path", path).and(unneeded(secret))
+            admit_directory("path", path).and(refuse_secret(secret))
         }
-        StorageLocation::S3(place) => s3(place, secret),
-        StorageLocation::Sftp(place) => sftp(place, secret),
-        StorageLocation::Borg(place) => borg(place, secret),
+        StorageLocation::S3(place) => check_s3(place, secret),
+        StorageLocation::Sftp(place) => check_sftp(place, secret),
+        StorageLocation::Borg(place) => check_borg(place, secret),
     }
 }
 
-fn unneeded(secret: Option<&Secret>) -> Result<()> {
+fn refuse_secret(secret: Option<&Secret>) -> Result<()> {
     secret.map_or(Ok(()), |_| Err(Error::invalid("secret_key", "a directory needs no credentials")))
 }
 
 pub fn admit_directory(field: &str, path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
-    let plain = !text.contains('\0')
+    let is_plain = !text.contains('\0')
         && text.len() <= 1024
         && !path.components().any(|c| c.as_os_str() == "..");
-    match path.is_absolute() && plain {
+    match path.is_absolute() && is_plain {
         true => Ok(()),
         false => Err(Error::invalid(
             field,
@@ -64,18 +64,18 @@ pub fn admit_directory(field: &str, path: &Path) -> Result<()> {
     }
 }
 
-/// Visible ASCII characters without spaces.
-fn word(field: &str, text: &str, most: usize) -> Result<()> {
-    match (1..=most).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()) {
+/// Accepts only visible ASCII characters without spaces.
+fn check_word(field: &str, text: &str, max_length: usize) -> Result<()> {
+    match (1..=max_length).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()) {
         true => Ok(()),
         false => Err(Error::invalid(
             field,
-            format!("must be 1 to {most} visible ASCII characters without spaces"),
+            format!("must be 1 to {max_length} visible ASCII characters without spaces"),
         )),
     }
 }
 
-fn s3(place: &S3Location, secret: Option<&Secret>) -> Result<()> {
+fn check_s3(place: &S3Location, secret: Option<&Secret>) -> Result<()> {
     let bad = || {
         let message = format!(
             "\"{}\" must be http(s)://host[:port], without bucket or path",
@@ -103,19 +103,19 @@ fn s3(place: &S3Location, secret: Option<&Secret>) -> Result<()> {
             "a bucket name has 3 to 63 letters, digits, dots and dashes",
         ));
     }
-    prefix(&place.prefix)?;
-    word("access_key", &place.access_key, 256)?;
+    check_prefix(&place.prefix)?;
+    check_word("access_key", &place.access_key, 256)?;
     if let Some(region) = &place.s3_region {
-        word("s3_region", region, 63)?;
+        check_word("s3_region", region, 63)?;
     }
     let secret = secret
         .ok_or_else(|| Error::invalid("secret_key", "an S3 storage needs the secret access key"))?;
     let (key, token) = S3Location::split_secret(secret);
-    word("secret_key", key.reveal(), 1024)?;
-    token.map_or(Ok(()), |token| word("session_token", token.reveal(), 16_384))
+    check_word("secret_key", key.reveal(), 1024)?;
+    token.map_or(Ok(()), |token| check_word("session_token", token.reveal(), 16_384))
 }
 
-fn prefix(text: &str) -> Result<()> {
+fn check_prefix(text: &str) -> Result<()> {
     let part = |p: &str| {
         !p.is_empty()
             && p != "."
@@ -132,14 +132,14 @@ fn prefix(text: &str) -> Result<()> {
     }
 }
 
-fn sftp(place: &SftpLocation, secret: Option<&Secret>) -> Result<()> {
+fn check_sftp(place: &SftpLocation, secret: Option<&Secret>) -> Result<()> {
     host_name::parse("host", &place.host)?;
-    word("user", &place.user, 64)?;
+    check_word("user", &place.user, 64)?;
     if place.port == 0 {
         return Err(Error::invalid("port", "the port must be 1 to 65535"));
     }
-    below_home(&place.path)?;
-    host_key(&place.host_key)?;
+    check_remote_path(&place.path)?;
+    check_host_key(&place.host_key)?;
     let none = || {
         Error::invalid(
             "ssh_key",
@@ -148,12 +148,12 @@ fn sftp(place: &SftpLocation, secret: Option<&Secret>) -> Result<()> {
     };
     let secret = secret.ok_or_else(none)?;
     match secret.reveal().strip_prefix(PASSWORD_PREFIX) {
-        Some(password) => one_line(password),
-        None => private_key(secret),
+        Some(password) => check_password(password),
+        None => check_private_key(secret),
     }
 }
 
-fn one_line(password: &str) -> Result<()> {
+fn check_password(password: &str) -> Result<()> {
     match (1..=1024).contains(&password.len()) && !password.contains(char::is_control) {
         true => Ok(()),
         false => {
@@ -163,11 +163,11 @@ fn one_line(password: &str) -> Result<()> {
 }
 
 /// A directory on another machine: absolute, or relative to the user's home.
-fn below_home(path: &str) -> Result<()> {
-    let plain = !path.contains(char::is_control)
+fn check_remote_path(path: &str) -> Result<()> {
+    let is_plain = !path.contains(char::is_control)
         && path.len() <= 1024
         && !path.split('/').any(|part| part == "..");
-    match plain && !path.is_empty() && !path.starts_with('~') {
+    match is_plain && !path.is_empty() && !path.starts_with('~') {
         true => Ok(()),
         false => Err(Error::invalid(
             "path",
@@ -204,7 +204,7 @@ pub fn plain_host_key(text: &str) -> Result<String> {
     let best = found.into_iter().min().map(|(_, key)| key);
     // The check that follows reports what is wrong.
     let key = best.unwrap_or_else(|| text.trim().to_owned());
-    host_key(&key).map(|()| key)
+    check_host_key(&key).map(|()| key)
 }
 
 fn is_fingerprint(word: &str) -> bool {
@@ -214,7 +214,7 @@ fn is_fingerprint(word: &str) -> bool {
         .is_some_and(|hash| hash.len() == 43 && hash.bytes().all(base64))
 }
 
-fn borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
+fn check_borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
     let Some(address) = place.repository.strip_prefix("ssh://") else {
         admit_directory("repository", Path::new(&place.repository))?;
         return match (&place.host_key, secret) {
@@ -228,7 +228,7 @@ fn borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
             _ => Ok(()),
         };
     };
-    word("repository", address, 1024)?;
+    check_word("repository", address, 1024)?;
     // A name with a leading dash would be an option of ssh.
     let login = address
         .split_once('/')
@@ -242,16 +242,16 @@ fn borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
             )
         })?;
     host_name::parse_with_port("repository", at)?;
-    host_key(place.host_key.as_deref().ok_or_else(|| {
+    check_host_key(place.host_key.as_deref().ok_or_else(|| {
         Error::invalid("host_key", "a repository over SSH needs the public key of the host")
     })?)?;
-    private_key(secret.ok_or_else(|| {
+    check_private_key(secret.ok_or_else(|| {
         Error::invalid("ssh_key", "a repository over SSH needs a private key (OpenSSH, PEM)")
     })?)
 }
 
 /// `ssh-ed25519 AAAA…` as in `known_hosts`, or its fingerprint.
-fn host_key(text: &str) -> Result<()> {
+fn check_host_key(text: &str) -> Result<()> {
     if is_fingerprint(text) {
         return Ok(());
     }
@@ -259,8 +259,8 @@ fn host_key(text: &str) -> Result<()> {
     let kind = words.next().unwrap_or_default();
     let key = words.next().unwrap_or_default();
     let base64 = |b: u8| b.is_ascii_alphanumeric() || b"+/=".contains(&b);
-    let known = kind.starts_with("ssh-") || kind.starts_with("ecdsa-sha2-");
-    match known
+    let is_known_kind = kind.starts_with("ssh-") || kind.starts_with("ecdsa-sha2-");
+    match is_known_kind
         && !text.contains(char::is_control)
         && key.starts_with("AAAA")
         && key.bytes().all(base64)
@@ -275,7 +275,7 @@ fn host_key(text: &str) -> Result<()> {
     }
 }
 
-fn private_key(key: &Secret) -> Result<()> {
+fn check_private_key(key: &Secret) -> Result<()> {
     let text = key.reveal().trim();
     match text.starts_with("-----BEGIN ") && text.ends_with("-----") && text.len() <= 32 << 10 {
         true => Ok(()),
@@ -283,11 +283,12 @@ fn private_key(key: &Secret) -> Result<()> {
     }
 }
 
-/// An error if the address is one of Mainstay's own, or one that is not allowed. The agent checks
+/// Fails if the address is one of Mainstay's own, or one that is not allowed. The agent checks
 /// again at each connection, as a DNS name may change.
 pub async fn not_ourselves(place: &StorageLocation, own: &[SocketAddr]) -> Result<()> {
     let Some((host, port)) = address(place) else { return Ok(()) };
-    let found = tokio::time::timeout(RESOLVE, tokio::net::lookup_host((host.as_str(), port))).await;
+    let found =
+        tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((host.as_str(), port))).await;
     // If a name has no address, the check of the storage gives a better error.
     let Ok(Ok(found)) = found else { return Ok(()) };
     let outgoing = EgressPolicy::new(own.to_vec());

@@ -16,7 +16,7 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::BTreeSet;
 
-/// What is lost with the storage, a sentence each. An error if it cannot be retired now.
+/// Says what is lost with the storage, a sentence each. Fails if it cannot be retired now.
 pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
     let conn = &mut *app.store.read().await?;
     let backups = check(conn, row).await?;
@@ -68,7 +68,7 @@ async fn check(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
     }
 }
 
-/// Whatever wrote to the storage writes to `local` from now on.
+/// Retires the storage. Whatever wrote to it writes to `local` from now on.
 pub async fn run(app: &App, row: &StorageRow, confirm: Option<&str>) -> Result<()> {
     check(&mut *app.store.read().await?, row).await?;
     app::require_confirmation(confirm, row.name.as_str())?;

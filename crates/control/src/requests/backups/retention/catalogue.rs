@@ -1,5 +1,5 @@
-//! Everything about a cluster that retention needs. Includes the clusters that share group backups
-//! with it, as those backups are kept or deleted together.
+//! Loads everything about a cluster that retention needs: its `Catalogue`. It includes the clusters
+//! that share group backups with it, as those backups are kept or deleted together.
 
 use crate::{
     plan::backups::{
@@ -41,13 +41,13 @@ pub struct Catalogue {
 impl Catalogue {
     pub async fn load(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
         let mut own = Catalogue::alone(conn, id, now).await?;
-        let wanted: BTreeSet<GroupBackupId> =
+        let group_backup_ids: BTreeSet<GroupBackupId> =
             own.backups.iter().filter_map(|b| b.part_of.clone()).collect();
         let mut parts = BTreeMap::new();
         let mut clusters = BTreeSet::new();
-        for group in wanted {
+        for group in group_backup_ids {
             let Some(view) = group_backups::find_backup(conn, &group).await? else { continue };
-            if view.parts.iter().all(|(_, b)| b.as_ref().is_some_and(counts)) {
+            if view.parts.iter().all(|(_, b)| b.as_ref().is_some_and(is_usable_part)) {
                 clusters.extend(
                     view.parts.iter().map(|(part, _)| part.cluster.clone()).filter(|c| c != id),
                 );
@@ -66,17 +66,18 @@ impl Catalogue {
         let cluster = store::clusters::get(conn, id).await?;
         let policy = store::retention::policy(conn, id).await?;
         let backups = store::backups::of_cluster(conn, id).await?;
-        let mut held: BTreeMap<BackupId, Hold> = BTreeMap::new();
-        held.extend(
+        let mut holds: BTreeMap<BackupId, Hold> = BTreeMap::new();
+        holds.extend(
             backups.iter().filter_map(|b| Some((b.id.clone(), Hold::Locked(b.locked_until(now)?)))),
         );
         // A backup that is in use keeps all its copies; a lock keeps only one.
-        held.extend(store::restores::in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)));
+        holds.extend(store::restores::in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)));
         let compared = store::clusters::backups_for_verification(conn).await?;
-        held.extend(compared.into_iter().map(|b| (b, Hold::InUse)));
-        let copied = |b: &&Backup| b.copies.iter().any(|c| c.status == BackupStatus::Running);
-        held.extend(backups.iter().filter(copied).map(|b| (b.id.clone(), Hold::InUse)));
-        held.extend(backups.iter().filter(|b| b.pinned).map(|b| (b.id.clone(), Hold::Pinned)));
+        holds.extend(compared.into_iter().map(|b| (b, Hold::InUse)));
+        let is_being_copied =
+            |b: &&Backup| b.copies.iter().any(|c| c.status == BackupStatus::Running);
+        holds.extend(backups.iter().filter(is_being_copied).map(|b| (b.id.clone(), Hold::InUse)));
+        holds.extend(backups.iter().filter(|b| b.pinned).map(|b| (b.id.clone(), Hold::Pinned)));
         let parts =
             if cluster.pitr.is_some() { store::wal::parts(conn, id).await? } else { vec![] };
         let facts = Policy {
@@ -88,7 +89,7 @@ impl Catalogue {
             bin: cluster.bin.as_ref().and_then(|b| b.until).map(|until| Bin(Some(until))),
         };
         let failed = store::restore_test_results::failed_since(conn, id).await?;
-        let pins = Pins { held, frozen: failed.is_some(), ..Pins::default() };
+        let pins = Pins { held: holds, frozen: failed.is_some(), ..Pins::default() };
         let frozen = failed.as_ref().map(frozen);
         Ok(Catalogue {
             cluster,
@@ -122,10 +123,10 @@ impl Catalogue {
 
     /// Records the storages whose content differs from the list of backups, by cluster.
     pub fn suspend(&mut self, suspended: &BTreeMap<ClusterId, BTreeMap<StorageId, String>>) {
-        let of = |id: &ClusterId| suspended.get(id).cloned().unwrap_or_default();
-        self.pins.suspended.extend(of(&self.cluster.id));
+        let suspended_for = |id: &ClusterId| suspended.get(id).cloned().unwrap_or_default();
+        self.pins.suspended.extend(suspended_for(&self.cluster.id));
         for other in &mut self.others {
-            other.pins.suspended.extend(of(&other.cluster.id));
+            other.pins.suspended.extend(suspended_for(&other.cluster.id));
         }
     }
 
@@ -138,7 +139,8 @@ impl Catalogue {
         self.plan_under(&self.policy, clock)
     }
 
-    /// Backups that are kept for another reason than their lock. Only their locks are renewed.
+    /// Returns the backups that are kept for another reason than their lock. Only their locks are
+    /// renewed.
     pub fn kept_without_locks(&self, now: Time) -> HashSet<BackupId> {
         let plan =
             self.planned(&self.policy, Clock { now, last: Some(now) }, false, true).swap_remove(0);
@@ -158,9 +160,9 @@ impl Catalogue {
         self.plans(policy, clock, false).swap_remove(0)
     }
 
-    /// Single copies to delete. `plan` has the backups that are deleted completely.
+    /// Plans the deletion of single copies. `plan` has the backups that are deleted completely.
     pub fn copies(&self, policy: &BackupPolicy, plan: &RetentionPlan, clock: Clock) -> CopyPlan {
-        let (facts, items, pins) = self.question(policy, clock);
+        let (facts, items, pins) = self.planner_input(policy, clock);
         retention::copies(&facts, &items, &pins, plan, clock)
     }
 
@@ -176,32 +178,39 @@ impl Catalogue {
         confirmed: bool,
         without_locks: bool,
     ) -> Vec<RetentionPlan> {
-        let mut questions = vec![self.question(policy, clock)];
-        questions.extend(self.others.iter().map(|other| other.question(&other.policy, clock)));
-        for (.., pins) in questions.iter_mut().filter(|_| without_locks) {
+        let mut inputs = vec![self.planner_input(policy, clock)];
+        inputs.extend(self.others.iter().map(|other| other.planner_input(&other.policy, clock)));
+        for (.., pins) in inputs.iter_mut().filter(|_| without_locks) {
             pins.held.retain(|_, hold| !matches!(hold, Hold::Locked(_)));
         }
         if self.others.is_empty() {
-            let (facts, items, pins) = questions.remove(0);
+            let (facts, items, pins) = inputs.remove(0);
             return vec![retention::plan(&facts, &items, &pins, clock)];
         }
         // Group backups stay while one of their clusters is being deleted.
         let unsettled =
             self.others.iter().filter(|o| !o.is_settled()).flat_map(|o| o.groups.values().cloned());
-        questions[0].2.groups.extend(unsettled);
-        let asked: Vec<RetentionInput> = questions
+        inputs[0].2.groups.extend(unsettled);
+        let cluster_inputs: Vec<RetentionInput> = inputs
             .iter()
             .map(|(policy, catalogue, pins)| RetentionInput { policy, catalogue, pins, confirmed })
             .collect();
-        retention::together(&asked, clock)
+        retention::together(&cluster_inputs, clock)
     }
 
-    /// What the planning of this cluster needs.
-    fn question(&self, policy: &BackupPolicy, clock: Clock) -> (Policy, Vec<RetentionItem>, Pins) {
+    /// Returns the planner's input for this cluster.
+    fn planner_input(
+        &self,
+        policy: &BackupPolicy,
+        clock: Clock,
+    ) -> (Policy, Vec<RetentionItem>, Pins) {
         let items = self
             .backups
             .iter()
-            .map(|b| RetentionItem { group: self.groups.get(&b.id).cloned(), ..item(b, policy) })
+            .map(|b| RetentionItem {
+                group: self.groups.get(&b.id).cloned(),
+                ..retention_item(b, policy)
+            })
             .collect();
         let window_from = self.cluster.pitr.as_ref().map(|k| clock.now.plus_days(-k.keep_days));
         (
@@ -211,8 +220,8 @@ impl Catalogue {
         )
     }
 
-    /// The backups to delete, including the other members' backups of group backups. An error if a
-    /// user has to confirm this many.
+    /// Returns the backups to delete, including the other members' backups of group backups. Fails
+    /// if a user has to confirm this many.
     pub fn going(
         &self,
         clock: Clock,
@@ -225,20 +234,21 @@ impl Catalogue {
         let own = std::mem::take(&mut plans[0].delete);
         let groups: BTreeSet<&GroupBackupId> =
             own.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
-        let mut going: Vec<(Backup, String)> = own
+        let mut to_delete: Vec<(Backup, String)> = own
             .iter()
             .filter_map(|(id, why)| Some((self.get(id)?.clone(), why.to_string())))
             .collect();
         for (other, plan) in self.others.iter().zip(&plans[1..]) {
-            let with = plan
+            let of_same_groups = plan
                 .delete
                 .iter()
                 .filter(|(id, _)| other.groups.get(id).is_some_and(|g| groups.contains(g)));
-            going.extend(
-                with.filter_map(|(id, why)| Some((other.get(id)?.clone(), why.to_string()))),
+            to_delete.extend(
+                of_same_groups
+                    .filter_map(|(id, why)| Some((other.get(id)?.clone(), why.to_string()))),
             );
         }
-        Ok(going)
+        Ok(to_delete)
     }
 
     /// The other clusters that lose backups with this plan.
@@ -252,15 +262,15 @@ impl Catalogue {
     /// deletion waits as long as something keeps one of them.
     pub fn others_let_go(&self, backup: &BackupId) -> bool {
         let Some(group) = self.groups.get(backup) else { return true };
-        let free = |other: &Catalogue, b: &Backup| {
+        let is_deletable = |other: &Catalogue, b: &Backup| {
             b.status == BackupStatus::Deleting
                 && !other.pins.held.contains_key(&b.id)
                 && other.frozen.is_none()
         };
-        let part = |other: &Catalogue, b: &Backup| other.groups.get(&b.id) == Some(group);
-        self.others
-            .iter()
-            .all(|other| other.backups.iter().filter(|b| part(other, b)).all(|b| free(other, b)))
+        let is_in_group = |other: &Catalogue, b: &Backup| other.groups.get(&b.id) == Some(group);
+        self.others.iter().all(|other| {
+            other.backups.iter().filter(|b| is_in_group(other, b)).all(|b| is_deletable(other, b))
+        })
     }
 
     /// WAL before this time is not needed by any backup that is kept or whose deletion can be
@@ -300,9 +310,9 @@ async fn schedules(
     };
     let own = store::schedules::of_cluster(conn, id).await?;
     let mut all: BTreeMap<_, _> = own.iter().map(|s| (s.id.clone(), facts(s, s.enabled))).collect();
-    let asked: BTreeSet<_> =
+    let used_schedules: BTreeSet<_> =
         backups.iter().filter(|b| b.part_of.is_some()).filter_map(|b| b.schedule.clone()).collect();
-    for schedule in asked.into_iter().filter(|s| !own.iter().any(|o| &o.id == s)) {
+    for schedule in used_schedules.into_iter().filter(|s| !own.iter().any(|o| &o.id == s)) {
         let Some(schedule) = store::schedules::get(conn, &schedule).await.optional()? else {
             continue;
         };
@@ -314,65 +324,65 @@ async fn schedules(
 }
 
 /// Whether this backup may keep the other members' backups.
-fn counts(part: &Backup) -> bool {
-    let was = part.deleting.as_ref().map_or(part.status, |d| d.previous_status);
-    matches!(was, BackupStatus::Completed | BackupStatus::Partial)
+fn is_usable_part(part: &Backup) -> bool {
+    let status = part.deleting.as_ref().map_or(part.status, |d| d.previous_status);
+    matches!(status, BackupStatus::Completed | BackupStatus::Partial)
         && part.copies.iter().any(StoredCopy::is_good)
 }
 
-fn item(b: &Backup, policy: &BackupPolicy) -> RetentionItem {
+fn retention_item(backup: &Backup, policy: &BackupPolicy) -> RetentionItem {
     RetentionItem {
-        id: b.id.clone(),
-        class: Class::of(b.kind, b.schedule.as_ref()),
-        lane: lane(b),
-        drilled: b.verification == Verification::Drilled
-            || b.restore_test.as_ref().is_some_and(|d| d.ok),
-        created_at: b.created_at,
-        bytes: b.data_bytes.unwrap_or(0),
+        id: backup.id.clone(),
+        class: Class::of(backup.kind, backup.schedule.as_ref()),
+        lane: retention_status(backup),
+        drilled: backup.verification == Verification::Drilled
+            || backup.restore_test.as_ref().is_some_and(|d| d.ok),
+        created_at: backup.created_at,
+        bytes: backup.data_bytes.unwrap_or(0),
         parent: None,
         group: None,
-        rules: rules(b, policy),
-        storages: b
+        rules: rules(backup, policy),
+        storages: backup
             .copies
             .iter()
             .filter(|c| c.snapshot.is_some())
             .map(|c| c.storage.clone())
             .collect(),
-        places: b
+        places: backup
             .copies
             .iter()
             .filter(|c| c.is_good() || c.deleting_until.is_some())
-            .map(place)
+            .map(copy_item)
             .collect(),
     }
 }
 
-fn place(c: &StoredCopy) -> CopyItem {
+fn copy_item(copy: &StoredCopy) -> CopyItem {
     CopyItem {
-        storage: c.storage.clone(),
-        good: c.snapshot.is_some() && c.verified_at.is_some(),
-        leaving: c.deleting_until,
-        until: c.expires_at,
-        locked: c.lock.as_ref().and_then(|l| l.until),
-        beside: c.kind == REFLINK_KIND,
+        storage: copy.storage.clone(),
+        good: copy.snapshot.is_some() && copy.verified_at.is_some(),
+        leaving: copy.deleting_until,
+        until: copy.expires_at,
+        locked: copy.lock.as_ref().and_then(|l| l.until),
+        beside: copy.kind == REFLINK_KIND,
     }
 }
 
-fn lane(b: &Backup) -> RetentionStatus {
-    match b.status {
+fn retention_status(backup: &Backup) -> RetentionStatus {
+    match backup.status {
         BackupStatus::Running => RetentionStatus::Running,
         BackupStatus::Deleting | BackupStatus::Expired => RetentionStatus::Leaving,
-        BackupStatus::Completed if b.is_good() => RetentionStatus::Good,
-        _ if b.is_restorable() => RetentionStatus::Doubtful,
+        BackupStatus::Completed if backup.is_good() => RetentionStatus::Good,
+        _ if backup.is_restorable() => RetentionStatus::Doubtful,
         _ => RetentionStatus::Failed,
     }
 }
 
-/// The retention that was set for the backup, else that of the cluster's policy.
-pub(crate) fn rules(b: &Backup, policy: &BackupPolicy) -> Rules {
-    match (b.kind, &b.retention, b.expires_at, policy.manual_keep_last) {
-        (BackupKind::Manual | BackupKind::Scheduled, Some(said), until, _) => {
-            Rules { until, ..Rules::of(said, b.created_at) }
+/// Returns the retention that was set for the backup, else that of the cluster's policy.
+pub(crate) fn rules(backup: &Backup, policy: &BackupPolicy) -> Rules {
+    match (backup.kind, &backup.retention, backup.expires_at, policy.manual_keep_last) {
+        (BackupKind::Manual | BackupKind::Scheduled, Some(retention), until, _) => {
+            Rules { until, ..Rules::of(retention, backup.created_at) }
         }
         (BackupKind::Manual, None, Some(_), Some(n)) => {
             Rules { keep_last: Some(n), ..Rules::default() }

@@ -36,7 +36,8 @@ pub(crate) async fn mark(
     for (id, storage) in &plan.delete {
         let mut backup = store::backups::get(tx, id).await?;
         for copy in backup.copies.iter_mut().filter(|c| &c.storage == storage) {
-            (copy.status, copy.deleting_until) = (BackupStatus::Deleting, Some(until));
+            copy.status = BackupStatus::Deleting;
+            copy.deleting_until = Some(until);
         }
         backups::update(tx, &backup).await?;
     }
@@ -51,12 +52,14 @@ pub(crate) async fn cancel_deletion(
     mut row: Backup,
 ) -> Result<Option<Backup>> {
     let now = app.now();
-    let mut any = false;
+    let mut has_cancelled = false;
     for copy in row.copies.iter_mut().filter(|c| c.deleting_until.is_some_and(|t| t > now)) {
-        (copy.status, copy.deleting_until, copy.expires_at, any) =
-            (BackupStatus::Completed, None, None, true);
+        copy.status = BackupStatus::Completed;
+        copy.deleting_until = None;
+        copy.expires_at = None;
+        has_cancelled = true;
     }
-    if !any {
+    if !has_cancelled {
         return Ok(None);
     }
     backups::update(tx, &row).await?;
@@ -68,13 +71,14 @@ pub(crate) fn explained(backup: &Backup, plan: Option<&CopyPlan>) -> BTreeMap<St
     backup
         .copies
         .iter()
-        .filter_map(|c| Some((c.storage.clone(), words(backup, c, plan)?)))
+        .filter_map(|c| Some((c.storage.clone(), explain_copy(backup, c, plan)?)))
         .collect()
 }
 
-fn words(backup: &Backup, copy: &StoredCopy, plan: Option<&CopyPlan>) -> Option<String> {
+fn explain_copy(backup: &Backup, copy: &StoredCopy, plan: Option<&CopyPlan>) -> Option<String> {
     let is_this = |(id, storage): &CopyId| *id == backup.id && *storage == copy.storage;
-    let kept = plan.and_then(|p| p.keep.iter().find(|(id, _)| is_this(id))).map(|(_, why)| why);
+    let keep_reason =
+        plan.and_then(|p| p.keep.iter().find(|(id, _)| is_this(id))).map(|(_, why)| why);
     Some(match (copy.status, copy.deleting_until, copy.expires_at) {
         (BackupStatus::Expired, ..) => {
             "expired in this storage and deleted; other copies of the backup are kept".into()
@@ -86,7 +90,7 @@ fn words(backup: &Backup, copy: &StoredCopy, plan: Option<&CopyPlan>) -> Option<
             )
         }
         (BackupStatus::Deleting, ..) => "expired in this storage and being deleted".into(),
-        (BackupStatus::Completed, _, Some(until)) => match kept {
+        (BackupStatus::Completed, _, Some(until)) => match keep_reason {
             Some(why) => format!("expired in this storage at {until}, but kept: {why}"),
             None if plan.is_some_and(|p| p.delete.iter().any(is_this)) => {
                 format!("expired in this storage at {until}; deleted with the next retention run")

@@ -15,8 +15,6 @@ use mainstay_model::{
 use mainstay_store::{self as store, retention::Notes};
 use std::collections::{BTreeMap, BTreeSet};
 
-// ---- marking ----
-
 /// How many deletions were announced for a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MarkedCounts {
@@ -32,7 +30,7 @@ pub struct MarkedCounts {
 /// Problems with storages that affect retention.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StorageProblems {
-    /// By cluster.
+    /// The storages whose content differs from the list of backups, by cluster.
     pub suspended: BTreeMap<ClusterId, BTreeMap<StorageId, String>>,
     pub silent: BTreeSet<StorageId>,
 }
@@ -42,33 +40,33 @@ pub(crate) struct StorageProblems {
 pub(crate) async fn mark(
     app: &App,
     cluster: &ClusterId,
-    doubts: &StorageProblems,
+    problems: &StorageProblems,
     clock: Clock,
     confirmed: bool,
 ) -> Result<MarkedCounts> {
     let mut tx = app.store.begin_write().await?;
     let mut catalogue = Catalogue::load(&mut tx, cluster, app.now()).await?;
-    catalogue.suspend(&doubts.suspended);
-    catalogue.silence(doubts.silent.iter().cloned());
+    catalogue.suspend(&problems.suspended);
+    catalogue.silence(problems.silent.iter().cloned());
     if !catalogue.is_settled() {
         return Ok(MarkedCounts::default());
     }
-    let going = match catalogue.going(clock, confirmed) {
-        Ok(going) => going,
+    let to_delete = match catalogue.going(clock, confirmed) {
+        Ok(to_delete) => to_delete,
         Err(limit) => {
             return Ok(MarkedCounts { to_confirm: Some(limit), ..MarkedCounts::default() });
         }
     };
     let (copies, copies_to_confirm) = copies::mark(&mut tx, &catalogue, clock, confirmed).await?;
-    let own = going.iter().filter(|(b, _)| &b.cluster == cluster).count();
-    for (mut backup, reason) in going {
+    let own_count = to_delete.iter().filter(|(b, _)| &b.cluster == cluster).count();
+    for (mut backup, reason) in to_delete {
         let until = clock.now.plus_seconds(GRACE_SECONDS);
         backup.deleting = Some(PendingDeletion { until, reason, previous_status: backup.status });
         backup.status = BackupStatus::Deleting;
         store::backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await?;
-    Ok(MarkedCounts { backups: own, copies, to_confirm: None, copies_to_confirm })
+    Ok(MarkedCounts { backups: own_count, copies, to_confirm: None, copies_to_confirm })
 }
 
 /// Replaces the retention warnings of a cluster.

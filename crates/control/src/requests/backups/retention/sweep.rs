@@ -35,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How often the storages are compared without another reason.
 const COMPARE_SECONDS: i64 = 24 * 3600;
 /// The most backups that one operation deletes.
-const BATCH: usize = 500;
+const MAX_DELETIONS: usize = 500;
 
 /// Whether the storages should be compared again.
 pub(crate) fn is_due(last: &Notes, now: Time) -> bool {
@@ -68,21 +68,33 @@ pub(crate) async fn run(
     }
     let plan = if confirmed { catalogue.plan_confirmed(clock) } else { catalogue.plan(clock) };
     let copies = catalogue.copies(&catalogue.policy, &plan, clock);
-    let stands = clock.doubt().is_some() || catalogue.frozen.is_some();
-    let due = if stands { DueDeletions::default() } else { due(&catalogue, copies.due, clock.now) };
-    let compare = is_due(&last_notes, clock.now);
-    let quiet = last_notes.warnings.is_empty() && catalogue.frozen.is_none();
-    if plan.delete.is_empty() && copies.delete.is_empty() && due.is_empty() && !compare && quiet {
+    let is_paused = clock.doubt().is_some() || catalogue.frozen.is_some();
+    let deletions = if is_paused {
+        DueDeletions::default()
+    } else {
+        due_deletions(&catalogue, copies.due, clock.now)
+    };
+    let is_comparison_due = is_due(&last_notes, clock.now);
+    let has_no_warnings = last_notes.warnings.is_empty() && catalogue.frozen.is_none();
+    if plan.delete.is_empty()
+        && copies.delete.is_empty()
+        && deletions.is_empty()
+        && !is_comparison_due
+        && has_no_warnings
+    {
         return Ok(MarkedCounts::default());
     }
-    let found = survey(app, &catalogue).await?;
-    record_missing(app, &found).await?;
-    let suspended = suspended(app, &catalogue, &plan, &found).await?;
-    let doubts = StorageProblems { suspended, silent: found.silent.keys().cloned().collect() };
-    let marked = marks::mark(app, id, &doubts, clock, confirmed).await?;
-    let gone = remove(app, &catalogue.cluster, due, &found).await?;
-    let told = found.warnings(&marked, &catalogue);
-    let warnings = catalogue.frozen.into_iter().chain(told).chain(gone).collect();
+    let storage_survey = survey(app, &catalogue).await?;
+    record_missing(app, &storage_survey).await?;
+    let suspended = suspended(app, &catalogue, &plan, &storage_survey).await?;
+    let problems =
+        StorageProblems { suspended, silent: storage_survey.silent.keys().cloned().collect() };
+    let marked = marks::mark(app, id, &problems, clock, confirmed).await?;
+    let delay_warnings =
+        submit_deletions(app, &catalogue.cluster, deletions, &storage_survey).await?;
+    let storage_warnings = storage_survey.warnings(&marked, &catalogue);
+    let warnings =
+        catalogue.frozen.into_iter().chain(storage_warnings).chain(delay_warnings).collect();
     marks::note(app, id, warnings).await?;
     Ok(marked)
 }
@@ -101,32 +113,42 @@ impl DueDeletions {
     }
 }
 
-fn due(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> DueDeletions {
-    let over = |b: &&Backup| {
+fn due_deletions(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> DueDeletions {
+    let is_grace_over = |b: &&Backup| {
         b.status == BackupStatus::Deleting && b.deleting.as_ref().is_some_and(|d| d.until <= now)
     };
-    let free =
+    let is_deletable =
         |b: &&Backup| !catalogue.pins.held.contains_key(&b.id) && catalogue.others_let_go(&b.id);
-    let backups = catalogue.backups.iter().filter(over).filter(free).take(BATCH).cloned().collect();
+    let backups = catalogue
+        .backups
+        .iter()
+        .filter(is_grace_over)
+        .filter(is_deletable)
+        .take(MAX_DELETIONS)
+        .cloned()
+        .collect();
     let copy = |(id, storage): CopyId| Some((catalogue.get(&id)?.clone(), storage));
-    DueDeletions { backups, copies: copies.into_iter().take(BATCH).filter_map(copy).collect() }
+    DueDeletions {
+        backups,
+        copies: copies.into_iter().take(MAX_DELETIONS).filter_map(copy).collect(),
+    }
 }
 
-/// Storages with differences, for this cluster and those that lose backups with it.
+/// Returns the storages with differences, for this cluster and those that lose backups with it.
 async fn suspended(
     app: &App,
     own: &Catalogue,
     plan: &RetentionPlan,
-    found: &StorageSurvey,
+    storage_survey: &StorageSurvey,
 ) -> Result<BTreeMap<ClusterId, BTreeMap<StorageId, String>>> {
-    let mut all = BTreeMap::from([(own.cluster.id.clone(), found.suspended.clone())]);
+    let mut all = BTreeMap::from([(own.cluster.id.clone(), storage_survey.suspended.clone())]);
     for other in own.touched(plan) {
         all.insert(other.cluster.id.clone(), survey(app, other).await?.suspended);
     }
     Ok(all)
 }
 
-/// What the cluster's storages contain.
+/// The result of comparing the cluster's storages with the list of backups.
 #[derive(Default)]
 struct StorageSurvey {
     suspended: BTreeMap<StorageId, String>,
@@ -135,16 +157,16 @@ struct StorageSurvey {
 }
 
 impl StorageSurvey {
-    fn warnings(&self, marked: &MarkedCounts, of: &Catalogue) -> Vec<String> {
+    fn warnings(&self, marked: &MarkedCounts, catalogue: &Catalogue) -> Vec<String> {
         let until = format!(
             "until you confirm it with `mainstay cluster backup-policy {} --apply`",
-            of.cluster.name
+            catalogue.cluster.name
         );
         let stopped = marked
             .to_confirm
             .map(|b| format!("the retention policy would delete {} of {} good backups at once; nothing is deleted {until}", b.going, b.of));
         let copies = marked.copies_to_confirm.as_ref().map(|(storage, b)| {
-            let known = of.backups.iter().flat_map(|b| &b.copies).find(|c| &c.storage == storage);
+            let known = catalogue.backups.iter().flat_map(|b| &b.copies).find(|c| &c.storage == storage);
             let name = known.map_or(storage.as_str(), |c| c.storage_name.as_str());
             format!(
                 "the retention policy would delete {} of {} good copies from storage {name} at once; no copies are deleted {until}",
@@ -155,16 +177,19 @@ impl StorageSurvey {
         self.suspended.values().chain(self.silent.values()).cloned().chain(stopped).collect()
     }
 
-    fn stands_back(&self, backup: &Backup) -> bool {
-        let doubted = |s: &StorageId| self.suspended.contains_key(s) || self.silent.contains_key(s);
-        backup.copies.iter().any(|c| c.snapshot.is_some() && doubted(&c.storage))
+    /// Whether the backup's deletion has to wait, because one of its storages differs or does not
+    /// answer.
+    fn blocks_deletion(&self, backup: &Backup) -> bool {
+        let is_doubtful =
+            |s: &StorageId| self.suspended.contains_key(s) || self.silent.contains_key(s);
+        backup.copies.iter().any(|c| c.snapshot.is_some() && is_doubtful(&c.storage))
     }
 }
 
 /// Lists the content of all storages that should have data of the cluster.
 async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
     let mut survey = StorageSurvey::default();
-    for (storage, (name, expected)) in expected(&catalogue.backups) {
+    for (storage, (name, expected)) in expected_snapshots(&catalogue.backups) {
         let Some(repository) =
             repositories::repository_there(app, &catalogue.cluster, &storage).await?
         else {
@@ -178,10 +203,10 @@ async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
                 } else {
                     e.message
                 };
-                let told = format!(
+                let storage_warnings = format!(
                     "the backups in storage {name} cannot be listed, so nothing is deleted there; Mainstay will retry: {why}"
                 );
-                survey.silent.insert(storage, told);
+                survey.silent.insert(storage, storage_warnings);
                 continue;
             }
         };
@@ -191,18 +216,19 @@ async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
             !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND)
                 && !foreign.contains(&s.id)
         });
-        let found: Vec<Held> = backups.map(|s| (s.id, s.label.backup)).collect();
-        let known = known(app, &catalogue.cluster.id).await?;
-        survey.note(storage, &name, drift(&expected, &found, &known));
+        let present: Vec<Held> = backups.map(|s| (s.id, s.label.backup)).collect();
+        let known = known_backups(app, &catalogue.cluster.id).await?;
+        survey.note(storage, &name, drift(&expected, &present, &known));
     }
     Ok(survey)
 }
 
-/// The listed backups, and deleted ones that a storage still keeps.
-async fn known(app: &App, cluster: &ClusterId) -> Result<BTreeSet<BackupId>> {
+/// Returns the IDs of the listed backups, and of deleted ones that a storage still keeps.
+async fn known_backups(app: &App, cluster: &ClusterId) -> Result<BTreeSet<BackupId>> {
     let mut conn = app.store.read().await?;
-    let living = store::backups::of_cluster(&mut conn, cluster).await?.into_iter().map(|b| b.id);
-    Ok(living.chain(undeletable::backups(&mut conn, cluster).await?).collect())
+    let listed_ids =
+        store::backups::of_cluster(&mut conn, cluster).await?.into_iter().map(|b| b.id);
+    Ok(listed_ids.chain(undeletable::backups(&mut conn, cluster).await?).collect())
 }
 
 impl StorageSurvey {
@@ -214,7 +240,7 @@ impl StorageSurvey {
         if !drift.unknown.is_empty() {
             parts.push(format!(
                 "it has {} that Mainstay does not know ({})",
-                count(drift.unknown.len()),
+                snapshot_count(drift.unknown.len()),
                 drift.unknown.join(", ")
             ));
         }
@@ -222,59 +248,65 @@ impl StorageSurvey {
             let ids: Vec<_> = drift.missing.iter().map(ToString::to_string).collect();
             parts.push(format!(
                 "{} that should be there are missing ({})",
-                count(ids.len()),
+                snapshot_count(ids.len()),
                 ids.join(", ")
             ));
         }
-        let mend = "find out who changed the storage, then delete or recover the unknown snapshots";
+        let advice =
+            "find out who changed the storage, then delete or recover the unknown snapshots";
         self.suspended.insert(
             storage.clone(),
-            format!("deletions in storage {name} are suspended: {}; {mend}", parts.join(", and ")),
+            format!(
+                "deletions in storage {name} are suspended: {}; {advice}",
+                parts.join(", and ")
+            ),
         );
         self.missing.extend(drift.missing.into_iter().map(|b| (b, storage.clone())));
     }
 }
 
-fn count(n: usize) -> String {
+fn snapshot_count(n: usize) -> String {
     if n == 1 { "1 snapshot".into() } else { format!("{n} snapshots") }
 }
 
-/// For each storage its name and the snapshots that must be there.
-fn expected(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Held>)> {
-    let mut places: BTreeMap<StorageId, (String, Vec<Held>)> = BTreeMap::new();
+/// Returns the name of each storage, and the snapshots that must be there.
+fn expected_snapshots(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Held>)> {
+    let mut by_storage: BTreeMap<StorageId, (String, Vec<Held>)> = BTreeMap::new();
     // A copy that is being deleted may or may not exist.
-    let removed = |c: &StoredCopy| c.status == BackupStatus::Deleting && c.deleting_until.is_none();
+    let is_being_removed =
+        |c: &StoredCopy| c.status == BackupStatus::Deleting && c.deleting_until.is_none();
     for backup in
         backups.iter().filter(|b| b.status != BackupStatus::Deleting || b.deleting.is_some())
     {
         for copy in &backup.copies {
             let Some(snapshot) = copy.snapshot.clone() else { continue };
-            let place = places
+            let place = by_storage
                 .entry(copy.storage.clone())
                 .or_insert_with(|| (copy.storage_name.clone(), vec![]));
-            if copy.status != BackupStatus::Failed && !removed(copy) {
+            if copy.status != BackupStatus::Failed && !is_being_removed(copy) {
                 place.1.push((snapshot, backup.id.clone()));
             }
         }
     }
-    places
+    by_storage
 }
 
 /// Marks missing copies as failed.
-async fn record_missing(app: &App, found: &StorageSurvey) -> Result<()> {
-    if found.missing.is_empty() {
+async fn record_missing(app: &App, storage_survey: &StorageSurvey) -> Result<()> {
+    if storage_survey.missing.is_empty() {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    for (id, storage) in &found.missing {
+    for (id, storage) in &storage_survey.missing {
         let Some(mut backup) = store::backups::get(&mut tx, id).await.optional()? else { continue };
-        let others = backup.copies.iter().any(|c| &c.storage != storage && c.is_good());
+        let has_other_copy = backup.copies.iter().any(|c| &c.storage != storage && c.is_good());
         let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) else { continue };
         copy.deleting_until = None;
-        // It had expired, and there are other copies: a recovered Mainstay may not remember that it
-        // deleted this one.
-        if others && copy.expires_at.is_some_and(|t| t <= app.now()) {
-            (copy.status, copy.snapshot) = (BackupStatus::Expired, None);
+        // The copy had expired, and there are other copies: a recovered Mainstay may not remember
+        // that it deleted this one.
+        if has_other_copy && copy.expires_at.is_some_and(|t| t <= app.now()) {
+            copy.status = BackupStatus::Expired;
+            copy.snapshot = None;
         } else {
             copy.status = BackupStatus::Failed;
             copy.error = Some("its snapshot is missing in the storage".into());
@@ -286,21 +318,23 @@ async fn record_missing(app: &App, found: &StorageSurvey) -> Result<()> {
 }
 
 /// Submits the deletion of everything that is due. Returns why the rest has to wait.
-async fn remove(
+async fn submit_deletions(
     app: &App,
     cluster: &Cluster,
-    due: DueDeletions,
-    found: &StorageSurvey,
+    deletions: DueDeletions,
+    storage_survey: &StorageSurvey,
 ) -> Result<Vec<String>> {
-    let (waiting, going): (Vec<Backup>, Vec<Backup>) =
-        due.backups.into_iter().partition(|b| found.stands_back(b));
+    let (waiting, to_delete): (Vec<Backup>, Vec<Backup>) =
+        deletions.backups.into_iter().partition(|b| storage_survey.blocks_deletion(b));
     let (copies_waiting, copies): (Vec<_>, Vec<_>) =
-        due.copies.into_iter().partition(|(b, _)| found.stands_back(b));
-    let told =
-        [wait(waiting.len(), "backup", "backups"), wait(copies_waiting.len(), "copy", "copies")];
-    if !going.is_empty() || !copies.is_empty() {
+        deletions.copies.into_iter().partition(|(b, _)| storage_survey.blocks_deletion(b));
+    let storage_warnings = [
+        waiting_warning(waiting.len(), "backup", "backups"),
+        waiting_warning(copies_waiting.len(), "copy", "copies"),
+    ];
+    if !to_delete.is_empty() || !copies.is_empty() {
         let state = delete_expired::State {
-            backups: going.into_iter().map(|b| b.id).collect(),
+            backups: to_delete.into_iter().map(|b| b.id).collect(),
             copies: copies.into_iter().map(|(b, storage)| (b.id, storage)).collect(),
             ..delete_expired::State::of(&cluster.id)
         };
@@ -312,16 +346,16 @@ async fn remove(
         )
         .await?;
     }
-    Ok(told.into_iter().flatten().collect())
+    Ok(storage_warnings.into_iter().flatten().collect())
 }
 
-fn wait(count: usize, one: &str, many: &str) -> Option<String> {
-    let who = if count == 1 {
-        format!("1 {one} is waiting")
+fn waiting_warning(count: usize, singular: &str, plural: &str) -> Option<String> {
+    let subject = if count == 1 {
+        format!("1 {singular} is waiting")
     } else {
-        format!("{count} {many} are waiting")
+        format!("{count} {plural} are waiting")
     };
-    (count > 0).then(|| format!("{who} to be deleted; Mainstay retries every hour"))
+    (count > 0).then(|| format!("{subject} to be deleted; Mainstay retries every hour"))
 }
 
 /// If an earlier deletion is stuck, it is retried instead.
@@ -339,8 +373,8 @@ async fn submit<O: Operation>(
     {
         Ok(_) => Ok(()),
         Err(Error { kind: ErrorKind::Conflict, .. }) => match app.runner.lock_holder(key).await? {
-            Some(held) if held.kind == O::KIND && held.status == ExecutionStatus::Stuck => {
-                app.runner.retry(&held.id, "retention").await.map(drop)
+            Some(holder) if holder.kind == O::KIND && holder.status == ExecutionStatus::Stuck => {
+                app.runner.retry(&holder.id, "retention").await.map(drop)
             }
             _ => Ok(()),
         },
@@ -359,9 +393,9 @@ pub(crate) async fn empty_bin(app: &App, clock: Clock) -> Result<()> {
     for cluster in
         bin.iter().filter(|c| c.bin.as_ref().and_then(|b| b.until).is_some_and(|t| t <= now))
     {
-        let held =
+        let is_held =
             Catalogue::load(&mut *app.store.read().await?, &cluster.id, app.now()).await?.is_held();
-        if held {
+        if is_held {
             continue;
         }
         let state = purge::State {

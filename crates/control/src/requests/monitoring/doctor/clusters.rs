@@ -137,13 +137,14 @@ async fn host_loss(
         return Ok(HostLoss::NodesOnOneHost);
     }
     let cluster = &topology.cluster;
-    // For these, `leaders::outlook` would copy the description of all engines each time.
+    // For clusters with their own failover, `leaders::outlook` would copy the description of all
+    // engines each time.
     let outlook = if cluster.has_own_failover() {
-        let looks: Vec<_> =
+        let probes: Vec<_> =
             topology.nodes.iter().map(|node| (node, app.observed(&node.id))).collect();
         Some(survival::outlook(
             cluster,
-            &looks,
+            &probes,
             engine.is_some_and(|engine| engine.partitions_data),
         ))
     } else {

@@ -26,14 +26,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// All hosts are asked at once.
 pub(super) async fn hosts(app: &App, first: &AgentDescription) -> Result<Vec<HostFacts>> {
     let hosts = services::hosts::all(app).await?;
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for host in &hosts {
-        asked.push(ask(app, host, first));
+        queries.push(host_facts(app, host, first));
     }
-    Ok(join_all(asked).await)
+    Ok(join_all(queries).await)
 }
 
-async fn ask(app: &App, host: &Host, first: &AgentDescription) -> HostFacts {
+async fn host_facts(app: &App, host: &Host, first: &AgentDescription) -> HostFacts {
     let key = host.id_unless_first();
     let verb = ExamineHost {};
     let setup = timeout(ANSWER_WITHIN, app.agent.on(key.as_ref()).call(&verb));

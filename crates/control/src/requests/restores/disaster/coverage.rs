@@ -21,8 +21,9 @@ pub struct Coverage {
     pub notes: Vec<String>,
 }
 
-pub async fn load(opened: &Store, options: &Options) -> Result<Coverage> {
-    let conn = &mut *opened.read().await?;
+/// Reads the gaps that the reconciliation has recorded, without those that the user has accepted.
+pub async fn load(database: &Store, options: &Options) -> Result<Coverage> {
+    let conn = &mut *database.read().await?;
     let gaps = Gaps::load(conn).await?;
     let mut coverage = Coverage { missing: vec![], unread: vec![], notes: gaps.notes };
     for cluster in gaps.missing {
@@ -61,16 +62,16 @@ fn given_up(cluster: &MissingCluster) -> String {
 }
 
 /// Later runs and recoveries do not fail for the clusters that the user has given up.
-pub(super) async fn remember_choices(opened: &Store, options: &Options) -> Result<()> {
-    let mut gaps = Gaps::load(&mut *opened.read().await?).await?;
+pub(super) async fn remember_choices(database: &Store, options: &Options) -> Result<()> {
+    let mut gaps = Gaps::load(&mut *database.read().await?).await?;
     let chosen = gaps.missing.extract_if(.., |cluster| is_given_up(cluster, options));
     gaps.notes.extend(chosen.map(|cluster| given_up(&cluster)));
-    gaps.save(opened).await
+    gaps.save(database).await
 }
 
-/// An error if a name in `--allow-data-loss` stands for several clusters.
-pub(super) async fn refuse_ambiguous(opened: &Store, options: &Options) -> Result<()> {
-    let clusters = store::clusters::all_alive(&mut *opened.read().await?).await?;
+/// Fails if a name in `--allow-data-loss` stands for several clusters.
+pub(super) async fn refuse_ambiguous(database: &Store, options: &Options) -> Result<()> {
+    let clusters = store::clusters::all_alive(&mut *database.read().await?).await?;
     for name in &options.allow_data_loss {
         let named = clusters.iter().filter(|cluster| cluster.name.as_str() == name);
         let ids: Vec<&str> = named.map(|cluster| cluster.id.as_str()).collect();
@@ -84,8 +85,8 @@ pub(super) async fn refuse_ambiguous(opened: &Store, options: &Options) -> Resul
 }
 
 /// When a cluster's backup or WAL last reached a storage.
-pub async fn last_upload(opened: &Store) -> Result<Option<Time>> {
-    let conn = &mut *opened.read().await?;
+pub async fn last_upload(database: &Store) -> Result<Option<Time>> {
+    let conn = &mut *database.read().await?;
     let mut times = vec![];
     for cluster in store::clusters::all_alive(conn).await? {
         let backup = store::backups::last_good(conn, &cluster.id).await?;

@@ -25,15 +25,18 @@ pub(super) async fn provide(
 ) -> Result<String> {
     let is_pinned =
         engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.needs_exact_version);
-    let own = plain_version(&cluster.version);
-    let made = plain_version(&backup.engine_version);
-    let reads_it =
-        if is_pinned { own == made } else { own.split('.').next() == made.split('.').next() };
-    if reads_it && cluster.version != backup.engine_version {
+    let cluster_version = plain_version(&cluster.version);
+    let backup_version = plain_version(&backup.engine_version);
+    let can_read_backup = if is_pinned {
+        cluster_version == backup_version
+    } else {
+        cluster_version.split('.').next() == backup_version.split('.').next()
+    };
+    if can_read_backup && cluster.version != backup.engine_version {
         match install(app, cluster, &cluster.version, options, watcher).await {
             Ok(version) => return Ok(version),
             Err(e) => watcher.note(&format!(
-                "{} gets version {made}, which made its backup, as {own} is not available: {e}",
+                "{} gets version {backup_version}, which made its backup, as {cluster_version} is not available: {e}",
                 cluster.name
             )),
         }
@@ -81,12 +84,12 @@ async fn install(
         }
         chosen => chosen?,
     };
-    let is_there = mainstay_model::build::build_ids(version)
+    let is_installed = mainstay_model::build::build_ids(version)
         == mainstay_model::build::build_ids(&chosen)
         && app
             .agent
             .call(&CheckEngine { engine: cluster.engine.clone(), version: version.into() })
             .await
             .is_ok();
-    Ok(if is_there { version.into() } else { chosen })
+    Ok(if is_installed { version.into() } else { chosen })
 }

@@ -97,53 +97,53 @@ impl ClusterPlan {
 
 /// The smallest clusters come first, so that a large one delays no other.
 pub async fn plan(
-    opened: &Store,
+    database: &Store,
     options: &Options,
     is_lost: &(dyn Fn(&Node) -> bool + Sync),
 ) -> Result<Vec<ClusterPlan>> {
-    coverage::refuse_ambiguous(opened, options).await?;
-    let conn = &mut *opened.read().await?;
+    coverage::refuse_ambiguous(database, options).await?;
+    let conn = &mut *database.read().await?;
     let mut groups = vec![];
     for project in store::projects::list(conn).await? {
         groups.extend(store::groups::list(conn, &project.id).await?);
     }
-    let mut known = RecoveryContext {
+    let mut context = RecoveryContext {
         gaps: Gaps::load(conn).await?,
         storages: store::storages::all(conn).await?,
         options,
     };
     let is_needed = |id: &StorageId| {
-        known
+        context
             .storages
             .iter()
             .any(|row| row.id == *id && !options.without_storages.contains(&row.name.to_string()))
     };
-    let (unread, skipped) = known
+    let (unread, skipped) = context
         .gaps
         .unread
         .iter()
         .cloned()
         .partition::<Vec<_>, _>(|unread| is_needed(&unread.storage));
-    known.gaps.unread = unread;
-    let mut readable: Vec<StorageId> = known.storages.iter().map(|row| row.id.clone()).collect();
+    context.gaps.unread = unread;
+    let mut readable: Vec<StorageId> = context.storages.iter().map(|row| row.id.clone()).collect();
     readable.retain(|id| {
         !skipped
             .iter()
-            .chain(&known.gaps.unread)
+            .chain(&context.gaps.unread)
             .any(|unread| unread.storage == *id && unread.cluster.is_none())
     });
-    let mut all = vec![];
+    let mut plans = vec![];
     for cluster in store::clusters::all_alive(conn).await? {
         let nodes = store::nodes::of_cluster(conn, &cluster.id).await?;
         let everything = offsite::inventory(conn, &cluster.id).await?;
-        let unread = known.unread(conn, &cluster, &everything).await?;
+        let unread = context.unread(conn, &cluster, &everything).await?;
         let inventory = everything.within(&readable);
         let action = match nodes.iter().all(is_lost) || cluster.setup.attached {
-            true => of_lost(&cluster, &inventory, unread, options.until),
-            false => of_surviving(restored_to(conn, &cluster.id).await?, options.until),
+            true => action_for_lost(&cluster, &inventory, unread, options.until),
+            false => action_for_surviving(restored_to(conn, &cluster.id).await?, options.until),
         };
         let project = store::projects::get(conn, &cluster.project).await?.name.to_string();
-        all.push(ClusterPlan {
+        plans.push(ClusterPlan {
             project,
             cluster,
             nodes,
@@ -153,18 +153,18 @@ pub async fn plan(
             inventory,
         });
     }
-    for plan in &mut all {
+    for plan in &mut plans {
         let is_member = groups.iter().any(|group| group.members.contains(&plan.cluster.id));
-        known.require_consent(plan, is_member);
+        context.require_consent(plan, is_member);
     }
     for group in &groups {
-        align(conn, group, &mut all, options).await?;
+        align_group(conn, group, &mut plans, options).await?;
     }
-    all.iter_mut().filter(|plan| plan.is_lost()).for_each(|plan| known.explain(plan));
-    all.sort_by_key(|plan| {
+    plans.iter_mut().filter(|plan| plan.is_lost()).for_each(|plan| context.explain(plan));
+    plans.sort_by_key(|plan| {
         (plan.best().and_then(|(_, backup)| backup.data_bytes), plan.cluster.name.to_string())
     });
-    Ok(all)
+    Ok(plans)
 }
 
 struct RecoveryContext<'a> {
@@ -174,7 +174,7 @@ struct RecoveryContext<'a> {
 }
 
 impl RecoveryContext<'_> {
-    /// Why a storage of the cluster could not be read, with its name.
+    /// Returns the name of a storage of the cluster that could not be read, and the reason.
     async fn unread(
         &self,
         conn: &mut Tx,
@@ -238,7 +238,8 @@ impl RecoveryContext<'_> {
         }
         if is_allowed {
             plan.notes.push("it lacks other or newer data, as --allow-data-loss permits".into());
-            (plan.inventory, plan.action) = (inventory, Action::Restore(points));
+            plan.inventory = inventory;
+            plan.action = Action::Restore(points);
             return;
         }
         let for_group = match is_member && self.options.groups != Some(GroupChoice::Newest) {
@@ -281,7 +282,7 @@ impl RecoveryContext<'_> {
     }
 }
 
-fn of_surviving(restored_to: Option<Time>, until: Option<Time>) -> Action {
+fn action_for_surviving(restored_to: Option<Time>, until: Option<Time>) -> Action {
     match restored_to {
         Some(at) if until.is_some_and(|until| at > until) => Action::Refuse(format!(
             "an earlier run has restored it to {at}, and its data is not replaced. For an earlier \
@@ -292,7 +293,7 @@ fn of_surviving(restored_to: Option<Time>, until: Option<Time>) -> Action {
     }
 }
 
-fn of_lost(
+fn action_for_lost(
     cluster: &Cluster,
     inventory: &Inventory,
     unread: Option<(String, String)>,
@@ -357,16 +358,16 @@ async fn restored_to(conn: &mut Tx, cluster: &ClusterId) -> Result<Option<Time>>
 }
 
 /// Gives the lost members of the group the restore point that all members have in common.
-async fn align(
+async fn align_group(
     conn: &mut Tx,
     group: &Group,
-    all: &mut [ClusterPlan],
+    plans: &mut [ClusterPlan],
     options: &Options,
 ) -> Result<()> {
     let until = options.until;
     let name = &group.name;
     let mut members: Vec<&mut ClusterPlan> =
-        all.iter_mut().filter(|plan| group.members.contains(&plan.cluster.id)).collect();
+        plans.iter_mut().filter(|plan| group.members.contains(&plan.cluster.id)).collect();
     if options.groups == Some(GroupChoice::Newest) {
         for plan in members.iter_mut().filter(|plan| plan.best().is_some()) {
             plan.notes.push(format!("it may not match the other members of group {name}"));
@@ -392,14 +393,14 @@ async fn align(
         restore_points::consistent(&inventories, &backups, until).filter(|_| running.is_none());
     // A member that an earlier run restored to another time, or whose choice is damaged, breaks the
     // group.
-    let fits = |plan: &&mut ClusterPlan| match (
+    let is_consistent = |plan: &&mut ClusterPlan| match (
         &plan.action,
-        common.as_ref().and_then(|all| all.get(&plan.cluster.id)?.first()),
+        common.as_ref().and_then(|plans| plans.get(&plan.cluster.id)?.first()),
     ) {
         (Action::Done(at), point) => point.is_some_and(|point| point.at == *at),
         _ => true,
     };
-    let is_whole = members.iter().all(fits);
+    let is_group_consistent = members.iter().all(is_consistent);
     // A schedule shows that the group is meant to come back from its backups, and bounds their age.
     let is_scheduled = store::schedules::of(conn, group.id.as_str())
         .await?
@@ -409,7 +410,7 @@ async fn align(
     let is_stopped = |plan: &ClusterPlan| plan.cluster.desired_state == DesiredState::Stopped;
     let is_bounded = is_scheduled && !members.iter().any(|plan| is_stopped(plan));
     let must_choose = options.groups.is_none() && !is_bounded && restored.is_none();
-    let held_back = members.iter().filter(|_| must_choose).find_map(|plan| {
+    let choice_prompt = members.iter().filter(|_| must_choose).find_map(|plan| {
         let together = common.as_ref()?.get(&plan.cluster.id)?.first()?;
         let own = plan.best()?.0;
         let is_notable = own.at.seconds_since(together.at) >= NOTABLE_SECONDS;
@@ -423,11 +424,11 @@ async fn align(
     });
     for plan in &mut members {
         let Action::Restore(own) = &plan.action else { continue };
-        if let Some(question) = &held_back {
+        if let Some(question) = &choice_prompt {
             plan.action = Action::Wait(question.clone());
             continue;
         }
-        match (&waiting, common.as_ref().and_then(|all| all.get(&plan.cluster.id)).filter(|_| is_whole)) {
+        match (&waiting, common.as_ref().and_then(|plans| plans.get(&plan.cluster.id)).filter(|_| is_group_consistent)) {
             (Some(member), _) => plan.action = Action::Wait(format!("it comes back together with {member}, as both are in group {name}")),
             (None, Some(points)) => {
                 let newer = own.first().filter(|own| is_left_out(own, &points[0]));

@@ -18,8 +18,8 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path};
 const OLD_ROOT: &str = "lost_storage_root";
 
 /// Call it before the database is reconciled, which renames the storage `local`.
-pub async fn note_lost_storages(opened: &Store) -> Result<()> {
-    let mut tx = opened.begin_write().await?;
+pub async fn note_lost_storages(database: &Store) -> Result<()> {
+    let mut tx = database.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
     let local =
         rows.iter().find(|row| row.name.as_str() == DEFAULT).map(location::place_of).transpose()?;
@@ -32,8 +32,12 @@ pub async fn note_lost_storages(opened: &Store) -> Result<()> {
 /// Nothing is written to the storages of the lost data directory any more, and those that are gone
 /// are forgotten. `local` is the directory of the new storage of that name. Returns what was done
 /// and what is left to do, a sentence each.
-pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Result<Vec<String>> {
-    let mut tx = opened.begin_write().await?;
+pub async fn retire_lost_storages(
+    database: &Store,
+    local: &Path,
+    now: Time,
+) -> Result<Vec<String>> {
+    let mut tx = database.begin_write().await?;
     let Some(old_root) = store::kv::get(&mut tx, OLD_ROOT).await? else { return Ok(vec![]) };
     store::kv::delete(&mut tx, OLD_ROOT).await?;
     let mut sentences = BTreeSet::new();
@@ -78,8 +82,10 @@ async fn ensure_local(
     dir: &Path,
     now: Time,
 ) -> Result<StorageId> {
-    if let Some(known) = store::storages::by_name(tx, &beside.project, DEFAULT).await.optional()? {
-        return Ok(known.id);
+    if let Some(existing) =
+        store::storages::by_name(tx, &beside.project, DEFAULT).await.optional()?
+    {
+        return Ok(existing.id);
     }
     let row = storages::row(
         &beside.project,
@@ -92,8 +98,8 @@ async fn ensure_local(
 }
 
 /// For a storage that was opened with another login than the kit has.
-pub async fn note_new_login(opened: &Store, storage: &StorageId, now: Time) -> Result<()> {
-    let mut tx = opened.begin_write().await?;
+pub async fn note_new_login(database: &Store, storage: &StorageId, now: Time) -> Result<()> {
+    let mut tx = database.begin_write().await?;
     kits::note_login_changed(&mut tx, storage, now).await?;
     store::commit(tx).await
 }
@@ -106,8 +112,8 @@ pub struct Addresses {
     pub endpoints: BTreeSet<IpAddr>,
 }
 
-pub async fn addresses(opened: &Store) -> Result<Addresses> {
-    let mut conn = opened.read().await?;
+pub async fn addresses(database: &Store) -> Result<Addresses> {
+    let mut conn = database.read().await?;
     let host = store::hosts::all(&mut conn)
         .await?
         .into_iter()
@@ -126,8 +132,8 @@ pub async fn addresses(opened: &Store) -> Result<Addresses> {
 }
 
 /// The endpoints keep their ports.
-pub async fn move_endpoints(opened: &Store, from: IpAddr, to: IpAddr) -> Result<()> {
-    let mut tx = opened.begin_write().await?;
+pub async fn move_endpoints(database: &Store, from: IpAddr, to: IpAddr) -> Result<()> {
+    let mut tx = database.begin_write().await?;
     for mut cluster in store::clusters::all_alive(&mut tx).await? {
         endpoint_hosts(&mut cluster)
             .filter(|host| host.parse() == Ok(from))
@@ -149,8 +155,8 @@ fn endpoint_hosts(cluster: &mut Cluster) -> impl Iterator<Item = &mut String> {
 
 /// For a rehearsal: only the off-site storages are left, and no other host. Call it before the
 /// database is reconciled.
-pub async fn isolate(opened: &Store) -> Result<()> {
-    let mut tx = opened.begin_write().await?;
+pub async fn isolate(database: &Store) -> Result<()> {
+    let mut tx = database.begin_write().await?;
     for row in store::storages::all(&mut tx).await?.iter().filter(|row| !location::is_offsite(row))
     {
         retire::forget_contents(&mut tx, row).await?;
@@ -170,36 +176,36 @@ pub async fn isolate(opened: &Store) -> Result<()> {
 }
 
 /// The off-site storages of this project, with one edition of each.
-pub async fn offsite_specs(opened: &Store, project: &ProjectId) -> Result<Vec<StorageSpec>> {
-    let rows = store::storages::list(&mut *opened.read().await?, project).await?;
+pub async fn offsite_specs(database: &Store, project: &ProjectId) -> Result<Vec<StorageSpec>> {
+    let rows = store::storages::list(&mut *database.read().await?, project).await?;
     let mut specs = vec![];
     for row in rows.iter().filter(|row| location::is_offsite(row) && location::takes_backups(row)) {
-        specs.push(storages::spec(opened, row).await?);
+        specs.push(storages::spec(database, row).await?);
     }
     Ok(specs)
 }
 
 /// Gives the database a storage, or its login, as a kit has it that is newer than the database.
 pub async fn learn_storage(
-    opened: &Store,
+    database: &Store,
     project: &ProjectId,
     spec: &StorageSpec,
     now: Time,
 ) -> Result<()> {
-    let mut tx = opened.begin_write().await?;
+    let mut tx = database.begin_write().await?;
     let new = StorageRow {
         offsite: Some(true),
         ..storages::row(project, &spec.name, &spec.place, None, now)?
     };
     let rows = store::storages::list(&mut tx, project).await?;
-    let known = rows.into_iter().find(|row| row.name == new.name);
-    let id = match known {
-        Some(known) if known.place == new.place => known.id,
+    let existing = rows.into_iter().find(|row| row.name == new.name);
+    let id = match existing {
+        Some(existing) if existing.place == new.place => existing.id,
         Some(_) => return Ok(()),
         None => store::storages::insert(&mut tx, &new).await.map(|()| new.id.clone())?,
     };
     if let Some(secret) = &spec.secret {
-        store::secrets::put(&mut tx, opened.sealer(), id.as_str(), storages::SECRET, secret)
+        store::secrets::put(&mut tx, database.sealer(), id.as_str(), storages::SECRET, secret)
             .await?;
     }
     store::commit(tx).await

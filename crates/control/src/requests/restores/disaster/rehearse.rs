@@ -38,9 +38,9 @@ pub async fn all(
         }
         if let Some((point, backup)) = plan.best() {
             watcher.note(&format!("restoring {} to {}", plan.cluster.name, point.at));
-            let began = Instant::now();
+            let test_start = Instant::now();
             let tested = test(app, &plan.cluster, (point, backup), options, watcher).await;
-            result.seconds = Some(began.elapsed().as_secs_f64());
+            result.seconds = Some(test_start.elapsed().as_secs_f64());
             let tests = store::restore_test_results::list(
                 &mut *app.store.read().await?,
                 &plan.cluster.id,
@@ -63,7 +63,8 @@ pub async fn all(
                 ));
             }
             if result.reason.is_none() {
-                (result.result, result.data_as_of) = (RehearsalResult::Passed, Some(point.at));
+                result.result = RehearsalResult::Passed;
+                result.data_as_of = Some(point.at);
                 result.loss_seconds =
                     Some(options.until.unwrap_or(started_at).seconds_since(point.at).max(0.0));
             }

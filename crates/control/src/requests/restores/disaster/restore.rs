@@ -130,8 +130,9 @@ pub async fn all(
     let (lost, others): (Vec<_>, Vec<_>) = plans.into_iter().partition(ClusterPlan::is_lost);
     let at_once = side_by_side::restores_at_once(app, &lost).await;
     let notes = StepNotes::new(watcher);
-    let shown: &dyn Watcher = if at_once > 1 { &notes } else { watcher };
-    let mut results = Recovery::new(app, options, shown).recover_together(&lost, at_once).await;
+    let restore_watcher: &dyn Watcher = if at_once > 1 { &notes } else { watcher };
+    let mut results =
+        Recovery::new(app, options, restore_watcher).recover_together(&lost, at_once).await;
     for plan in &others {
         results.push(recovery.recover(plan).await);
     }
@@ -257,11 +258,17 @@ impl<'a> Recovery<'a> {
             if let Action::Wait(why) = &plan.action {
                 return Err(Error { message: why.clone(), ..e });
             }
-            let left =
+            let remaining =
                 if let Action::Restore(points) = &plan.action { points.as_slice() } else { &[] };
-            match left.iter().find(|next| !tried.contains(next)) {
+            match remaining.iter().find(|next| !tried.contains(next)) {
                 Some(next) if next.at >= point.at => point = next.clone(),
-                next => return Err(e.with_hint(what_is_left(&plan, next, left.first()))),
+                next => {
+                    return Err(e.with_hint(remaining_options_hint(
+                        &plan,
+                        next,
+                        remaining.first(),
+                    )));
+                }
             }
             notes.push(format!("the first attempt failed: {e}"));
         }
@@ -337,7 +344,7 @@ impl<'a> Recovery<'a> {
 
 /// `next` is the best restore point that was not tried, and `chosen` the one that the next run
 /// would take.
-fn what_is_left(
+fn remaining_options_hint(
     plan: &ClusterPlan,
     next: Option<&RestorePoint>,
     chosen: Option<&RestorePoint>,

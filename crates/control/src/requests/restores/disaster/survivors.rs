@@ -20,14 +20,15 @@ const SERVES_WITHIN: Duration = Duration::from_secs(60);
 const FAILOVER_WITHIN: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(500);
 
-/// An error unless the cluster serves, or is meant to be stopped.
+/// Waits until the cluster serves, promotes a replica if needed, and rebuilds the lost nodes. Fails
+/// unless the cluster serves, or is meant to be stopped.
 pub(super) async fn check(
     app: &App,
     plan: &ClusterPlan,
     watcher: &dyn Watcher,
     notes: &mut Vec<String>,
 ) -> Result<()> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let view = loop {
         let row = app.cluster(&plan.cluster.id).await?;
         let view = requests::clusters::show(app, &row).await?;
@@ -37,11 +38,11 @@ pub(super) async fn check(
         match view.status {
             ClusterStatus::Stopped => return Ok(()),
             ClusterStatus::Running | ClusterStatus::Degraded if !lacks_primary => break view,
-            _ if began.elapsed() > SERVES_WITHIN => return Err(not_serving(&view)),
+            _ if started_at.elapsed() > SERVES_WITHIN => return Err(not_serving(&view)),
             _ => {}
         }
         match best_candidate(app, plan, &view)
-            .filter(|_| lacks_primary && began.elapsed() > FAILOVER_WITHIN)
+            .filter(|_| lacks_primary && started_at.elapsed() > FAILOVER_WITHIN)
         {
             Some(candidate) => {
                 watcher.note(&format!(
@@ -49,7 +50,7 @@ pub(super) async fn check(
                     candidate.name, row.name
                 ));
                 let by = Actor::mainstay();
-                run(app, &row, watcher, || {
+                submit_and_wait(app, &row, watcher, || {
                     requests::nodes::promote(
                         app,
                         &by,
@@ -74,7 +75,7 @@ pub(super) async fn check(
         let listed = names.join(", ");
         let by = Actor::mainstay();
         watcher.note(&format!("rebuilding {listed}"));
-        let rebuilt = run(app, cluster, watcher, || {
+        let rebuilt = submit_and_wait(app, cluster, watcher, || {
             requests::nodes::resync(app, &by, cluster, &names, Some(cluster.name.as_str()))
         })
         .await;
@@ -135,7 +136,7 @@ fn not_serving(view: &ClusterView) -> Error {
 
 /// Mainstay's tasks may begin another operation on the cluster at any time, so a refusal is tried
 /// again.
-async fn run<F: Future<Output = Result<OperationId>>>(
+async fn submit_and_wait<F: Future<Output = Result<OperationId>>>(
     app: &App,
     cluster: &Cluster,
     watcher: &dyn Watcher,

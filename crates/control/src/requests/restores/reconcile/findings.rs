@@ -47,7 +47,7 @@ pub struct Gaps {
     pub shortfalls: Vec<Shortfall>,
     #[serde(default)]
     pub missing: Vec<MissingCluster>,
-    /// What the storages have, and a recovery rightly leaves out.
+    /// Notes on data that the storages have, and that a recovery rightly leaves out.
     #[serde(default)]
     pub notes: Vec<String>,
 }
@@ -120,8 +120,8 @@ impl Gaps {
         }
     }
 
-    pub(crate) async fn add_shortfall(opened: &Store, shortfall: Shortfall) -> Result<()> {
-        let mut tx = opened.begin_write().await?;
+    pub(crate) async fn add_shortfall(database: &Store, shortfall: Shortfall) -> Result<()> {
+        let mut tx = database.begin_write().await?;
         let mut gaps = Gaps::load(&mut tx).await?;
         gaps.shortfalls
             .retain(|known| (&known.cluster, known.at) != (&shortfall.cluster, shortfall.at));
@@ -136,8 +136,8 @@ impl Gaps {
         })
     }
 
-    pub(crate) async fn save(&self, opened: &Store) -> Result<()> {
-        let mut tx = opened.begin_write().await?;
+    pub(crate) async fn save(&self, database: &Store) -> Result<()> {
+        let mut tx = database.begin_write().await?;
         store::kv::put(&mut tx, GAPS, &serde_json::to_string(self).map_err(Error::internal)?)
             .await?;
         store::commit(tx).await
@@ -184,26 +184,26 @@ pub(crate) async fn path(
     project: &ProjectId,
     cluster: &ClusterId,
 ) -> Result<ProjectId> {
-    let kept = store::kv::get(conn, &repositories::path_of(cluster)).await?;
-    Ok(kept.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
+    let stored = store::kv::get(conn, &repositories::path_of(cluster)).await?;
+    Ok(stored.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
 
 /// `None` if there is no repository.
 pub(crate) async fn open(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     cluster: &ClusterId,
     row: &StorageRow,
 ) -> Result<Option<Arc<dyn Storage>>> {
-    let mut conn = opened.read().await?;
+    let mut conn = database.read().await?;
     let project = path(&mut conn, &row.project, cluster).await?;
     let owner = repositories::keys_owner(cluster);
     let key =
-        store::secrets::get(&mut conn, opened.sealer(), &owner, repositories::OWN_KEY).await?;
+        store::secrets::get(&mut conn, database.sealer(), &owner, repositories::OWN_KEY).await?;
     drop(conn);
     let Some(own) = key else { return Ok(None) };
     let repository = RepositoryRef {
-        storage: storages::spec(opened, row).await?,
+        storage: storages::spec(database, row).await?,
         project,
         cluster: cluster.clone(),
         // Ignored: an existing repository keeps the chunking that it was made with.

@@ -19,27 +19,27 @@ use mainstay_store::{self as store, Store};
 /// Extends the cluster's lineage to the last history that the backups show. Histories of mere
 /// attempts and of overruled control planes do not count.
 pub(super) async fn extend(
-    opened: &Store,
+    database: &Store,
     cluster: &Cluster,
-    found: &[&DiscoveredBackup],
+    discovered: &[&DiscoveredBackup],
     now: Time,
     gaps: &mut Gaps,
 ) -> Result<()> {
-    let mut tx = opened.begin_write().await?;
+    let mut tx = database.begin_write().await?;
     let own = own_history::provenance(&mut tx).await?;
-    let known = histories::lineage(&mut tx, &cluster.id).await?;
-    let mut later = found.to_vec();
+    let known_lineage = histories::lineage(&mut tx, &cluster.id).await?;
+    let mut later = discovered.to_vec();
     later.retain(|backup| {
-        let made = provenance(&backup.facts);
-        made.lineage.live_number() > known.live_number()
-            && made.lineage.descends_from(&known)
-            && !made.is_attempt
-            && !own.overrules(&made.claim)
+        let origin = provenance(&backup.facts);
+        origin.lineage.live_number() > known_lineage.live_number()
+            && origin.lineage.descends_from(&known_lineage)
+            && !origin.is_attempt
+            && !own.overrules(&origin.claim)
     });
     let mut tips = tips(&later);
     tips.sort_by_key(|tip| provenance(&tip.facts).claim.number);
-    let live = tips.pop().map_or(&known, lineage_of);
-    if *live != known {
+    let live = tips.pop().map_or(&known_lineage, lineage_of);
+    if *live != known_lineage {
         histories::set_recovered(&mut tx, &cluster.id, live.clone()).await?;
         wal_catalogue::end_chain(&mut tx, &cluster.id, now, "the data was replaced").await?;
     }
@@ -51,7 +51,7 @@ pub(super) async fn extend(
         );
         gaps.shortfalls.push(Shortfall { cluster: cluster.id.clone(), at: None, sentence });
     }
-    let foreign = found.iter().filter(|backup| !live.descends_from(lineage_of(backup)));
+    let foreign = discovered.iter().filter(|backup| !live.descends_from(lineage_of(backup)));
     if let Some(newest) = foreign.max_by_key(|backup| backup.created_at)
         && let Some(history) = lineage_of(newest).live()
     {
@@ -66,9 +66,9 @@ pub(super) async fn extend(
     store::commit(tx).await
 }
 
-/// The off-site restore points by the database's records.
-pub(super) async fn promises(opened: &Store) -> Result<Vec<(ClusterId, RestorePoint)>> {
-    let conn = &mut *opened.read().await?;
+/// Returns each cluster's newest off-site restore point by the database's records.
+pub(super) async fn promises(database: &Store) -> Result<Vec<(ClusterId, RestorePoint)>> {
+    let conn = &mut *database.read().await?;
     let rows = store::storages::all(conn).await?;
     let offsite: Vec<StorageId> =
         rows.into_iter().filter(location::is_offsite).map(|row| row.id).collect();
@@ -80,16 +80,19 @@ pub(super) async fn promises(opened: &Store) -> Result<Vec<(ClusterId, RestorePo
     Ok(all)
 }
 
-/// Call it when the records have been corrected by the storages.
+/// Adds a shortfall for each of these restore points that no longer exists. Call it when the
+/// records have been corrected by the storages.
 pub(super) async fn note_broken(
-    opened: &Store,
+    database: &Store,
     promises: Vec<(ClusterId, RestorePoint)>,
     gaps: &mut Gaps,
 ) -> Result<()> {
-    let conn = &mut *opened.read().await?;
+    let conn = &mut *database.read().await?;
     for (cluster, promised) in promises {
-        let left = offsite::inventory(conn, &cluster).await?.newest();
-        if left.is_none_or(|left| (left.history, left.at) < (promised.history, promised.at)) {
+        let newest_left = offsite::inventory(conn, &cluster).await?.newest();
+        if newest_left.is_none_or(|newest_left| {
+            (newest_left.history, newest_left.at) < (promised.history, promised.at)
+        }) {
             let sentence = format!(
                 "its data until {} was off-site, and the storages no longer have it",
                 promised.at

@@ -30,15 +30,16 @@ pub(crate) async fn is_known(conn: &mut Tx, cluster: &ClusterId) -> Result<bool>
         || store::kv::get(conn, &repositories::path_of(cluster)).await?.is_some())
 }
 
-/// `listed` is everything at the storage's place, of all projects and editions.
+/// Adds the unknown repositories to `gaps`. `listed` is everything at the storage's place, of all
+/// projects and editions.
 pub(super) async fn account(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     row: &StorageRow,
     listed: &[Listed],
     gaps: &mut Gaps,
 ) -> Result<()> {
-    let mut conn = opened.read().await?;
+    let mut conn = database.read().await?;
     let projects = store::projects::list(&mut conn).await?;
     let rows = store::storages::all(&mut conn).await?;
     let known_until = OwnHistory::load(&mut conn).await?.recovered_from();
@@ -50,16 +51,16 @@ pub(super) async fn account(
     });
     let is_new = |at: Time| known_until.is_some_and(|until| at > until);
     let storage = &row.name;
-    for found @ (project, id, edition) in listed {
+    for repository @ (project, id, edition) in listed {
         let owner = project_named(project).map(|project| project.name.to_string());
-        if is_known(&mut *opened.read().await?, id).await? {
+        if is_known(&mut *database.read().await?, id).await? {
             let same_place = rows.iter().filter(|other| other.place == row.place);
             let is_latest = same_place.map(|other| other.edition).max() == Some(row.edition);
             if *project != row.project || !is_latest || *edition <= row.edition {
                 continue;
             }
             // The database also lacks a later edition that was retired.
-            let has_newer = match inspect(opened, storages, row, found).await {
+            let has_newer = match inspect(database, storages, row, repository).await {
                 Ok(Content::Backups { newest, .. }) => is_new(newest),
                 Ok(Content::NoBackups | Content::OfOtherHistory) => false,
                 Ok(Content::Locked) | Err(_) => true,
@@ -80,7 +81,7 @@ pub(super) async fn account(
         if control_plane_key::is_repository(id) {
             continue;
         }
-        let (name, is_written) = match inspect(opened, storages, row, found).await {
+        let (name, is_written) = match inspect(database, storages, row, repository).await {
             Ok(Content::NoBackups) if !is_new(id.made_at()) => continue,
             Ok(Content::OfOtherHistory) => {
                 gaps.note(format!("cluster {id} in storage {storage} was created in another history, and is not recovered"));
@@ -94,7 +95,7 @@ pub(super) async fn account(
         let is_same = |other: &MissingCluster| other.id == *id;
         if !is_written && !is_new(id.made_at()) && !missing_before.iter().any(is_same) {
             // Only a deleted cluster with new backups was brought back since.
-            if store::clusters::get(&mut *opened.read().await?, id).await.optional()?.is_some() {
+            if store::clusters::get(&mut *database.read().await?, id).await.optional()?.is_some() {
                 continue;
             }
             gaps.note(format!(
@@ -124,18 +125,18 @@ enum Content {
 
 /// Opens the repository with the recovery key of its project.
 async fn inspect(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     row: &StorageRow,
     (project, cluster, edition): &Listed,
 ) -> Result<Content> {
-    let mut conn = opened.read().await?;
-    let key = store::secrets::get(&mut conn, opened.sealer(), project.as_str(), RECOVERY).await?;
+    let mut conn = database.read().await?;
+    let key = store::secrets::get(&mut conn, database.sealer(), project.as_str(), RECOVERY).await?;
     let own = own_history::provenance(&mut conn).await?;
     drop(conn);
     let Some(key) = key else { return Ok(Content::Locked) };
     let repository = RepositoryRef {
-        storage: StorageSpec { edition: *edition, ..storages::spec(opened, row).await? },
+        storage: StorageSpec { edition: *edition, ..storages::spec(database, row).await? },
         project: project.clone(),
         cluster: cluster.clone(),
         chunking: Chunking::ContentDefined,

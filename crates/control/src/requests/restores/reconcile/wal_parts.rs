@@ -14,35 +14,37 @@ use std::collections::BTreeSet;
 
 /// Archiving may also have been enabled since, so all clusters are searched.
 pub(super) async fn all(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
-    seen: &Seen,
-    settled: &mut ReconcileReport,
+    contents: &Seen,
+    report: &mut ReconcileReport,
 ) -> Result<()> {
     let mut ids: BTreeSet<ClusterId> =
-        store::wal::clusters_with_parts(&mut *opened.read().await?).await?.into_iter().collect();
+        store::wal::clusters_with_parts(&mut *database.read().await?).await?.into_iter().collect();
     ids.extend(
-        store::clusters::all_alive(&mut *opened.read().await?)
+        store::clusters::all_alive(&mut *database.read().await?)
             .await?
             .into_iter()
             .map(|cluster| cluster.id),
     );
     for id in ids {
         let Some(cluster) =
-            store::clusters::get(&mut *opened.read().await?, &id).await.optional()?
+            store::clusters::get(&mut *database.read().await?, &id).await.optional()?
         else {
             continue;
         };
-        let at =
-            (findings::path(&mut *opened.read().await?, &cluster.project, &id).await?, id.clone());
-        for (storage, lying) in seen {
-            if !lying.contains(&at) {
-                mark_lost(opened, &id, storage).await?;
+        let at = (
+            findings::path(&mut *database.read().await?, &cluster.project, &id).await?,
+            id.clone(),
+        );
+        for (storage, present) in contents {
+            if !present.contains(&at) {
+                mark_lost(database, &id, storage).await?;
                 continue;
             }
-            let row = store::storages::get(&mut *opened.read().await?, storage).await?;
-            if let Err(e) = search(opened, storages, &cluster, &row, settled).await {
-                settled.note_unread(&row, Some(&cluster), e);
+            let row = store::storages::get(&mut *database.read().await?, storage).await?;
+            if let Err(e) = search(database, storages, &cluster, &row, report).await {
+                report.note_unread(&row, Some(&cluster), e);
             }
         }
     }
@@ -50,33 +52,33 @@ pub(super) async fn all(
 }
 
 async fn search(
-    opened: &Store,
+    database: &Store,
     storages: &dyn Storages,
     cluster: &Cluster,
     row: &StorageRow,
-    settled: &mut ReconcileReport,
+    report: &mut ReconcileReport,
 ) -> Result<()> {
-    let (found, damaged) = match findings::open(opened, storages, &cluster.id, row).await? {
+    let (found, damaged) = match findings::open(database, storages, &cluster.id, row).await? {
         Some(storage) => scan_wal_parts(storage.as_ref(), &cluster.id).await?,
         None => Default::default(),
     };
     damaged.iter().for_each(|(at, why)| {
-        settled.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why)
+        report.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why)
     });
-    let mut tx = opened.begin_write().await?;
-    settled.log_parts += wal_catalogue::sync_parts(&mut tx, &cluster.id, &row.id, found).await?;
+    let mut tx = database.begin_write().await?;
+    report.log_parts += wal_catalogue::sync_parts(&mut tx, &cluster.id, &row.id, found).await?;
     store::commit(tx).await
 }
 
 /// The parts stay listed, as their disk may only not be mounted.
-async fn mark_lost(opened: &Store, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
+async fn mark_lost(database: &Store, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
     let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `storage repair`";
-    let mut parts = store::wal::parts(&mut *opened.read().await?, cluster).await?;
+    let mut parts = store::wal::parts(&mut *database.read().await?, cluster).await?;
     parts.retain(|part| part.storage == *storage);
     if parts.is_empty() {
         return Ok(());
     }
-    let mut tx = opened.begin_write().await?;
+    let mut tx = database.begin_write().await?;
     let is_emptied = store::storages::get(&mut tx, storage).await?.name.as_str()
         == crate::services::storages::DEFAULT;
     for part in parts {
