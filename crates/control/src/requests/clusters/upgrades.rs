@@ -28,6 +28,7 @@ use mainstay_model::{
     engine::EngineEntry,
     error::sanitize,
     schedule::RecurringWindow,
+    text::pluralize,
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationFilter};
 use mainstay_rpc::verbs::PlanUpgrade;
@@ -394,13 +395,7 @@ pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
 /// Returns the version that an undo would return to, or why there is none.
 pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     running(cluster)?;
-    let missing = || {
-        let sentence = format!(
-            "cluster {} has no upgrade that can be undone: one that only restarts the nodes cannot, and others only for 3 days",
-            cluster.name
-        );
-        Error::conflict(ErrorCode::NothingToUndo, sentence)
-    };
+    let missing = || nothing_to_undo(cluster.name.as_str(), app.options.replaced_data_days);
     let previous = cluster.setup.previous_version.clone().ok_or_else(missing)?;
     if cluster.primary.as_ref() != Some(&previous.node) && !cluster.is_multi_primary() {
         return Err(Error::conflict(
@@ -422,6 +417,15 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     }
     refuse_missing(app, &cluster.engine, &previous.release.version).await?;
     Ok(previous)
+}
+
+fn nothing_to_undo(cluster: &str, undo_days: i64) -> Error {
+    let sentence = format!(
+        "cluster {cluster} has no upgrade that can be undone: one that only restarts the nodes \
+         cannot, and others only for {}",
+        pluralize(undo_days, "day")
+    );
+    Error::conflict(ErrorCode::NothingToUndo, sentence)
 }
 
 /// Refuses a version that was removed from the host, as clients would wait for it in vain.
@@ -475,6 +479,12 @@ pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationI
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_undo_names_the_configured_time() {
+        assert!(nothing_to_undo("shop", 7).message.ends_with("others only for 7 days"));
+        assert!(nothing_to_undo("shop", 1).message.ends_with("others only for 1 day"));
+    }
 
     #[test]
     fn the_beginning_of_the_current_version_is_no_downgrade() {
