@@ -21,6 +21,9 @@ use mainstay_model::{ClusterId, Error, ErrorCode, OperationId, Result, Time};
 use mainstay_operations::{ExecutionStatus, OperationView};
 use std::time::Duration;
 
+/// The most operations in a row that a recovery waits for before it submits its own.
+const MAX_AWAITED_OPERATIONS: usize = 20;
+
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// No cluster is restored to a later time.
@@ -75,14 +78,15 @@ async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Re
     }
 }
 
-/// Waits for what Mainstay has started by itself, such as the start of a cluster's endpoint.
+/// Waits for operations that Mainstay has started by itself, such as the start of a cluster's
+/// endpoint. Each ends or times out by itself. If new ones keep coming, it returns although the
+/// cluster is locked, and the refusal of the caller's request names the holder of the lock.
 async fn wait_until_free(app: &App, cluster: &ClusterId) -> Result<()> {
-    while let Some(holder) = app
-        .runner
-        .lock_holder(cluster.as_str())
-        .await?
-        .filter(|holder| holder.status != ExecutionStatus::Stuck)
-    {
+    for _ in 0..MAX_AWAITED_OPERATIONS {
+        let holder = app.runner.lock_holder(cluster.as_str()).await?;
+        let Some(holder) = holder.filter(|holder| holder.status != ExecutionStatus::Stuck) else {
+            break;
+        };
         app.runner.wait(&holder.id).await?;
     }
     Ok(())

@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const NAME: &str = "schedule";
@@ -53,8 +53,10 @@ fn pause_until(now: Time, next: Option<Time>) -> Duration {
 }
 
 /// Starts everything that is due, and returns when the next run is due. An error in one schedule
-/// does not affect the others.
+/// does not affect the others. It also returns after a round that found only schedules which it had
+/// handled before, so that one which stays due cannot keep the task from pausing or shutting down.
 pub async fn tick(app: &App) -> Result<Option<Time>> {
+    let mut handled: HashSet<ScheduleId> = HashSet::new();
     loop {
         let due_ids = {
             let mut conn = app.store.read().await?;
@@ -74,10 +76,14 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
                 }
             }
         }
-        if due_ids.is_empty() {
+        if !due_ids.is_empty() {
+            app.runner.wake();
+        }
+        let handled_before = handled.len();
+        handled.extend(due_ids);
+        if handled.len() == handled_before {
             return store::schedules::next_at(&mut *app.store.read().await?).await;
         }
-        app.runner.wake();
     }
 }
 
