@@ -96,7 +96,7 @@ pub async fn prepared_transactions(
     let mut warnings = vec![];
     for node in primaries {
         match app.agent.call(&ListPrepared { plan: topology.plan(node)? }).await {
-            Ok(reply_data) => all.extend(reply_data),
+            Ok(transactions) => all.extend(transactions),
             Err(e) => warnings.push(format!(
                 "the prepared transactions of {} are left out: {}",
                 node.name, e.message
@@ -158,13 +158,11 @@ pub async fn top_queries(
     check_period(since, until)?;
     let (replies, warnings) =
         ask_all(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
-    let covers = replies
-        .iter()
-        .filter_map(|reply_data| reply_data.covers)
-        .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-    let needs_setting = replies.iter().find_map(|reply_data| reply_data.needs_setting.clone());
+    let covers =
+        replies.iter().filter_map(|reply| reply.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    let needs_setting = replies.iter().find_map(|reply| reply.needs_setting.clone());
     let mut queries: Vec<QueryStats> = vec![];
-    for query in replies.into_iter().flat_map(|reply_data| reply_data.queries) {
+    for query in replies.into_iter().flat_map(|reply| reply.queries) {
         match queries.iter_mut().find(|sum| sum.id == query.id) {
             Some(sum) => sum.add(&query),
             None => {
@@ -179,14 +177,14 @@ pub async fn top_queries(
 
 /// The name of a key can be a secret, such as a session token.
 pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<LargestItems> {
-    let mut reply_data =
+    let mut largest_items =
         app.agent.call(&ListLargest { plan: primary_plan(app, cluster).await? }).await?;
-    reply_data
+    largest_items
         .items
         .iter_mut()
         .filter(|item| hides_keys && item.kind != LargeItem::TABLE)
         .for_each(|item| item.name = None);
-    Ok(reply_data)
+    Ok(largest_items)
 }
 
 async fn primary_plan(app: &App, cluster: &Cluster) -> Result<NodePlan> {

@@ -33,7 +33,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const NAME: &str = "drill";
-/// The pause before a test that did not pass is tried again.
+/// The pause before a test that could not run is tried again.
 const RETRY_SECONDS: i64 = 86_400;
 const PERIOD: Duration = Duration::from_secs(600);
 /// How many good backups of a cluster are searched for one that is old enough.

@@ -131,7 +131,7 @@ fn is_superseded(copy: &StoredCopy, backup: &Backup, others: &[Backup]) -> bool 
     newer.flat_map(|o| &o.copies).any(|c| c.storage == copy.storage && c.is_good())
 }
 
-/// Starts the copy if its storage works and has `needed_bytes` bytes free. The attempt is counted when it
+/// Starts the copy if its storage works and has `needed_bytes` free. The attempt is counted when it
 /// starts. Even a storage with little free space may have enough for this copy.
 async fn start_copy(
     app: &Arc<App>,
@@ -159,7 +159,7 @@ async fn start_copy(
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
     services::backups::copies::may_add(&fresh, &row)?;
     if let Some(stored_copy) = fresh.copies.iter_mut().find(|c| c.storage == row.id) {
-        stored_copy.tries = stored_copy.tries + 1;
+        stored_copy.tries += 1;
         stored_copy.tried_at = Some(app.now());
     }
     store::backups::update(&mut tx, &fresh).await?;

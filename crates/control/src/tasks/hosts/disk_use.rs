@@ -120,7 +120,7 @@ async fn apply_limits(
     Ok(limited.short_of_space)
 }
 
-/// Deletes replaced data piece by piece, until the nodes in `nodes_short_of_space` have space again.
+/// Deletes replaced data piece by piece, until the given nodes have space again.
 async fn delete_replaced_data(
     app: &App,
     clusters: &[&Topology],

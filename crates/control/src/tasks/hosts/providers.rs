@@ -132,12 +132,12 @@ async fn unknown_resources(app: &App, account: &ProviderAccount) -> Result<Vec<S
     let mut listed = provider.list_machines(None).await?;
     let leftovers = provider.orphaned_resources().await?;
     rows.extend(providers::machines(app).await?);
-    listed.retain(|listed| {
-        !rows.iter().any(|row| row.matches(listed.machine.as_ref(), &listed.remote_id))
+    listed.retain(|machine| {
+        !rows.iter().any(|row| row.matches(machine.machine.as_ref(), &machine.remote_id))
     });
     Ok(listed
         .iter()
-        .map(|listed| format!("machine {} ({})", listed.name, listed.remote_id))
+        .map(|machine| format!("machine {} ({})", machine.name, machine.remote_id))
         .chain(leftovers)
         .collect())
 }

@@ -205,7 +205,7 @@ async fn lasting_conditions(
     Ok(conditions)
 }
 
-/// `active_alerts` has only the alerts of this cluster, because each check of each node searches it.
+/// `active_alerts` has only those of this cluster, because each check of each node searches it.
 fn cluster_conditions(
     with_thresholds: &usage_alerts::Held<'_>,
     outlook: Option<FailoverForecast>,

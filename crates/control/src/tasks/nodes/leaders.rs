@@ -64,10 +64,8 @@ pub async fn all(app: &App) -> Result<()> {
             .last_sent
             .lock()
             .get(&host.id)
-            .and_then(|configured_hosts| configured_hosts.coordination.as_ref())
-            .is_some_and(|configured_hosts| {
-                configured_hosts.incarnation == stored.coordination.incarnation
-            })
+            .and_then(|sent| sent.coordination.as_ref())
+            .is_some_and(|sent| sent.incarnation == stored.coordination.incarnation)
     };
     let configured_hosts: Vec<&Host> = all_hosts.iter().filter(is_configured).collect();
     let routes = polling::routes(app, None).await?;

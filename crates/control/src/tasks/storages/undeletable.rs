@@ -20,14 +20,14 @@ pub async fn all(app: &App) -> Result<()> {
     .await?;
     let mut by_repository: BTreeMap<(StorageId, ClusterId), Vec<UndeletableObject>> =
         BTreeMap::new();
-    for undeletable in due {
+    for object in due {
         by_repository
-            .entry((undeletable.storage.clone(), undeletable.cluster.clone()))
+            .entry((object.storage.clone(), object.cluster.clone()))
             .or_default()
-            .push(undeletable);
+            .push(object);
     }
-    for ((storage, cluster), undeletable) in by_repository {
-        if let Err(e) = retry_deletion(app, &storage, &cluster, undeletable).await {
+    for ((storage, cluster), objects) in by_repository {
+        if let Err(e) = retry_deletion(app, &storage, &cluster, objects).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "deleted data in storage {storage} could not be removed, retrying later: {e}"
@@ -46,7 +46,7 @@ async fn retry_deletion(
     let row = app.cluster(cluster).await?;
     let repository = repositories::repository(app, &row, storage).await?;
     let (whole_repositories, snapshots): (Vec<UndeletableObject>, Vec<UndeletableObject>) =
-        objects.into_iter().partition(|entry| entry.snapshot.is_none());
+        objects.into_iter().partition(|object| object.snapshot.is_none());
     let (in_use, snapshots) = split_off_relisted(app, snapshots).await?;
     let mut gone = in_use;
     let mut staying = vec![];
@@ -55,7 +55,7 @@ async fn retry_deletion(
         sort_by_outcome(deletion, whole_repositories, &mut gone, &mut staying);
     }
     if !snapshots.is_empty() {
-        let ids = snapshots.iter().filter_map(|entry| entry.snapshot.clone()).collect();
+        let ids = snapshots.iter().filter_map(|object| object.snapshot.clone()).collect();
         let deletion = app
             .agent
             .call(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true })
@@ -63,20 +63,20 @@ async fn retry_deletion(
         let is_refused = matches!(&deletion, Ok(DeleteOutcome { refusal: Some(_) }));
         let existing =
             if is_refused { existing_snapshots(app, repository).await? } else { BTreeSet::new() };
-        let (existing, vanished): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|entry| {
-            !is_refused || entry.snapshot.as_ref().is_some_and(|s| existing.contains(s))
+        let (existing, vanished): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|object| {
+            !is_refused || object.snapshot.as_ref().is_some_and(|s| existing.contains(s))
         });
         gone.extend(vanished);
         sort_by_outcome(deletion, existing, &mut gone, &mut staying);
     }
     let mut tx = app.store.begin_write().await?;
-    for objects in &gone {
-        store::undeletable_objects::remove(&mut tx, objects).await?;
+    for object in &gone {
+        store::undeletable_objects::remove(&mut tx, object).await?;
     }
-    for (objects, why) in staying {
+    for (object, why) in staying {
         store::undeletable_objects::put(
             &mut tx,
-            &UndeletableObject { tried_at: app.now(), why, ..objects },
+            &UndeletableObject { tried_at: app.now(), why, ..object },
         )
         .await?;
     }
@@ -124,8 +124,8 @@ fn sort_by_outcome(
         Ok(DeleteOutcome { refusal: None }) => gone.extend(objects),
         Err(e) if e.kind == ErrorKind::NotFound => gone.extend(objects),
         Ok(DeleteOutcome { refusal: Some(why) }) => {
-            staying.extend(objects.into_iter().map(|entry| (entry, why.clone())))
+            staying.extend(objects.into_iter().map(|object| (object, why.clone())))
         }
-        Err(e) => staying.extend(objects.into_iter().map(|entry| (entry, e.message.clone()))),
+        Err(e) => staying.extend(objects.into_iter().map(|object| (object, e.message.clone()))),
     }
 }

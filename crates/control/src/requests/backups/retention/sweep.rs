@@ -162,15 +162,21 @@ impl StorageSurvey {
             "until you confirm it with `mainstay cluster backup-policy {} --apply`",
             catalogue.cluster.name
         );
-        let stopped = marked
-            .to_confirm
-            .map(|b| format!("the retention policy would delete {} of {} good backups at once; nothing is deleted {until}", b.going, b.of));
-        let copies = marked.copies_to_confirm.as_ref().map(|(storage, b)| {
-            let known = catalogue.backups.iter().flat_map(|b| &b.copies).find(|c| &c.storage == storage);
+        let stopped = marked.to_confirm.map(|limit| {
+            format!(
+                "the retention policy would delete {} of {} good backups at once; nothing is \
+                 deleted {until}",
+                limit.going, limit.of
+            )
+        });
+        let copies = marked.copies_to_confirm.as_ref().map(|(storage, limit)| {
+            let known =
+                catalogue.backups.iter().flat_map(|b| &b.copies).find(|c| &c.storage == storage);
             let name = known.map_or(storage.as_str(), |c| c.storage_name.as_str());
             format!(
-                "the retention policy would delete {} of {} good copies from storage {name} at once; no copies are deleted {until}",
-                b.going, b.of
+                "the retention policy would delete {} of {} good copies from storage {name} at \
+                 once; no copies are deleted {until}",
+                limit.going, limit.of
             )
         });
         let stopped = stopped.into_iter().chain(copies);

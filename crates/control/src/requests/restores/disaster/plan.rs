@@ -395,7 +395,7 @@ async fn align_group(
     // group.
     let is_consistent = |plan: &&mut ClusterPlan| match (
         &plan.action,
-        common.as_ref().and_then(|plans| plans.get(&plan.cluster.id)?.first()),
+        common.as_ref().and_then(|points| points.get(&plan.cluster.id)?.first()),
     ) {
         (Action::Done(at), point) => point.is_some_and(|point| point.at == *at),
         _ => true,
@@ -428,18 +428,36 @@ async fn align_group(
             plan.action = Action::Wait(question.clone());
             continue;
         }
-        match (&waiting, common.as_ref().and_then(|plans| plans.get(&plan.cluster.id)).filter(|_| is_group_consistent)) {
-            (Some(member), _) => plan.action = Action::Wait(format!("it comes back together with {member}, as both are in group {name}")),
+        let group_points = common.as_ref().and_then(|points| points.get(&plan.cluster.id));
+        match (&waiting, group_points.filter(|_| is_group_consistent)) {
+            (Some(member), _) => {
+                let why =
+                    format!("it comes back together with {member}, as both are in group {name}");
+                plan.action = Action::Wait(why);
+            }
             (None, Some(points)) => {
                 let newer = own.first().filter(|own| is_left_out(own, &points[0]));
-                plan.notes
-                    .extend(newer.map(|own| format!("its data until {} is left out, to match the other members of group {name}; --groups newest restores it", own.at)));
+                plan.notes.extend(newer.map(|own| {
+                    format!(
+                        "its data until {} is left out, to match the other members of group \
+                         {name}; --groups newest restores it",
+                        own.at
+                    )
+                }));
                 plan.action = Action::Restore(points.clone());
             }
             (None, None) => plan.notes.push(match (&running, restored) {
-                (Some(member), _) => format!("it will not match {member} of group {name}, which still has its data"),
-                (None, Some(at)) => format!("it will not match the members of group {name} that were restored to {at}"),
-                (None, None) => format!("the members of group {name} have no restore point in common, so their data will not match"),
+                (Some(member), _) => {
+                    format!("it will not match {member} of group {name}, which still has its data")
+                }
+                (None, Some(at)) => format!(
+                    "it will not match the members of group {name} that were restored \
+                     to {at}"
+                ),
+                (None, None) => format!(
+                    "the members of group {name} have no restore point in common, so their data \
+                     will not match"
+                ),
             }),
         }
     }

@@ -173,8 +173,8 @@ async fn adopt_backups(
 ) -> Result<u64> {
     let mut new = 0;
     let mut tx = database.begin_write().await?;
-    for (kind, discovered) in discovered {
-        let adopted = adoption::adopt(&mut tx, cluster, row, kind, &discovered, now).await?;
+    for (kind, backup) in discovered {
+        let adopted = adoption::adopt(&mut tx, cluster, row, kind, &backup, now).await?;
         new += u64::from(adopted == Adoption::NewBackup);
     }
     store::commit(tx).await?;

@@ -149,8 +149,7 @@ async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
     Err(Error::conflict(ErrorCode::NodeNotRunning, format!("the cluster is not healthy{why}")))
 }
 
-/// Returns the next stage, and the cluster's new version if that changes. `last_stage` is the last stage
-/// that has ended.
+/// Returns the stage after `last_stage`, and the cluster's new version if that changes.
 async fn choose_stage(
     app: &App,
     topology: &Topology,
