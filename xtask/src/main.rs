@@ -6,6 +6,7 @@ mod advice;
 mod crate_dependencies;
 mod imports;
 mod lengths;
+mod open_enums;
 mod restricted_code;
 mod source;
 
@@ -23,6 +24,7 @@ fn main() {
     faults.extend(restricted_code::check(&files));
     faults.extend(advice::check(&files));
     faults.extend(lengths::check(&files));
+    faults.extend(open_enums::check(&files));
     for fault in &faults {
         eprintln!("{fault}");
     }

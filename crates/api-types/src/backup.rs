@@ -3,6 +3,7 @@
 use mainstay_model::{
     Action, Time,
     backup::{BackupKind, BackupStatus, Check, ReadPreference, RestoreTest, Verification},
+    open_enum::OpenEnum,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +20,8 @@ pub struct Backup {
     #[serde(default)]
     pub cluster_id: String,
     /// Why the backup was made, such as `manual` or `scheduled`.
-    pub kind: BackupKind,
+    #[schema(value_type = BackupKind)]
+    pub kind: OpenEnum<BackupKind>,
     /// ID of the schedule that made the backup. If a `scheduled` backup has none, Mainstay made it
     /// for the reason in `description`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -28,13 +30,15 @@ pub struct Backup {
     /// `Automated external (S3)`.
     pub method: String,
     /// Status of the backup, such as `completed`.
-    pub status: BackupStatus,
+    #[schema(value_type = BackupStatus)]
+    pub status: OpenEnum<BackupStatus>,
     /// Whether the backup was cancelled. Its `status` is then `failed`.
     #[serde(default)]
     pub cancelled: bool,
     /// Verification level of the backup: `none`, `verified`, `drilled` (a restore test passed) or
     /// `suspicious`.
-    pub proof: Verification,
+    #[schema(value_type = Verification)]
+    pub proof: OpenEnum<Verification>,
     /// Description given when the backup was created.
     pub description: String,
     /// When the backup was started.
@@ -119,7 +123,8 @@ pub struct BackupCopy {
     /// Name of the backup storage.
     pub storage: String,
     /// Status of the copy. `expired` means that the copy was removed by its retention policy.
-    pub status: BackupStatus,
+    #[schema(value_type = BackupStatus)]
+    pub status: OpenEnum<BackupStatus>,
     /// Bytes that the copy added to the storage, after compression and deduplication. `null` if
     /// unknown.
     pub added_bytes: Option<u64>,
@@ -244,7 +249,8 @@ pub struct BackupPolicy {
     pub min_keep: u32,
     /// Node that backups are read from. Group backups, and backups made before a restore, a
     /// promotion or a deletion, are always read from the primary.
-    pub from: ReadPreference,
+    #[schema(value_type = ReadPreference)]
+    pub from: OpenEnum<ReadPreference>,
 }
 
 /// New backup settings of a cluster. They replace all existing backup settings.

@@ -1,6 +1,7 @@
 //! Builds of engines that Mainstay installs.
 
 pub use mainstay_model::build::{EngineBuild, InstallOffer};
+use mainstay_model::open_enum::OpenEnum;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -141,7 +142,8 @@ pub struct BuildCheck {
     /// Name of the host.
     pub host: String,
     /// Whether the files are as they were installed.
-    pub state: BuildState,
+    #[schema(value_type = BuildState)]
+    pub state: OpenEnum<BuildState>,
     /// The first 100 differences, or why the files could not be checked, one sentence each.
     pub details: Vec<String>,
 }

@@ -31,7 +31,8 @@ pub struct Cluster {
     pub build: Option<String>,
     /// `single` (one node), `primary-replica`, `multi-primary` (all nodes accept writes) or
     /// `sharded`.
-    pub mode: ClusterMode,
+    #[schema(value_type = ClusterMode)]
+    pub mode: OpenEnum<ClusterMode>,
     /// What people call the mode: `cluster` in place of `multi-primary` for engines with the
     /// capability `quorum`.
     #[serde(default)]
@@ -74,7 +75,8 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<crate::ClusterCopy>,
     /// Current status of the cluster, such as `running`.
-    pub status: ClusterStatus,
+    #[schema(value_type = ClusterStatus)]
+    pub status: OpenEnum<ClusterStatus>,
     /// Why the cluster has this status and what to do about it. `null` if the status needs no
     /// explanation.
     pub status_reason: Option<String>,

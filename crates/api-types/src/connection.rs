@@ -62,5 +62,6 @@ pub struct ConnectionEntry {
     /// Whether the client began with TLS. `null` if it was refused before that was known.
     pub tls: Option<bool>,
     /// Whether the connections were accepted, or why not.
-    pub outcome: ConnectionOutcome,
+    #[schema(value_type = ConnectionOutcome)]
+    pub outcome: OpenEnum<ConnectionOutcome>,
 }

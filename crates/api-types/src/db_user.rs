@@ -1,8 +1,47 @@
 //! Database users and databases.
 
-pub use mainstay_model::db_user::{Database, DbAccess, DbUser, ReplicationSlot};
+pub use mainstay_model::db_user::{Database, DbAccess, ReplicationSlot};
+use mainstay_model::{Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+/// A database user that Mainstay manages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DbUser {
+    /// Name of the user.
+    pub name: String,
+    /// What the user may do.
+    #[schema(value_type = DbAccess)]
+    pub access: OpenEnum<DbAccess>,
+    /// Databases that the user is limited to; in RabbitMQ, virtual hosts. Empty means all.
+    pub databases: Vec<String>,
+    /// What the user is limited to: patterns of keys and channels in Redis and Valkey, such as
+    /// `session:*`; topic prefixes in Kafka; index patterns in OpenSearch; key prefixes in etcd.
+    /// Empty means all.
+    pub keys: Vec<String>,
+    /// Whether logins of the user are refused.
+    pub disabled: bool,
+    /// When the user was created.
+    #[schema(value_type = String, format = DateTime)]
+    pub created_at: Time,
+    /// The most connections that the user may have to each node. `null` means no limit.
+    #[serde(default)]
+    pub connection_limit: Option<u32>,
+    /// Statements that run longer than this many milliseconds are cancelled. `null` if no timeout
+    /// was ever set, 0 if it was removed.
+    #[serde(default)]
+    pub statement_timeout_ms: Option<u32>,
+    /// The name that clients log in with, if a password rotation that kept the old password valid
+    /// has changed it. `null` means `name`.
+    #[serde(default)]
+    pub login: Option<String>,
+    /// When the password from before the last rotation ends. `null` if the user has only one
+    /// password. A time in the past means that Mainstay has not been able to remove the old
+    /// password yet.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub old_password_until: Option<Time>,
+}
 
 /// A new database user.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

@@ -1,6 +1,7 @@
 //! Disks.
 
 pub use mainstay_model::disk::DiskUseKind;
+use mainstay_model::open_enum::OpenEnum;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -40,7 +41,8 @@ pub struct DiskUse {
     /// Name of the node.
     pub node: String,
     /// What takes the space.
-    pub kind: DiskUseKind,
+    #[schema(value_type = DiskUseKind)]
+    pub kind: OpenEnum<DiskUseKind>,
     /// Size in bytes.
     pub bytes: u64,
     /// The command that frees the space. `null` if there is none, or if it would free next to

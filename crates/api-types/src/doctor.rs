@@ -1,6 +1,6 @@
 //! The production readiness checks of `mainstay doctor`.
 
-use mainstay_model::{Action, Time};
+use mainstay_model::{Action, Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -32,7 +32,8 @@ pub struct Finding {
     /// Stable name of the check, for scripts.
     pub code: String,
     /// State of the finding.
-    pub state: FindingState,
+    #[schema(value_type = FindingState)]
+    pub state: OpenEnum<FindingState>,
     /// What the check looks for.
     pub title: String,
     /// What to do about it.

@@ -1,7 +1,7 @@
 //! Groups: clusters that are backed up and restored together.
 
 use crate::Backup;
-use mainstay_model::{Time, group::GroupBackupStatus};
+use mainstay_model::{Time, group::GroupBackupStatus, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -52,7 +52,8 @@ pub struct GroupBackup {
     pub group: String,
     /// `completed` if all parts are completed. `partial` if all parts can be restored but a copy is
     /// missing.
-    pub status: GroupBackupStatus,
+    #[schema(value_type = GroupBackupStatus)]
+    pub status: OpenEnum<GroupBackupStatus>,
     /// Whether the group backup was cancelled. Its `status` is then `failed`.
     #[serde(default)]
     pub cancelled: bool,

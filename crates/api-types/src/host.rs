@@ -1,7 +1,9 @@
 //! Hosts.
 
 use crate::Operation;
-use mainstay_model::{Action, Message, Time, fleet::HostStatus, gateway::GatewayState};
+use mainstay_model::{
+    Action, Message, Time, fleet::HostStatus, gateway::GatewayState, open_enum::OpenEnum,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -14,7 +16,8 @@ pub struct Host {
     /// Name of the host.
     pub name: String,
     /// Status of the host.
-    pub status: HostStatus,
+    #[schema(value_type = HostStatus)]
+    pub status: OpenEnum<HostStatus>,
     /// What is wrong with the host and what to do. `null` if nothing is.
     pub status_reason: Option<String>,
     /// What `status_reason` advises. Absent if it advises nothing.
@@ -106,7 +109,8 @@ pub struct HostNode {
     /// ID of the project of the cluster.
     pub project: String,
     /// Role of the node.
-    pub role: mainstay_model::node::NodeRole,
+    #[schema(value_type = mainstay_model::node::NodeRole)]
+    pub role: OpenEnum<mainstay_model::node::NodeRole>,
 }
 
 /// What the host that joins with a new token starts with.
@@ -304,11 +308,13 @@ pub struct HostFailover {
     pub ready: bool,
     /// When writes are to be acknowledged. Without meaning in the mode `multi-primary`, where the
     /// engine decides that.
-    pub replication: mainstay_model::leader::ReplicationMode,
+    #[schema(value_type = mainstay_model::leader::ReplicationMode)]
+    pub replication: OpenEnum<mainstay_model::leader::ReplicationMode>,
     /// When they are acknowledged now: `async` while the primary waits for no replica. `null` if
     /// that is unknown.
     #[serde(default)]
-    pub replication_in_force: Option<mainstay_model::leader::ReplicationMode>,
+    #[schema(value_type = Option<mainstay_model::leader::ReplicationMode>)]
+    pub replication_in_force: Option<OpenEnum<mainstay_model::leader::ReplicationMode>>,
     /// What would happen, or why no replica would take over.
     pub sentence: String,
     /// What `sentence` advises. Absent if it advises nothing.

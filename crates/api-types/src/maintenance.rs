@@ -1,6 +1,6 @@
 //! Maintenance windows of clusters.
 
-use mainstay_model::{Time, maintenance::MaintenanceResult};
+use mainstay_model::{Time, maintenance::MaintenanceResult, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -33,7 +33,8 @@ pub struct LastMaintenance {
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
     /// Result of the window.
-    pub result: MaintenanceResult,
+    #[schema(value_type = MaintenanceResult)]
+    pub result: OpenEnum<MaintenanceResult>,
     /// What was done, or why it was not done.
     pub sentence: String,
 }

@@ -3,6 +3,7 @@
 use mainstay_model::{
     console::base64_text,
     migration::{MigrationCheck, MigrationMethod, MigrationNouns, SourceEffect, SourceTls},
+    open_enum::OpenEnum,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,7 +80,8 @@ pub struct MigrationPlan {
     /// Name of the cluster that receives the data.
     pub cluster: String,
     /// How the source would be copied. `null` for a dump.
-    pub method: Option<MigrationMethod>,
+    #[schema(value_type = Option<MigrationMethod>)]
+    pub method: Option<OpenEnum<MigrationMethod>>,
     /// Whether the migration can start: no check has the result `stop`.
     pub possible: bool,
     /// Size of the source in bytes. `0` if unknown.
@@ -91,7 +93,8 @@ pub struct MigrationPlan {
     pub nouns: Option<MigrationNouns>,
     /// What the migration would do to the source. `null` for a dump.
     #[serde(default)]
-    pub source_effect: Option<SourceEffect>,
+    #[schema(value_type = Option<SourceEffect>)]
+    pub source_effect: Option<OpenEnum<SourceEffect>>,
     /// Results of all checks.
     pub checks: Vec<MigrationCheck>,
 }

@@ -4,6 +4,7 @@ pub use mainstay_model::node_limit::{LimitEffect, LimitName, NodeLimit};
 use mainstay_model::{
     Action, Time,
     node::{NodeRole, PositionUnit},
+    open_enum::OpenEnum,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -52,7 +53,8 @@ pub struct Node {
     /// Name of the node, such as `shop-1`.
     pub name: String,
     /// `primary` or `replica`. In the mode `multi-primary`, all nodes are primaries.
-    pub role: NodeRole,
+    #[schema(value_type = NodeRole)]
+    pub role: OpenEnum<NodeRole>,
     /// Number of its shard. Absent if the cluster is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u32>,
@@ -60,7 +62,8 @@ pub struct Node {
     #[serde(default)]
     pub receives_clients: bool,
     /// Current status of the node, such as `running`.
-    pub status: NodeStatus,
+    #[schema(value_type = NodeStatus)]
+    pub status: OpenEnum<NodeStatus>,
     /// `true` while the node runs and its data is being verified after a rewind; otherwise absent.
     /// Its `status` is then `seeding`, but a replica replicates, and a primary serves clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -90,7 +93,8 @@ pub struct Node {
     pub lag: Option<u64>,
     /// What the engine counts.
     #[serde(default)]
-    pub lag_unit: PositionUnit,
+    #[schema(value_type = PositionUnit)]
+    pub lag_unit: OpenEnum<PositionUnit>,
     /// Replication lag in seconds. `null` if unknown.
     pub lag_seconds: Option<f64>,
     /// Current position in the engine's log: an LSN or a replication offset. `null` if unknown.
@@ -176,7 +180,8 @@ pub struct NodeCurves {
     /// Name of the node.
     pub name: String,
     /// `primary` or `replica`.
-    pub role: NodeRole,
+    #[schema(value_type = NodeRole)]
+    pub role: OpenEnum<NodeRole>,
     /// Values by metric: `cpu_percent`, `memory_percent`, `memory_bytes`, `disk_percent`,
     /// `connections`, `disk_read_bytes_per_second`, `disk_written_bytes_per_second`, `lag_bytes`,
     /// `lag_seconds`, `host_cpu_percent`, `host_memory_percent`,

@@ -1,6 +1,6 @@
 //! Operations: tasks that run in the background.
 
-use mainstay_model::{Action, Error, Time};
+use mainstay_model::{Action, Error, Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use utoipa::ToSchema;
 
@@ -14,7 +14,8 @@ pub struct Operation {
     /// Name of the cluster. `null` if the operation belongs to no cluster.
     pub cluster: Option<String>,
     /// Current status of the operation.
-    pub status: OperationStatus,
+    #[schema(value_type = OperationStatus)]
+    pub status: OpenEnum<OperationStatus>,
     /// Name of the current step, or of the step that failed. `null` if no step is active.
     pub step: Option<String>,
     /// Progress in percent, 0 to 100.
@@ -68,6 +69,12 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// Whether the operation ended or waits for a decision. With a status of a later version, only
+    /// the time of its end shows that.
+    pub fn is_over(&self) -> bool {
+        self.status.known().map_or(self.finished_at.is_some(), OperationStatus::is_over)
+    }
+
     /// The `output` of an operation that has succeeded, as one of the types in [`crate::output`].
     pub fn result<T: DeserializeOwned>(&self) -> mainstay_model::Result<T> {
         T::deserialize(&self.output).map_err(|e| {
@@ -127,7 +134,7 @@ pub struct OperationError {
     /// Category of the error, such as `unavailable` or `no_space`. It determines the exit code of
     /// the CLI.
     #[schema(value_type = String)]
-    pub kind: mainstay_model::ErrorKind,
+    pub kind: OpenEnum<mainstay_model::ErrorKind>,
 }
 
 /// Status of an operation: `queued`; `running`; `unwinding` (being rolled back); `succeeded`;

@@ -1,6 +1,6 @@
 //! Users: sign-in, profile, members and invitations.
 
-use mainstay_model::{Role, Time, user::LinkKind};
+use mainstay_model::{Role, Time, open_enum::OpenEnum, user::LinkKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -55,7 +55,8 @@ pub struct ProjectRole {
     /// Name of the project.
     pub project: String,
     /// Role in the project.
-    pub role: Role,
+    #[schema(value_type = Role)]
+    pub role: OpenEnum<Role>,
 }
 
 /// A session of a signed-in user.
@@ -130,13 +131,15 @@ pub struct LookAtLink {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct LinkShown {
     /// Purpose of the link: `first`, `invitation` or `password`.
-    pub kind: LinkKind,
+    #[schema(value_type = LinkKind)]
+    pub kind: OpenEnum<LinkKind>,
     /// Name of the machine that Mainstay runs on.
     pub host: String,
     /// Name of the project that the invitation is for. `null` for other links.
     pub project: Option<String>,
     /// Role that the invitation grants. `null` for other links.
-    pub role: Option<Role>,
+    #[schema(value_type = Option<Role>)]
+    pub role: Option<OpenEnum<Role>>,
     /// E-mail address that the link is for. `null` for the first administrator.
     pub email: Option<String>,
     /// Whether a user with this e-mail address exists. That user accepts the link with their
@@ -232,14 +235,17 @@ pub struct Member {
     /// E-mail address.
     pub email: String,
     /// Role of the user in the project: the higher of `direct_role` and `sso_role`.
-    pub role: Role,
+    #[schema(value_type = Role)]
+    pub role: OpenEnum<Role>,
     /// Role that was given by an invitation or by hand. `null` if the user is a member only through
     /// a group.
     #[serde(default)]
-    pub direct_role: Option<Role>,
+    #[schema(value_type = Option<Role>)]
+    pub direct_role: Option<OpenEnum<Role>>,
     /// Role that the user's groups at the identity provider give. `null` if they give none.
     #[serde(default)]
-    pub sso_role: Option<Role>,
+    #[schema(value_type = Option<Role>)]
+    pub sso_role: Option<OpenEnum<Role>>,
     /// Whether the user is an administrator of the whole installation, with full access regardless
     /// of the role.
     pub administrator: bool,
@@ -292,7 +298,8 @@ pub struct Invitation {
     /// E-mail address of the invited user.
     pub email: String,
     /// Role that the user gets in the project.
-    pub role: Role,
+    #[schema(value_type = Role)]
+    pub role: OpenEnum<Role>,
     /// Who created the invitation, such as `user:ada`.
     pub made_by: String,
     /// When the invitation was created.

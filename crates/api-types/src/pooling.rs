@@ -1,7 +1,7 @@
 //! Connection pooling.
 
 use crate::Endpoint;
-use mainstay_model::pooling::PoolMode;
+use mainstay_model::{open_enum::OpenEnum, pooling::PoolMode};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -9,7 +9,8 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Pooling {
     /// For how long a client keeps a server connection.
-    pub mode: PoolMode,
+    #[schema(value_type = PoolMode)]
+    pub mode: OpenEnum<PoolMode>,
     /// Most server connections for each user and database, on each host.
     pub size: u32,
     /// Endpoint for pooled connections to the primary.

@@ -1,7 +1,7 @@
 //! Providers, their machines, and hosts that Mainstay sets up.
 
 pub use mainstay_model::provider::{MachinePlan, MachineStatus, Price, ProviderRegion};
-use mainstay_model::{Action, Secret, Time};
+use mainstay_model::{Action, Secret, Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -145,7 +145,8 @@ pub struct Machine {
     /// Price of the machine when it was created. `null` if it is unknown.
     pub price: Option<Price>,
     /// Status of the machine.
-    pub status: MachineStatus,
+    #[schema(value_type = MachineStatus)]
+    pub status: OpenEnum<MachineStatus>,
     /// What is wrong with the machine and what to do. `null` if nothing is.
     pub status_reason: Option<String>,
     /// What `status_reason` advises. Absent if it advises nothing.

@@ -1,7 +1,7 @@
 //! Repairing a cluster.
 
 pub use mainstay_model::remedy::{Remedy, RemedyAction, RemedyLoss};
-use mainstay_model::{Action, Time, cluster::ClusterStatus};
+use mainstay_model::{Action, Time, cluster::ClusterStatus, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -11,7 +11,8 @@ pub struct Repair {
     /// Name of the cluster.
     pub cluster: String,
     /// Current status of the cluster.
-    pub status: ClusterStatus,
+    #[schema(value_type = ClusterStatus)]
+    pub status: OpenEnum<ClusterStatus>,
     /// Why the cluster has this status. `null` if it is running.
     pub status_reason: Option<String>,
     /// What `status_reason` advises. Absent if it advises nothing.
@@ -45,9 +46,9 @@ pub struct PerformRemedy {
 impl From<&Remedy> for PerformRemedy {
     fn from(remedy: &Remedy) -> Self {
         PerformRemedy {
-            action: remedy.action,
+            action: remedy.known_action(),
             target: remedy.target.clone(),
-            loss: remedy.loss,
+            loss: remedy.known_loss(),
             loses_after: remedy.loses_after,
         }
     }

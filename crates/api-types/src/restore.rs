@@ -1,6 +1,6 @@
 //! Restores.
 
-use mainstay_model::{Action, Message, Time, restore::RestoreStatus};
+use mainstay_model::{Action, Message, Time, open_enum::OpenEnum, restore::RestoreStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -14,7 +14,8 @@ pub struct Restore {
     /// Name of the cluster that the backup is restored to.
     pub target_cluster: String,
     /// Status of the restore. `undone` means that the previous data was restored.
-    pub status: RestoreStatus,
+    #[schema(value_type = RestoreStatus)]
+    pub status: OpenEnum<RestoreStatus>,
     /// Whether the restore was cancelled. Its `status` is then `failed`.
     #[serde(default)]
     pub cancelled: bool,

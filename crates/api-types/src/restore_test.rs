@@ -1,6 +1,6 @@
 //! Restore tests.
 
-use mainstay_model::{Time, backup::Check, restore_test::RestoreTestOutcome};
+use mainstay_model::{Time, backup::Check, open_enum::OpenEnum, restore_test::RestoreTestOutcome};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -20,7 +20,8 @@ pub struct DrillRun {
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
     /// `passed`, `failed`, or `not_done` if the test could not run.
-    pub result: RestoreTestOutcome,
+    #[schema(value_type = RestoreTestOutcome)]
+    pub result: OpenEnum<RestoreTestOutcome>,
     /// Duration in seconds, from the start of the download to the last check. `null` if unknown.
     pub seconds: Option<f64>,
     /// Why the test failed or could not run. `null` if it passed.

@@ -3,6 +3,7 @@
 use mainstay_model::{
     Action, Time,
     backup::BackupStatus,
+    open_enum::OpenEnum,
     retention::Retention,
     schedule::{OverlapPolicy, RunStatus, TimeOfDay, Weekday},
     timing,
@@ -25,7 +26,8 @@ pub struct Schedule {
     /// Whether the schedule is active. `false` if it is paused.
     pub enabled: bool,
     /// Days of the week on which backups run.
-    pub days: Vec<Weekday>,
+    #[schema(value_type = Vec<Weekday>)]
+    pub days: Vec<OpenEnum<Weekday>>,
     /// Hours (0 to 23) of the backups that start exactly on the hour. For all start times,
     /// including 02:30 and the like, see `times`.
     pub hours: Vec<u8>,
@@ -48,7 +50,8 @@ pub struct Schedule {
     #[serde(default)]
     pub copy_retention: BTreeMap<String, i64>,
     /// What happens if the previous backup is still running: `skip` or `queue` the run.
-    pub overlap: OverlapPolicy,
+    #[schema(value_type = OverlapPolicy)]
+    pub overlap: OpenEnum<OverlapPolicy>,
     /// Whether each backup stops all nodes for a short time, so that it has RabbitMQ's messages.
     #[serde(default)]
     pub stop_nodes: bool,
@@ -77,7 +80,8 @@ pub struct ScheduleRun {
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
     /// `started`, `missed` or `skipped`. See `backup_status` for the result of a started run.
-    pub status: RunStatus,
+    #[schema(value_type = RunStatus)]
+    pub status: OpenEnum<RunStatus>,
     /// Why the run was missed or skipped. `null` if it was started.
     pub reason: Option<String>,
     /// ID of the backup. `null` if none was started.
@@ -85,7 +89,8 @@ pub struct ScheduleRun {
     /// ID of the group backup. `null` if none was started.
     pub group_backup: Option<String>,
     /// Status of the backup. `null` if there is none or it was deleted.
-    pub backup_status: Option<BackupStatus>,
+    #[schema(value_type = Option<BackupStatus>)]
+    pub backup_status: Option<OpenEnum<BackupStatus>>,
 }
 
 /// A new schedule, or changes to the schedule of that name. Options that are not given keep their

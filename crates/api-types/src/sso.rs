@@ -1,6 +1,6 @@
 //! Single sign-on with OpenID Connect.
 
-use mainstay_model::{Role, Secret, Time};
+use mainstay_model::{Role, Secret, Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -85,7 +85,8 @@ pub struct SsoMapping {
     /// Name of the project. `null` for a mapping to administrator.
     pub project: Option<String>,
     /// Role in the project. `null` for a mapping to administrator.
-    pub role: Option<Role>,
+    #[schema(value_type = Option<Role>)]
+    pub role: Option<OpenEnum<Role>>,
     /// Whether the members of the group are administrators of the whole installation.
     pub administrator: bool,
 }
@@ -162,7 +163,8 @@ pub struct SsoTestReport {
     /// Whether a group makes the person an administrator.
     pub administrator: bool,
     /// Roles that the groups give, by the name of the project.
-    pub roles: BTreeMap<String, Role>,
+    #[schema(value_type = BTreeMap<String, Role>)]
+    pub roles: BTreeMap<String, OpenEnum<Role>>,
     /// How many seconds the person keeps access at most after the provider has withdrawn it.
     pub withdrawal_seconds: i64,
     /// What does not work, each with its remedy.

@@ -1,6 +1,6 @@
 //! API tokens.
 
-use mainstay_model::{Time, role::Role};
+use mainstay_model::{Time, open_enum::OpenEnum, role::Role};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -13,7 +13,8 @@ pub struct Token {
     pub name: String,
     /// Role of the token in its project. A token with `copies` has no rights from it, and ends when
     /// its creator no longer has this role.
-    pub role: Role,
+    #[schema(value_type = Role)]
+    pub role: OpenEnum<Role>,
     /// Limits of a token that works only on masked copies of one cluster. Absent for other tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<crate::CopyLimits>,

@@ -1,7 +1,7 @@
 //! The limits of a node in `/metrics`.
 
 use mainstay_control::requests::clusters::NodeView;
-use mainstay_model::node_limit::LimitEffect;
+use mainstay_model::node_limit::{LimitEffect, LimitName};
 
 pub(crate) struct LimitGauge {
     pub name: &'static str,
@@ -16,8 +16,10 @@ pub(crate) struct LimitGauge {
 pub(crate) fn of_node(view: &NodeView) -> Vec<LimitGauge> {
     let mut all = vec![];
     for limit in view.limits.iter().filter(|limit| limit.effect != LimitEffect::Evicts) {
-        let labels =
-            vec![("node", view.node.name.clone()), ("limit", limit.name.as_str().to_string())];
+        let labels = vec![
+            ("node", view.node.name.clone()),
+            ("limit", limit.name.text(LimitName::as_str).to_string()),
+        ];
         let help = "How much of a limit the node uses; bytes for memory and disk";
         all.push(LimitGauge {
             name: "limit_used",

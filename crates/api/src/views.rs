@@ -40,12 +40,12 @@ pub fn backup(b: Backup, why: RetentionExplanation) -> dto::Backup {
         id: b.id.to_string(),
         cluster: b.cluster_name.to_string(),
         cluster_id: b.cluster.to_string(),
-        kind: b.kind,
+        kind: b.kind.into(),
         method: method(b.kind, &b.copies),
         schedule: b.schedule.as_ref().map(ToString::to_string),
-        status: b.status,
+        status: b.status.into(),
         cancelled: b.error.as_deref() == Some(CANCELLED),
-        proof: b.verification,
+        proof: b.verification.into(),
         keep_reason: keep_reason.text,
         keep_reason_actions: keep_reason.actions,
         keep_reason_times: keep_reason.times,
@@ -89,7 +89,7 @@ fn copy(
         keep_reason_actions,
         keep_reason_times,
         storage: c.storage_name,
-        status: c.status,
+        status: c.status.into(),
         added_bytes: c.added_bytes,
         verified_at: c.verified_at,
         error,
@@ -150,7 +150,7 @@ pub fn group_backup(v: GroupBackupView) -> dto::GroupBackup {
     dto::GroupBackup {
         id: v.whole.id.to_string(),
         group: v.whole.group_name.to_string(),
-        status: v.whole.status,
+        status: v.whole.status.into(),
         cancelled: v.whole.error.as_deref() == Some(CANCELLED),
         restorable,
         description: v.whole.description,
@@ -169,7 +169,7 @@ pub fn restore(r: Restore) -> dto::Restore {
         id: r.id.to_string(),
         backup: r.backup.to_string(),
         target_cluster: r.target_name,
-        status: r.status,
+        status: r.status.into(),
         cancelled: r.error.as_deref() == Some(CANCELLED),
         started_at: r.started_at,
         finished_at: r.finished_at,
@@ -245,7 +245,7 @@ pub fn operation(v: OperationView) -> dto::Operation {
         id: v.id.to_string(),
         kind: v.kind,
         cluster: v.cluster,
-        status: status(v.status),
+        status: status(v.status).into(),
         step: v.step,
         percent: v.percent,
         sentence,
@@ -267,7 +267,7 @@ pub fn operation(v: OperationView) -> dto::Operation {
 
 fn operation_error(e: Error) -> dto::OperationError {
     let Message { text: message, actions, times } = Message::from(&e).with_times();
-    dto::OperationError { code: e.code.to_string(), message, actions, times, kind: e.kind }
+    dto::OperationError { code: e.code.to_string(), message, actions, times, kind: e.kind.into() }
 }
 
 fn step(s: mainstay_operations::StepView) -> dto::Step {
@@ -340,7 +340,7 @@ pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
     dto::Token {
         id: row.id.to_string(),
         name: row.name,
-        role: row.role,
+        role: row.role.into(),
         copies: row.copies.map(|scope| dto::CopyLimits {
             cluster: scope.source_name,
             script: scope.script,

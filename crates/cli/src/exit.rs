@@ -1,7 +1,9 @@
 //! Exit codes, and the only mapping from errors to exit codes.
 
 use mainstay_api_types::{Operation, OperationStatus};
-use mainstay_model::{Error, ErrorCode, ErrorKind, error::sanitize, text::operation_title};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, error::sanitize, open_enum::OpenEnum, text::operation_title,
+};
 
 /// The exit codes. Scripts depend on these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,13 +104,18 @@ impl Failure {
             .map(|advice| format!("; {advice}"))
             .unwrap_or_default();
         let message = match operation.status {
-            OperationStatus::Cancelled => format!("{title} was cancelled (operation {id})"),
-            OperationStatus::Stuck if advice.is_empty() => {
+            OpenEnum::Unknown(status) => format!(
+                "{title} ended with the status {status}, which this version does not know: {reason} (operation {id})"
+            ),
+            OpenEnum::Known(OperationStatus::Cancelled) => {
+                format!("{title} was cancelled (operation {id})")
+            }
+            OpenEnum::Known(OperationStatus::Stuck) if advice.is_empty() => {
                 format!(
                     "{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`"
                 )
             }
-            OperationStatus::Stuck => format!("{failure}{advice}"),
+            OpenEnum::Known(OperationStatus::Stuck) => format!("{failure}{advice}"),
             _ => format!("{failure}{options} (operation {id}){advice}"),
         };
         Failure::new(exit, message)

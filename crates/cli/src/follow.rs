@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 /// How long the server may be unreachable before the command gives up.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
+const UNKNOWN_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream that is silent for this long is reopened. Each stream starts with the current state.
 const MAX_SILENCE: Duration = Duration::from_secs(45);
 
@@ -34,8 +35,13 @@ pub(crate) async fn until_reached(
     let mut progress = Progress::default();
     progress.show(&last);
     let mut outage: Option<Wait> = None;
-    while !last.status.is_over() && !reached(&last) {
+    while !last.is_over() && !reached(&last) {
         match follow_stream(client, &mut last, &mut progress, reached).await {
+            // The server may end each stream at once at a status that this version does not know.
+            Ok(true) if last.status.known().is_none() && !last.is_over() => {
+                outage = None;
+                sleep(UNKNOWN_STATUS_INTERVAL).await;
+            }
             Ok(true) => outage = None,
             Ok(false) => sleep(RECONNECT_INTERVAL).await,
             Err(e) if e.is_transient() => {
@@ -70,7 +76,7 @@ async fn follow_stream(
         }
         has_events = true;
         progress.show(last);
-        if last.status.is_over() || reached(last) {
+        if last.is_over() || reached(last) {
             return Ok(true);
         }
     }

@@ -4,6 +4,7 @@
 use crate::output::{clean, note};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use mainstay_api_types::Operation;
+use mainstay_model::open_enum::OpenEnum;
 use std::{io::IsTerminal, time::Duration};
 
 pub enum Progress {
@@ -67,7 +68,7 @@ fn bar(template: &str, len: u64) -> ProgressBar {
 }
 
 fn bar_message(operation: &Operation) -> String {
-    if operation.sentence.is_empty() {
+    if operation.sentence.is_empty() || operation.status.known().is_none() {
         step_line(operation).unwrap_or_default()
     } else {
         operation.sentence.clone()
@@ -77,6 +78,11 @@ fn bar_message(operation: &Operation) -> String {
 /// Formats the current step, such as "3/9 start the engine". As in a plan, steps that were never
 /// needed are not counted.
 fn step_line(operation: &Operation) -> Option<String> {
+    if let OpenEnum::Unknown(status) = operation.status {
+        return Some(format!(
+            "the operation has the status {status}, which this version does not know"
+        ));
+    }
     let name = operation.step.as_deref()?;
     let steps: Vec<_> = operation
         .steps

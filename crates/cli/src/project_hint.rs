@@ -2,11 +2,11 @@
 
 use crate::{args::Command, session::Session};
 use mainstay_api_types::routes;
-use mainstay_model::{project::DEFAULT_NAME, role::Role};
+use mainstay_model::{open_enum::OpenEnum, project::DEFAULT_NAME, role::Role};
 
 /// The project that a command has used.
 pub struct UsedProject {
-    pub role: Role,
+    pub role: OpenEnum<Role>,
     /// The text to append to a message. It is empty if the caller sees no other project.
     pub hint: String,
 }

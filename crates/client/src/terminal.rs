@@ -3,10 +3,10 @@
 use crate::{Client, problem, unreachable};
 use futures::{SinkExt, StreamExt};
 use mainstay_api_types::{
-    ConsoleInput, ConsoleOutput,
+    ConsoleError, ConsoleInput, ConsoleOutput,
     request::{ConsoleSocket, Request},
 };
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{Error, ErrorCode, Result, open_enum::OpenObject};
 use reqwest::{Upgraded, Version};
 use std::time::Duration;
 use tokio_tungstenite::{
@@ -70,6 +70,20 @@ fn connection_lost() -> Error {
     )
 }
 
+/// A message of a later version becomes an error of the statement, as it may report a failure or
+/// hold a part of the result. The console stays open.
+fn parse_output(text: &str) -> Result<ConsoleOutput> {
+    let output: OpenObject<ConsoleOutput> = serde_json::from_str(text)
+        .map_err(|e| Error::internal(format!("cannot read the answer of the console: {e}")))?;
+    Ok(match output {
+        OpenObject::Known(output) => output,
+        OpenObject::Unknown(json) => ConsoleOutput::Error(ConsoleError {
+            message: format!("this version does not know a message of the console: {json}"),
+            ..ConsoleError::default()
+        }),
+    })
+}
+
 impl Terminal {
     pub async fn tell(&mut self, input: &ConsoleInput) -> Result<()> {
         let text = serde_json::to_string(input).map_err(Error::internal)?;
@@ -80,15 +94,27 @@ impl Terminal {
     pub async fn next(&mut self) -> Result<Option<ConsoleOutput>> {
         loop {
             match tokio::time::timeout(READ_TIMEOUT, self.socket.next()).await {
-                Ok(Some(Ok(Message::Text(text)))) => {
-                    let unreadable =
-                        |e| Error::internal(format!("cannot read the answer of the console: {e}"));
-                    return serde_json::from_str(&text).map(Some).map_err(unreadable);
-                }
+                Ok(Some(Ok(Message::Text(text)))) => return parse_output(&text).map(Some),
                 Ok(Some(Ok(Message::Close(_))) | None) => return Ok(None),
                 Ok(Some(Ok(_))) => {}
                 Ok(Some(Err(_))) | Err(_) => return Err(connection_lost()),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_of_a_later_version_is_an_error_of_the_statement() {
+        for text in [r#"{"type":"later"}"#, r#"{"type":"reply","value":{"kind":"later"}}"#] {
+            let output = parse_output(text).unwrap();
+            assert!(matches!(output, ConsoleOutput::Error(e) if e.message.contains("later")));
+        }
+        let notice = parse_output(r#"{"type":"notice","text":"careful"}"#).unwrap();
+        assert_eq!(notice, ConsoleOutput::notice("careful"));
+        assert!(parse_output("<html>").is_err());
     }
 }

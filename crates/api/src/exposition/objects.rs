@@ -1,7 +1,9 @@
 //! The series of topics, consumer groups, queues and indices. The encoder escapes their names.
 
 use super::families::{Families, Labels};
-use mainstay_model::objects::{ClusterObjects, IndexStats, ObjectKind, QueueStats, TopicStats};
+use mainstay_model::objects::{
+    ClusterObjects, IndexHealth, IndexStats, ObjectKind, QueueStats, TopicStats,
+};
 
 /// A name, a help text and a value. A value that is unknown gets no series.
 type Figure = (&'static str, &'static str, Option<u64>);
@@ -26,7 +28,10 @@ pub(super) fn add_objects(
         }
     };
     let help = "Entries of the list that have no series because of its limit";
-    add(&[("list", found.kind.as_str())], &[("objects_omitted", help, Some(found.omitted))]);
+    add(
+        &[("list", found.kind.text(ObjectKind::as_str))],
+        &[("objects_omitted", help, Some(found.omitted))],
+    );
     if found.kind == ObjectKind::Topics {
         add(&[("list", "consumer_lags")], &[("objects_omitted", help, Some(found.omitted_lags))]);
     }
@@ -45,7 +50,8 @@ pub(super) fn add_objects(
     for index in &found.indices {
         add(&[("index", index.name.as_str())], &index_figures(index));
         if let Some(health) = index.health {
-            let names = [("index", index.name.as_str()), ("health", health.as_str())];
+            let names =
+                [("index", index.name.as_str()), ("health", health.text(IndexHealth::as_str))];
             add(&names, &[("index_health", "The current health of the index", Some(1))]);
         }
     }

@@ -150,7 +150,12 @@ pub(crate) async fn verify(
             }
             Err(why) => (dto::BuildState::Unknown, vec![why]),
         };
-        items.push(dto::BuildCheck { build: placed.build.spec(), host: host.name, state, details });
+        items.push(dto::BuildCheck {
+            build: placed.build.spec(),
+            host: host.name,
+            state: state.into(),
+            details,
+        });
     }
     Ok(Json(dto::BuildChecks { items }).into_response())
 }

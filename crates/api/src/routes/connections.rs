@@ -150,6 +150,6 @@ fn entry((host, logged): (String, LoggedConnections)) -> dto::ConnectionEntry {
         endpoint: OpenEnum::Known(attempt.endpoint),
         host,
         tls: attempt.tls,
-        outcome: attempt.outcome,
+        outcome: attempt.outcome.into(),
     }
 }

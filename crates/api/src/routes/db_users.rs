@@ -20,7 +20,7 @@ use mainstay_control::{
     ops::clusters::set_db_user::{self, Change, SetDbUser},
     requests::clusters::{self, db_users},
 };
-use mainstay_model::{amount::format_duration, cluster::Cluster, error::sanitize};
+use mainstay_model::{amount::format_duration, cluster::Cluster, db_user::DbUser, error::sanitize};
 
 type Named = Path<(String, String)>;
 
@@ -30,8 +30,24 @@ pub(crate) async fn list(
     Path(id): Path<String>,
     q: Query,
 ) -> Answer {
-    Ok(part(&q, db_users::list(&s.app, &find(&s, &c, &id).await?).await?, |user| &user.name)?
-        .into_response())
+    let users = db_users::list(&s.app, &find(&s, &c, &id).await?).await?;
+    let users: Vec<dto::DbUser> = users.into_iter().map(view).collect();
+    Ok(part(&q, users, |user| &user.name)?.into_response())
+}
+
+fn view(user: DbUser) -> dto::DbUser {
+    dto::DbUser {
+        name: user.name,
+        access: user.access.into(),
+        databases: user.databases,
+        keys: user.keys,
+        disabled: user.disabled,
+        created_at: user.created_at,
+        connection_limit: user.connection_limit,
+        statement_timeout_ms: user.statement_timeout_ms,
+        login: user.login,
+        old_password_until: user.old_password_until,
+    }
 }
 
 pub(crate) async fn show_credentials(
@@ -45,10 +61,10 @@ pub(crate) async fn show_credentials(
 
 pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
-    let user = dto::DbUser {
+    let user = DbUser {
         databases: b.databases,
         keys: b.keys,
-        ..dto::DbUser::new(b.name, b.access, on.shared.app.now())
+        ..DbUser::new(b.name, b.access, on.shared.app.now())
     };
     let state = db_users::plan_create(
         &on.shared.app,
@@ -65,7 +81,7 @@ pub(crate) async fn set(
     Body(b): Body<dto::PatchDbUser>,
 ) -> Answer {
     let cluster = on.cluster().await?;
-    let patch = move |mut user: dto::DbUser| {
+    let patch = move |mut user: DbUser| {
         user.access = b.access.unwrap_or(user.access);
         user.databases = b.databases.unwrap_or(user.databases);
         user.keys = b.keys.unwrap_or(user.keys);

@@ -25,7 +25,7 @@ fn use_view(found: DiskUse) -> dto::DiskUse {
     dto::DiskUse {
         cluster: found.cluster,
         node: found.node,
-        kind: found.kind,
+        kind: found.kind.into(),
         bytes: found.bytes,
         command: found.command,
     }

@@ -63,7 +63,7 @@ fn finding(found: DoctorFinding) -> dto::Finding {
     };
     dto::Finding {
         code: found.check.code.into(),
-        state,
+        state: state.into(),
         title: found.check.title.into(),
         remedy: found.check.remedy.into(),
         object_kind: found.check.test.object_kind().into(),

@@ -53,7 +53,7 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
             name: node.name.clone(),
             cluster: cluster.id.to_string(),
             project: cluster.project.to_string(),
-            role: cluster.role_of(&node.id),
+            role: cluster.role_of(&node.id).into(),
         },
     );
     let protocol = seen.description.as_ref().map(|d| d.protocol);
@@ -63,7 +63,7 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
     dto::Host {
         id: host.id.to_string(),
         name: host.name,
-        status,
+        status: status.into(),
         status_reason,
         status_reason_actions,
         status_reason_times,

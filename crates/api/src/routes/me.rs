@@ -33,7 +33,7 @@ pub(crate) async fn view(s: &ApiState, actor: &Actor, peer: IpAddr) -> Result<dt
             roles.push(dto::ProjectRole {
                 project_id: project.id.to_string(),
                 project: project.name.to_string(),
-                role,
+                role: role.into(),
             });
         }
     }

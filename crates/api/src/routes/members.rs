@@ -26,8 +26,8 @@ fn view(m: Member) -> dto::Member {
         id: m.user.id.to_string(),
         name: m.user.name,
         email: m.user.email,
-        role: m.role,
-        direct_role: Some(m.role),
+        role: m.role.into(),
+        direct_role: Some(m.role.into()),
         sso_role: None,
         administrator: m.user.administrator,
         disabled: m.user.disabled_at.is_some(),
@@ -41,10 +41,10 @@ async fn all(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
     let mut members: Vec<dto::Member> =
         people::members(app, project).await?.into_iter().map(view).collect();
     for mapped in sso_accounts::mapped_members(app, project).await? {
-        let sso_role = Some(mapped.role);
+        let sso_role = Some(mapped.role.into());
         match members.iter_mut().find(|member| member.id == mapped.user.id.as_str()) {
             Some(member) => {
-                member.role = member.role.max(mapped.role);
+                member.role = member.role.max(mapped.role.into());
                 member.administrator = mapped.user.administrator;
                 member.sso_role = sso_role;
             }
@@ -113,7 +113,7 @@ fn invitation(l: OneTimeLink) -> Option<dto::Invitation> {
     Some(dto::Invitation {
         id: l.id.to_string(),
         email,
-        role,
+        role: role.into(),
         made_by: l.made_by,
         created_at: l.created_at,
         expires_at: l.expires_at,

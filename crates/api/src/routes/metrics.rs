@@ -51,7 +51,7 @@ pub(crate) async fn show(
     let node = |n: NodeChart| dto::NodeCurves {
         id: n.node.to_string(),
         name: n.name,
-        role: if n.is_primary { NodeRole::Primary } else { NodeRole::Replica },
+        role: if n.is_primary { NodeRole::Primary } else { NodeRole::Replica }.into(),
         series: by_name(n.series),
         maxima: by_name(n.maxima),
         days_to_full: n.days_to_full,

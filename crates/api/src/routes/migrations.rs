@@ -67,12 +67,12 @@ fn view(checked: CheckedMigration) -> dto::MigrationPlan {
     dto::MigrationPlan {
         hash,
         cluster: cluster.name.to_string(),
-        method,
+        method: method.map(Into::into),
         possible: describe_blockers(&survey.checks).is_none(),
         bytes: survey.bytes,
         tables: survey.tables,
         nouns: Some(nouns),
-        source_effect,
+        source_effect: source_effect.map(Into::into),
         checks: survey.checks,
     }
 }

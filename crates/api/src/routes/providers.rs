@@ -228,7 +228,7 @@ fn machine(
         region,
         plan,
         price,
-        status,
+        status: status.into(),
         status_reason,
         status_reason_actions,
         status_reason_times,

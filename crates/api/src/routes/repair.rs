@@ -30,7 +30,7 @@ pub(crate) async fn show(
         crate::views::optional_text(view.status_reason);
     let repair = dto::Repair {
         cluster: view.cluster.name.to_string(),
-        status: view.status,
+        status: view.status.into(),
         status_reason,
         status_reason_actions,
         status_reason_times,

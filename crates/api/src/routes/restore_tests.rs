@@ -23,7 +23,7 @@ fn view(d: RestoreTestRecord) -> dto::DrillRun {
         storage: d.storage.map(|(_, name)| name),
         engine_version: mainstay_model::build::plain_version(&d.engine_version).into(),
         at: d.at,
-        result: d.result,
+        result: d.result.into(),
         seconds: d.seconds,
         reason: d.reason,
         checks: d.checks,

@@ -35,7 +35,7 @@ fn seen(cluster: &Cluster, p: &BackupPolicy) -> dto::BackupPolicy {
         manual_keep_last: p.manual_keep_last,
         manual_limit: p.manual_limit,
         min_keep: p.min_keep,
-        from: p.from,
+        from: p.from.into(),
     }
 }
 

@@ -25,6 +25,7 @@ use mainstay_control::{
 };
 use mainstay_model::{
     Error, Result, Time,
+    backup::BackupStatus,
     schedule::{Schedule, ScheduleOwner, Timing},
 };
 
@@ -32,13 +33,15 @@ use mainstay_model::{
 const PREVIEW: u64 = 5;
 
 pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
-    let run = |(run, status): (mainstay_model::schedule::ScheduleRun, _)| dto::ScheduleRun {
-        at: run.scheduled_at,
-        status: run.status,
-        reason: run.reason,
-        backup: run.backup.map(|b| b.to_string()),
-        group_backup: run.group_backup.map(|b| b.to_string()),
-        backup_status: status,
+    let run = |(run, status): (mainstay_model::schedule::ScheduleRun, Option<BackupStatus>)| {
+        dto::ScheduleRun {
+            at: run.scheduled_at,
+            status: run.status.into(),
+            reason: run.reason,
+            backup: run.backup.map(|b| b.to_string()),
+            group_backup: run.group_backup.map(|b| b.to_string()),
+            backup_status: status.map(Into::into),
+        }
     };
     let timing = &v.schedule.timing;
     let (cluster, group) = owned(&v.schedule);
@@ -50,7 +53,7 @@ pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
         cluster,
         group,
         enabled: v.schedule.enabled,
-        days: timing.days.iter().copied().collect(),
+        days: timing.days.iter().copied().map(Into::into).collect(),
         hours: timing.hours.iter().copied().collect(),
         times: timing.times().into_iter().collect(),
         every_day: timing.is_every_day(),
@@ -59,7 +62,7 @@ pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
         retention: v.schedule.retention,
         storages: v.storages,
         copy_retention: v.copy_retention,
-        overlap: v.schedule.overlap,
+        overlap: v.schedule.overlap.into(),
         stop_nodes: v.schedule.stop_nodes,
         next_runs: v.next_runs,
         last_runs: v.last_runs.into_iter().map(run).collect(),

@@ -125,7 +125,15 @@ pub(crate) async fn look(
     let role = looked.role;
     let email = looked.email;
     let known = looked.known;
-    Ok(Json(dto::LinkShown { kind, host, project, role, email, known }).into_response())
+    Ok(Json(dto::LinkShown {
+        kind: kind.into(),
+        host,
+        project,
+        role: role.map(Into::into),
+        email,
+        known,
+    })
+    .into_response())
 }
 
 pub(crate) async fn accept(

@@ -65,7 +65,7 @@ async fn mapping_view(s: &ApiState, mapping: GroupMapping) -> Result<dto::SsoMap
     Ok(dto::SsoMapping {
         group: mapping.group,
         project: Some(project.name.to_string()),
-        role: Some(role),
+        role: Some(role.into()),
         administrator: false,
     })
 }
@@ -162,6 +162,7 @@ fn test_view(trial: Trial) -> dto::SsoTest {
 fn report_view(report: Report) -> dto::SsoTestReport {
     let Report { user, claims, groups, administrator, roles, withdrawal_seconds, problems } =
         report;
+    let roles = roles.into_iter().map(|(project, role)| (project, role.into())).collect();
     dto::SsoTestReport { user, claims, groups, administrator, roles, withdrawal_seconds, problems }
 }
 

@@ -15,15 +15,15 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::people::{self, UserChange, second_factors, sso_accounts};
-use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
+use mainstay_model::{Error, ErrorCode, Project, Result, Role, Secret, Time, user::User};
 
 async fn view(s: &ApiState, user: User) -> Result<dto::User> {
     let (administrator, roles) = sso_accounts::all_rights(&s.app, &user).await?;
     let second_factor = second_factors::status(&s.app, &user.id).await?.enabled;
-    let role = |(project, role): (mainstay_model::Project, _)| dto::ProjectRole {
+    let role = |(project, role): (Project, Role)| dto::ProjectRole {
         project_id: project.id.to_string(),
         project: project.name.to_string(),
-        role,
+        role: role.into(),
     };
     Ok(dto::User {
         id: user.id.to_string(),

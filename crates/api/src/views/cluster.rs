@@ -68,7 +68,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         engine: v.cluster.engine.clone(),
         version: plain_version(&v.cluster.version).into(),
         build: split_version(&v.cluster.version).1.map(Into::into),
-        mode: v.cluster.mode,
+        mode: v.cluster.mode.into(),
         mode_label: v.cluster.mode.label(v.votes).into(),
         shards,
         survives_host_loss: v.host_failover.as_ref().is_some_and(|outlook| outlook.is_ready),
@@ -85,7 +85,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         end_of_life: v.end_of_life,
         copy_of: v.cluster.setup.copy.as_ref().map(|copy| copy.source.to_string()),
         copy: v.cluster.setup.copy.map(cluster_copy),
-        status: v.status,
+        status: v.status.into(),
         status_reason,
         status_reason_actions,
         status_reason_times,
@@ -163,7 +163,12 @@ fn pooling(
 ) -> Option<dto::Pooling> {
     let p = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
     let endpoint = endpoint(&v.shared_address.apply_to(&p.route.listen));
-    Some(dto::Pooling { mode: p.mode, size: p.size, endpoint, problem: v.pooler_problem.clone() })
+    Some(dto::Pooling {
+        mode: p.mode.into(),
+        size: p.size,
+        endpoint,
+        problem: v.pooler_problem.clone(),
+    })
 }
 
 fn extra_endpoint(v: &ClusterView) -> Option<dto::ExtraEndpoint> {
@@ -190,7 +195,11 @@ fn maintenance_window(v: &ClusterView) -> Option<dto::MaintenanceWindow> {
 
 fn last_maintenance(v: &ClusterView) -> Option<dto::LastMaintenance> {
     let last = v.cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
-    Some(dto::LastMaintenance { at: last.at, result: last.result, sentence: last.sentence.clone() })
+    Some(dto::LastMaintenance {
+        at: last.at,
+        result: last.result.into(),
+        sentence: last.sentence.clone(),
+    })
 }
 
 fn offsite_restore_point(offsite: &Offsite) -> dto::OffsiteRestorePoint {
@@ -233,8 +242,8 @@ fn host_failover(
     let timeline = outlook.takeover.map(timeline);
     dto::HostFailover {
         ready: outlook.is_ready,
-        replication: outlook.replication,
-        replication_in_force: outlook.in_force,
+        replication: outlook.replication.into(),
+        replication_in_force: outlook.in_force.map(Into::into),
         sentence: outlook.sentence.text,
         actions: outlook.sentence.actions,
         nodes,
@@ -364,10 +373,10 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         size: v.size,
         id: v.node.id.to_string(),
         name: v.node.name,
-        role: v.role,
+        role: v.role.into(),
         shard: v.shard,
         receives_clients: v.receives_clients,
-        status: node_status(v.status),
+        status: node_status(v.status).into(),
         verifying: v.status == NodeStatus::Verifying,
         status_reason,
         status_reason_actions,
@@ -376,7 +385,7 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         port: v.node.address.port,
         lag_bytes: v.observed.lag_bytes,
         lag: v.observed.lag_bytes.map(|bytes| v.observed.lag_unit().convert_bytes(bytes)),
-        lag_unit: v.observed.lag_unit(),
+        lag_unit: v.observed.lag_unit().into(),
         lag_seconds: v.observed.lag_seconds,
         position: v.observed.position.map(|p| p.text),
         connections: v.observed.connections,

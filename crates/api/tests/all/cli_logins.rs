@@ -58,7 +58,7 @@ async fn an_approved_login_acts_as_the_user_and_ends_with_the_user() {
     let client = Client::new(&s.url, Some(&session.token)).unwrap();
     ada.json("PATCH", "/projects/default/members/bob", json!({ "role": "operator" })).await;
     let me = client.send(&routes::show_me()).await.unwrap();
-    assert_eq!((me.name.as_str(), me.roles[0].role), ("bob", Role::Operator));
+    assert_eq!((me.name.as_str(), me.roles[0].role.known()), ("bob", Some(Role::Operator)));
     assert_eq!(
         bob.json("GET", "/me/sessions", Value::Null)
             .await

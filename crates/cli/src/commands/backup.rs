@@ -17,6 +17,7 @@ use mainstay_api_types::{
 use mainstay_model::{
     BackupId,
     backup::{BackupKind, BackupStatus, Verification},
+    open_enum::OpenEnum,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -135,8 +136,8 @@ async fn create(session: &Session, args: Create) -> Outcome {
 fn describe_failed_copies(backup: &Backup) -> String {
     let failed = backup.copies.iter().filter(|copy| {
         !matches!(
-            copy.status,
-            BackupStatus::Completed | BackupStatus::Deleting | BackupStatus::Expired
+            copy.status.known(),
+            Some(BackupStatus::Completed | BackupStatus::Deleting | BackupStatus::Expired)
         )
     });
     failed
@@ -197,7 +198,7 @@ fn kind(backup: &Backup) -> String {
 }
 
 /// Says how far a backup was checked.
-pub fn verification(proof: &Verification) -> String {
+pub fn verification(proof: &OpenEnum<Verification>) -> String {
     let name = variant_name(proof);
     if name == "drilled" { "restore tested".into() } else { name }
 }

@@ -207,12 +207,10 @@ pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
         checks.extend(session.send(&routes::verify_engine(&id)).await?.items);
     }
     session.show(&checks)?;
-    match [BuildState::Changed, BuildState::Unknown]
-        .iter()
-        .find_map(|state| checks.iter().find(|check| check.state == *state))
-    {
+    let changed = checks.iter().find(|check| check.state == BuildState::Changed);
+    match changed.or_else(|| checks.iter().find(|check| check.state != BuildState::Intact)) {
         None => Ok(Exit::Done),
-        Some(BuildCheck { build, host, state: BuildState::Changed, .. }) => {
+        Some(BuildCheck { build, host, .. }) if changed.is_some() => {
             let repair = format!("mainstay engine install {build} --host {host}");
             Err(Failure::new(
                 Exit::Integrity,

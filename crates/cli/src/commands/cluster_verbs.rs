@@ -24,7 +24,8 @@ use mainstay_api_types::{
     routes,
 };
 use mainstay_model::{
-    ErrorKind, alert::AlertKind, cluster::ClusterMode, objects::ObjectKind, role::Role,
+    ErrorKind, alert::AlertKind, cluster::ClusterMode, objects::ObjectKind, open_enum::OpenEnum,
+    role::Role,
 };
 use serde::Serialize;
 
@@ -351,14 +352,17 @@ async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool)
             .find(|known| known.id == node.as_str())
             .map_or(node.as_str(), |known| known.name.as_str());
         match (rebuild.method, rebuild.reason) {
-            (RebuildMethod::Rewind, _) => note(format!("{name} was rewound")),
-            (RebuildMethod::Follow, _) => {
+            (OpenEnum::Known(RebuildMethod::Rewind), _) => note(format!("{name} was rewound")),
+            (OpenEnum::Known(RebuildMethod::Follow), _) => {
                 note(format!("{name} had not diverged, and replicates again"))
             }
-            (RebuildMethod::Copy, Some(reason)) => {
+            (OpenEnum::Known(RebuildMethod::Copy), Some(reason)) => {
                 note(format!("{name} got a full copy: {reason}"))
             }
-            (RebuildMethod::Copy, None) => {}
+            (OpenEnum::Known(RebuildMethod::Copy), None) => {}
+            (OpenEnum::Unknown(method), _) => {
+                note(format!("{name} was rebuilt by the method {method}"))
+            }
         }
         if let Some(dir) = rebuild.kept_in {
             note(format!(
@@ -589,16 +593,16 @@ impl Show for Cluster {
 /// Names the cluster's mode. Older servers send no label.
 fn mode(cluster: &Cluster) -> String {
     if cluster.mode_label.is_empty() {
-        cluster.mode.as_str().into()
+        cluster.mode.text(ClusterMode::as_str).into()
     } else {
         cluster.mode_label.clone()
     }
 }
 
 fn describe_host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostFailover) -> String {
-    match cluster.mode {
-        ClusterMode::MultiPrimary | ClusterMode::Sharded => failover.sentence.clone(),
-        ClusterMode::Single | ClusterMode::PrimaryReplica => {
+    match cluster.mode.known() {
+        Some(ClusterMode::MultiPrimary | ClusterMode::Sharded) | None => failover.sentence.clone(),
+        Some(ClusterMode::Single | ClusterMode::PrimaryReplica) => {
             format!("{} (replication: {})", failover.sentence, describe_replication(failover))
         }
     }

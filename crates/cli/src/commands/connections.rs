@@ -88,7 +88,7 @@ impl Show for ConnectionLog {
                 variant_name(&entry.endpoint).replace('_', "-"),
                 entry.host.clone(),
                 or_dash(entry.tls, yes_no),
-                describe_outcome(entry.outcome).into(),
+                entry.outcome.text(describe_outcome).into(),
             ]
         };
         grid(

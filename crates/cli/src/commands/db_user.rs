@@ -6,7 +6,7 @@ use crate::{
         UserVerb,
     },
     exit::{Exit, Outcome},
-    output::{Row, bytes, local_time, note, or_dash, yes_no},
+    output::{Row, bytes, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -214,7 +214,7 @@ impl Row for DbUser {
         let notes = or_dash(user_notes(self, jiff::Timestamp::now().into()), String::from);
         vec![
             self.name.clone(),
-            self.access.as_str().into(),
+            variant_name(&self.access),
             or_dash(limits, String::from),
             status.into(),
             local_time(self.created_at),

@@ -46,12 +46,12 @@ async fn list(session: &Session) -> Outcome<()> {
 }
 
 fn usage_cells(disk: &Disk, usage: &DiskUse) -> Vec<String> {
-    let kind = match usage.kind {
+    let kind = usage.kind.text(|kind| match kind {
         DiskUseKind::Log => "WAL or binary log",
         DiskUseKind::WalBuffer => "WAL buffer",
         DiskUseKind::TemporaryFiles => "temporary files",
         DiskUseKind::ReplacedData => "replaced data",
-    };
+    });
     vec![
         disk.path.clone(),
         usage.node.clone(),

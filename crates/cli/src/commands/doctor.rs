@@ -109,10 +109,10 @@ fn label(finding: &Finding, object: &FindingObject) -> String {
 }
 
 fn details(finding: &Finding, server: &str) -> String {
-    let heading = match finding.state {
-        FindingState::Open => finding.remedy.as_str(),
-        FindingState::Unknown => "This check could not be made.",
-        FindingState::Accepted => "This finding is accepted.",
+    let heading = match finding.state.known() {
+        Some(FindingState::Open) | None => finding.remedy.as_str(),
+        Some(FindingState::Unknown) => "This check could not be made.",
+        Some(FindingState::Accepted) => "This finding is accepted.",
     };
     let mut lines = vec![cell(&format!("{}: {heading}", finding.code))];
     for object in &finding.objects {
@@ -143,7 +143,9 @@ fn summary(report: &DoctorReport) -> String {
     let count_in = |state: FindingState| {
         report.findings.iter().filter(|finding| finding.state == state).count()
     };
-    let open = pluralize(count_in(FindingState::Open), "open finding");
+    // A state of a later version counts as open.
+    let not_open = count_in(FindingState::Unknown) + count_in(FindingState::Accepted);
+    let open = pluralize(report.findings.len() - not_open, "open finding");
     let mut lines = vec![format!(
         "{open}, {} not checked, {} accepted",
         count_in(FindingState::Unknown),
@@ -177,7 +179,7 @@ mod tests {
         };
         let mut finding = Finding {
             code: "clock_not_synchronized".into(),
-            state: FindingState::Open,
+            state: FindingState::Open.into(),
             title: "The clock is not synchronized".into(),
             remedy: String::new(),
             object_kind: "host".into(),
@@ -186,7 +188,7 @@ mod tests {
             manual_path: None,
         };
         assert_eq!(row(&finding)[3], finding.title);
-        finding.state = FindingState::Unknown;
+        finding.state = FindingState::Unknown.into();
         assert_eq!(row(&finding)[3], "Could not check: the host does not answer");
         finding.objects.push(host);
         assert_eq!(row(&finding)[3], "Could not check; the reasons are below");

@@ -10,6 +10,7 @@ use crate::{
 use mainstay_api_types::{Engine, routes};
 use mainstay_model::{
     amount::{format_duration, format_size},
+    cluster::ClusterMode,
     engine::{Parameter, ParameterKind},
 };
 
@@ -52,7 +53,7 @@ fn modes(engine: &Engine) -> String {
     if engine.is_attached() {
         return "attached (backups only)".into();
     }
-    engine.modes.iter().map(|mode| mode.as_str()).collect::<Vec<_>>().join(", ")
+    engine.modes.iter().map(|mode| mode.text(ClusterMode::as_str)).collect::<Vec<_>>().join(", ")
 }
 
 impl Row for Engine {
@@ -139,5 +140,6 @@ fn range(kind: &ParameterKind) -> String {
         ParameterKind::Text { .. } => "text".into(),
         ParameterKind::Boolean => "on, off".into(),
         ParameterKind::OneOf { values } => values.join(", "),
+        ParameterKind::Unknown(json) => json.to_string(),
     }
 }

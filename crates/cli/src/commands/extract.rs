@@ -16,7 +16,7 @@ use mainstay_api_types::{
     output::{CopiedItem, RestoredFiles},
     routes,
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind, restore::is_latest};
+use mainstay_model::{Error, ErrorCode, ErrorKind, open_enum::OpenObject, restore::is_latest};
 use serde::Serialize;
 use std::{
     path::{Path, PathBuf},
@@ -136,7 +136,7 @@ async fn wait_until_open(session: &Session, operation: &str) -> Outcome<bool> {
             Err(e) => return Err(e.into()),
         }
         let current = session.get(routes::show_operation(operation)).await?;
-        if current.status.is_over() {
+        if current.is_over() {
             return Err(Failure::from_operation(&current));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -150,7 +150,7 @@ const FULL: &str = "the whole backup";
 struct CopyResult {
     #[serde(flatten)]
     copied: CopiedItem,
-    restored: Option<RestoredFiles>,
+    restored: Option<OpenObject<RestoredFiles>>,
 }
 
 impl Show for CopyResult {
@@ -158,10 +158,13 @@ impl Show for CopyResult {
         let mut fields =
             vec![("copied", self.copied.name.clone()), ("rows", self.copied.rows.to_string())];
         fields.extend(self.restored.as_ref().map(|restored| match restored {
-            RestoredFiles::Partial { bytes: size } => {
+            OpenObject::Known(RestoredFiles::Partial { bytes: size }) => {
                 ("restored", format!("{PARTIAL} ({})", bytes(*size)))
             }
-            RestoredFiles::Full { reason } => ("restored", format!("{FULL} ({})", clean(reason))),
+            OpenObject::Known(RestoredFiles::Full { reason }) => {
+                ("restored", format!("{FULL} ({})", clean(reason)))
+            }
+            OpenObject::Unknown(json) => ("restored", json.to_string()),
         }));
         let mut lines = vec![card(&fields)];
         lines.extend(self.copied.left_out.iter().map(|item| format!("left out: {}", clean(item))));

@@ -33,7 +33,8 @@ pub(crate) async fn run(session: &Session) -> Outcome<()> {
     while wait.tick().await {
         // The status of the first host is unknown until Mainstay has restarted.
         let current = session.client.send(&routes::show_host(&first.id)).await.ok();
-        if let Some(host) = current.filter(|host| host.status != HostStatus::Unknown) {
+        let has_restarted = |status: HostStatus| status != HostStatus::Unknown;
+        if let Some(host) = current.filter(|host| host.status.known().is_some_and(has_restarted)) {
             note("this Mainstay leads again; check its backups with `mainstay doctor`");
             return session.show(&host);
         }

@@ -99,7 +99,7 @@ async fn note_mapped_role(session: &Session, user: &str) {
     if let Some(role) = members.iter().find(is_user).and_then(|member| member.sso_role) {
         note(format!(
             "{user} still has the role {} through a group of the identity provider",
-            role.as_str()
+            role.text(Role::as_str)
         ));
     }
 }
@@ -109,7 +109,7 @@ impl Row for Member {
     const HEADER: &'static [&'static str] =
         &["name", "e-mail", "role", "member since", "last seen", "id"];
     fn cells(&self) -> Vec<String> {
-        let role = self.role.as_str();
+        let role = self.role.text(Role::as_str);
         let role = if self.administrator { format!("{role}, administrator") } else { role.into() };
         let role =
             if self.sso_role == Some(self.role) { format!("{role} (by group)") } else { role };
@@ -130,7 +130,7 @@ impl Show for Member {
         card(&[
             ("name", self.name.clone()),
             ("e-mail", self.email.clone()),
-            ("role", self.role.as_str().into()),
+            ("role", self.role.text(Role::as_str).into()),
             ("administrator", yes_no(self.administrator)),
             ("member since", local_time(self.added_at)),
             ("id", self.id.clone()),
@@ -145,7 +145,7 @@ impl Row for Invitation {
         vec![
             self.id.clone(),
             self.email.clone(),
-            self.role.as_str().into(),
+            self.role.text(Role::as_str).into(),
             self.made_by.clone(),
             local_time(self.expires_at),
         ]

@@ -16,6 +16,7 @@ use mainstay_api_types::{
 use mainstay_model::{
     host_name,
     migration::{MigrationCheckResult, MigrationMethod, SourceEffect, SourceTls},
+    open_enum::OpenEnum,
 };
 use std::{collections::BTreeMap, path::Path};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -110,11 +111,11 @@ async fn start(session: &Session, args: Start) -> Outcome {
         for check in
             plan.checks.iter_mut().filter(|check| check.name == "dump" && args.file.is_some())
         {
-            check.result = MigrationCheckResult::Warning;
+            check.result = MigrationCheckResult::Warning.into();
             check.detail = "not checked, as a dry run does not upload it".into();
             check.fix = None;
         }
-        plan.possible = plan.checks.iter().all(|check| check.result != MigrationCheckResult::Stop);
+        plan.possible = plan.checks.iter().all(|check| check.result < MigrationCheckResult::Stop);
         session.show(&plan)?;
         return if plan.possible { Ok(Exit::Done) } else { Err(cannot_start()) };
     }
@@ -123,15 +124,18 @@ async fn start(session: &Session, args: Start) -> Outcome {
         return Err(cannot_start());
     }
     match plan.method {
-        Some(MigrationMethod::Live) if request.cut_over => {
+        Some(OpenEnum::Known(MigrationMethod::Live)) if request.cut_over => {
             note("Applications can keep writing to the source until the cutover.")
         }
-        Some(MigrationMethod::Live) => note(format!(
+        Some(OpenEnum::Known(MigrationMethod::Live)) => note(format!(
             "Applications can keep writing to the source. This command waits for the cutover, which you start in another terminal: \
              mainstay migration cutover {}",
             plan.cluster
         )),
-        Some(MigrationMethod::Once) => note(describe_effect(plan.source_effect)),
+        Some(OpenEnum::Known(MigrationMethod::Once)) => note(describe_effect(plan.source_effect)),
+        Some(OpenEnum::Unknown(method)) => note(format!(
+            "The migration uses the method {method}, which this version does not know. It may stop writes to the source."
+        )),
         None => {}
     }
     session.confirm_without_plan(&plan.cluster).await?;
@@ -143,18 +147,24 @@ async fn start(session: &Session, args: Start) -> Outcome {
 }
 
 /// Says what happens to the source of a migration that is not live. Older servers name no effect.
-fn describe_effect(effect: Option<SourceEffect>) -> &'static str {
-    match effect {
-        None | Some(SourceEffect::ReadOnly) => {
+fn describe_effect(effect: Option<OpenEnum<SourceEffect>>) -> String {
+    let description = match effect.unwrap_or(OpenEnum::Known(SourceEffect::ReadOnly)) {
+        OpenEnum::Unknown(effect) => {
+            return format!(
+                "The effect on the source is {effect}, which this version does not know. Stop all applications that use it first."
+            );
+        }
+        OpenEnum::Known(SourceEffect::ReadOnly) => {
             "The source becomes read-only now. Applications that use it get errors until they connect to the cluster."
         }
-        Some(SourceEffect::Unchanged) => {
+        OpenEnum::Known(SourceEffect::Unchanged) => {
             "The source is not changed, and still accepts writes. Stop the applications that write to it first; otherwise the migration fails."
         }
-        Some(SourceEffect::Emptied) => {
+        OpenEnum::Known(SourceEffect::Emptied) => {
             "The source is emptied: its messages are moved to the cluster. Stop all applications that use it first."
         }
-    }
+    };
+    description.into()
 }
 
 async fn cut_over(session: &Session, cluster: &str) -> Outcome {
@@ -175,7 +185,7 @@ async fn cut_over(session: &Session, cluster: &str) -> Outcome {
     } else {
         follow::until_reached(&session.client, started, &has_failed).await?
     };
-    if !last.status.is_over() && !session.common.no_wait {
+    if !last.is_over() && !session.common.no_wait {
         return Err(Failure::new(
             Exit::Failed,
             format!(
@@ -334,14 +344,17 @@ impl Show for MigrationSummary {
         fields.extend(self.paused_seconds.map(|paused| ("writes paused for", seconds(paused))));
         let outcome = match (self.source_effect, &self.to_allow_writes) {
             (None, None) => "The dump is loaded.",
-            (Some(SourceEffect::Emptied), _) => {
+            (Some(OpenEnum::Known(SourceEffect::Emptied)), _) => {
                 "The messages that have arrived in the cluster are no longer at the source."
             }
-            (Some(SourceEffect::Unchanged), _) => {
+            (Some(OpenEnum::Known(SourceEffect::Unchanged)), _) => {
                 "The data is copied, and was compared with the source. The source still accepts writes, which are not copied."
             }
             _ => "The data is copied, and was compared with the source.",
         };
+        if let Some(OpenEnum::Unknown(effect)) = self.source_effect {
+            fields.push(("effect on the source", effect.into()));
+        }
         let mut lines = vec![outcome.to_string(), card(&fields)];
         lines.extend(self.notes.clone());
         if let Some(statement) = &self.to_allow_writes {

@@ -14,7 +14,7 @@ use mainstay_api_types::{
     output::{ForcedPromotion, NodeMoved},
     routes,
 };
-use mainstay_model::{ClusterId, NodeId};
+use mainstay_model::{ClusterId, NodeId, node::PositionUnit, open_enum::OpenEnum};
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -209,9 +209,15 @@ impl Row for Node {
 }
 
 fn lag(node: &Node) -> String {
-    or_dash(node.lag_bytes, |lag| {
-        if node.lag_unit.is_bytes() { bytes(lag) } else { node.lag_unit.format_amount(lag) }
-    })
+    match node.lag_unit {
+        OpenEnum::Unknown(unit) => or_dash(node.lag, |lag| format!("{lag} {unit}")),
+        unit => or_dash(node.lag_bytes, |lag| format_distance(lag, unit)),
+    }
+}
+
+/// Formats the distance between two positions of a log, in the unit in which the engine counts.
+fn format_distance(distance: u64, unit: OpenEnum<PositionUnit>) -> String {
+    if unit.is_bytes() { bytes(distance) } else { unit.format_amount(distance) }
 }
 
 impl Show for Node {

@@ -32,7 +32,7 @@ pub(crate) async fn run(session: &Session, args: ObjectList, kind: ObjectKind) -
             "cluster {0} has no {1}; use `mainstay cluster {2} {0}`",
             args.cluster,
             kind.as_str(),
-            objects.kind.as_str()
+            objects.kind.text(ObjectKind::as_str)
         )));
     }
     session.show(&Listing { objects: &objects, is_filtered: args.filter.is_some() })?;
@@ -101,7 +101,7 @@ fn queue_cells(queue: &QueueStats) -> Vec<String> {
 fn index_cells(index: &IndexStats) -> Vec<String> {
     vec![
         escaped(&index.name),
-        text_or_unknown(index.health.map(|health| health.as_str())),
+        text_or_unknown(index.health.map(|health| health.text(|known| known.as_str()))),
         if index.closed { "closed".into() } else { "open".into() },
         number_or_unknown(index.documents),
         index.size_bytes.map_or_else(|| UNKNOWN.into(), bytes),
@@ -124,15 +124,17 @@ impl Show for Listing<'_> {
     fn to_text(&self) -> String {
         let objects = self.objects;
         let if_empty = |noun: &str| empty_text(noun, self.is_filtered, objects.warnings.is_empty());
-        match objects.kind {
-            ObjectKind::Topics => {
+        match objects.kind.known() {
+            // `run` shows only the kind that was asked for.
+            None => String::new(),
+            Some(ObjectKind::Topics) => {
                 let header = ["topic", "messages", "partitions", "under-replicated", "offline"];
                 let topics = list(&if_empty("topics"), &header, &objects.topics, topic_cells);
                 let header = ["consumer group", "topic", "lag", "state"];
                 let no_groups = if_empty("consumer groups with committed offsets");
                 paragraphs(&[topics, list(&no_groups, &header, &objects.consumer_lags, lag_cells)])
             }
-            ObjectKind::Queues => {
+            Some(ObjectKind::Queues) => {
                 let header = [
                     "queue",
                     "virtual host",
@@ -145,7 +147,7 @@ impl Show for Listing<'_> {
                 ];
                 list(&if_empty("queues"), &header, &objects.queues, queue_cells)
             }
-            ObjectKind::Indices => {
+            Some(ObjectKind::Indices) => {
                 let header =
                     ["index", "health", "state", "documents", "size", "shards", "replicas"];
                 list(&if_empty("indices"), &header, &objects.indices, index_cells)

@@ -187,7 +187,7 @@ pub(super) async fn lack_only_offsite_copies(
         |name: &str| storages.iter().any(|storage| storage.name == name && storage.offsite);
     let lacks_only_offsite = |backup: &&Backup| {
         let is_restorable =
-            matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial);
+            matches!(backup.status.known(), Some(BackupStatus::Completed | BackupStatus::Partial));
         is_restorable
             && backup
                 .copies

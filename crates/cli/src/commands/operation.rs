@@ -109,7 +109,7 @@ fn show_if_expected(
     operation: Operation,
     expected: &[OperationStatus],
 ) -> Outcome<()> {
-    if expected.contains(&operation.status) {
+    if operation.status.known().is_some_and(|status| expected.contains(&status)) {
         session.show(&operation)
     } else {
         Err(Failure::from_operation(&operation))

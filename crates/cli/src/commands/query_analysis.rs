@@ -11,7 +11,7 @@ use mainstay_api_types::{
     ExplainQuery, IndexAdvice, IndexFinding, IndexProblem, QueryPlan, QueryPlanStep, QueryTrend,
     TrendPoint, routes,
 };
-use mainstay_model::text::pluralize;
+use mainstay_model::{open_enum::OpenEnum, text::pluralize};
 
 pub(crate) async fn trend(session: &Session, args: Trend) -> Outcome {
     let period = input::parse_period(args.period)?;
@@ -131,16 +131,21 @@ fn finding_lines(finding: &IndexFinding) -> String {
     let index = finding.index.as_deref().unwrap_or_default();
     let counted = or_dash(finding.counted_seconds, format_age);
     let problem = match finding.problem {
-        IndexProblem::Scanned => {
+        OpenEnum::Known(IndexProblem::Scanned) => {
             let rows = pluralize(finding.rows_read.unwrap_or_default(), "row");
             format!("scanned table {table}: scans have read {rows} in {counted}")
         }
-        IndexProblem::Invalid => format!("invalid index {index} on {table}: its build has failed"),
-        IndexProblem::Duplicate => {
+        OpenEnum::Known(IndexProblem::Invalid) => {
+            format!("invalid index {index} on {table}: its build has failed")
+        }
+        OpenEnum::Known(IndexProblem::Duplicate) => {
             let other = finding.covered_by.as_deref().unwrap_or_default();
             format!("duplicate index {index} on {table}: {other} serves its queries")
         }
-        IndexProblem::Unused => format!("unused index {index} on {table}: no use in {counted}"),
+        OpenEnum::Known(IndexProblem::Unused) => {
+            format!("unused index {index} on {table}: no use in {counted}")
+        }
+        OpenEnum::Unknown(problem) => format!("{problem}: index {index} on {table}"),
     };
     let size = finding.size_bytes.map(|size| format!(", {}", bytes(size))).unwrap_or_default();
     let mut lines = vec![format!("{problem} (database {database}{size})")];

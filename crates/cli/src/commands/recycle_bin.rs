@@ -3,8 +3,8 @@
 use super::cluster::get;
 use crate::{
     args::cluster::{BackupPolicy, Switch, Undelete},
-    exit::{Exit, Outcome},
-    output::{Row, Show, card, local_time, note, or_dash, yes_no},
+    exit::{Exit, Failure, Outcome},
+    output::{Row, Show, card, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -86,13 +86,19 @@ pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
         session.show(&current)?;
         return Ok(Exit::Done);
     }
+    let from = args.from.or(current.from.known()).ok_or_else(|| {
+        Failure::usage(format!(
+            "this version does not know the backup source {}; use a newer command line, or choose a source with --from",
+            variant_name(&current.from)
+        ))
+    })?;
     let body = SetBackupPolicy {
         manual_keep_last: args
             .manual_keep_last
             .map_or(current.manual_keep_last, |n| Some(n).filter(|n| *n > 0)),
         manual_limit: args.manual_limit.map_or(current.manual_limit, |on| on == Switch::On),
         min_keep: Some(args.min_keep.unwrap_or(current.min_keep)),
-        from: args.from.unwrap_or(current.from),
+        from,
         confirm: Some(current.cluster.clone()),
     };
     let request = routes::set_backup_policy(&args.name, &body);
@@ -132,7 +138,7 @@ impl Show for Policy {
             ("manual backups", manual),
             ("one manual backup per hour", yes_no(self.manual_limit)),
             ("always kept", format!("the newest {} good backups", self.min_keep)),
-            ("backup source", self.from.as_str().into()),
+            ("backup source", self.from.text(|from| from.as_str()).into()),
         ];
         card(&fields)
     }

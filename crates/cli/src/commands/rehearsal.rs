@@ -136,7 +136,11 @@ impl Row for RehearsedCluster {
             or_dash(self.seconds, seconds),
             checks,
         ];
-        names.into_iter().chain([self.result.as_str().into()]).chain(measured).collect()
+        names
+            .into_iter()
+            .chain([self.result.text(RehearsalResult::as_str).into()])
+            .chain(measured)
+            .collect()
     }
 }
 

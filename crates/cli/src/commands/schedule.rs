@@ -236,10 +236,15 @@ async fn remove(session: &Session, args: &ScheduleArgs) -> Outcome<()> {
 }
 
 fn describe_timing(schedule: &Schedule) -> String {
+    if schedule.days.iter().any(|day| day.known().is_none()) {
+        let days: Vec<String> = schedule.days.iter().map(variant_name).collect();
+        let times: Vec<String> = schedule.times.iter().map(variant_name).collect();
+        return format!("{} at {} ({})", days.join(", "), times.join(", "), schedule.time_zone);
+    }
     // An older server sends only hours.
     let hours = schedule.hours.iter().filter_map(|hour| TimeOfDay::from_hour(*hour));
     let timing = Timing::from_times(
-        schedule.days.iter().copied().collect(),
+        schedule.days.iter().filter_map(|day| day.known()).collect(),
         schedule.times.iter().copied().chain(hours).collect(),
         &schedule.time_zone,
     );
@@ -322,7 +327,7 @@ impl Show for Schedule {
             ("runs", describe_timing(self)),
             ("retention", describe_retention(&self.retention)),
             ("storages", describe_storages(self)),
-            ("overlap", self.overlap.as_str().into()),
+            ("overlap", self.overlap.text(|overlap| overlap.as_str()).into()),
             (
                 "next runs",
                 if next.is_empty() {

@@ -179,7 +179,7 @@ impl Show for Sso {
             );
         }
         let cells = |mapping: &SsoMapping| {
-            let role = mapping.role.map_or("administrator", Role::as_str);
+            let role = mapping.role.map_or("administrator", |role| role.text(Role::as_str));
             vec![
                 mapping.group.clone(),
                 or_dash(mapping.project.clone(), |name| name),
@@ -199,8 +199,11 @@ impl Show for SsoTestReport {
             Value::String(text) => vec![name.clone(), text.clone()],
             other => vec![name.clone(), other.to_string()],
         });
-        let mut roles: Vec<String> =
-            self.roles.iter().map(|(name, role)| format!("{} in {name}", role.as_str())).collect();
+        let mut roles: Vec<String> = self
+            .roles
+            .iter()
+            .map(|(name, role)| format!("{} in {name}", role.text(Role::as_str)))
+            .collect();
         if self.administrator {
             roles.insert(0, "administrator".into());
         }

@@ -119,7 +119,7 @@ async fn revoke(session: &Session, id: &str) -> Outcome<()> {
 
 fn rights(token: &Token) -> String {
     token.copies.as_ref().map_or_else(
-        || token.role.as_str().into(),
+        || token.role.text(Role::as_str).into(),
         |limits| format!("copies of {}", limits.cluster),
     )
 }

@@ -9,6 +9,7 @@ use crate::{
 use mainstay_api_types::{
     Confirm, LinkMade, Me, PatchUser, ProjectRole, User, request::Request, routes,
 };
+use mainstay_model::Role;
 
 pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome {
     match verb {
@@ -105,7 +106,8 @@ async fn create_link(session: &Session, request: Request<LinkMade>, action: &str
 }
 
 fn roles(roles: &[ProjectRole]) -> String {
-    let names = roles.iter().map(|entry| format!("{} in {}", entry.role.as_str(), entry.project));
+    let names =
+        roles.iter().map(|entry| format!("{} in {}", entry.role.text(Role::as_str), entry.project));
     names.collect::<Vec<_>>().join(", ")
 }
 

@@ -4,6 +4,7 @@
 
 mod confirmations;
 mod exit_codes;
+mod later_server;
 mod latest_backup;
 mod local_server;
 mod support;
