@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released");
 const VERSION_0_2: &str = include_str!("../../../../tests/released/f383125.openapi.json");
 
-/// The command line reads these as an `OpenEnum`.
+/// These may get new values: the command line of 0.2.0 gets substitutes, and later ones read them as
+/// an `OpenEnum`.
 const OPEN: [&str; 2] = ["AlertKind", "EndpointKind"];
 
 fn values(api: &Value, name: &str) -> Vec<Value> {
@@ -41,7 +42,8 @@ async fn each_command_line_gets_every_alert_with_a_kind_that_it_knows() {
     assert_eq!(shown.len(), kinds.len());
     for alert in shown {
         let real = &alert["object"];
-        assert!(known.contains(&alert["kind"]), "add {real} to api/src/earlier_cli.rs");
+        assert!(known.contains(&alert["kind"]), "{alert}");
+        assert_eq!(alert.get("true_kind"), (!known.contains(real)).then_some(real), "{alert}");
         assert_eq!(alert["kind"] == *real, known.contains(real), "{alert}");
         let is_named = alert["sentence"].as_str().unwrap().contains(real.as_str().unwrap());
         assert_eq!(is_named, !known.contains(real), "{alert}");
@@ -64,7 +66,8 @@ fn an_alert_of_a_later_version_can_be_read() {
     assert_eq!(json!(alert)["kind"], "later");
 }
 
-/// A new value needs a new field beside the released one, as `verifying` of a node has.
+/// Released command lines read the other enums as closed. So a new value needs a new field beside
+/// the released one, as `verifying` of a node has.
 #[tokio::test]
 async fn released_enums_get_no_new_values() {
     let s = serve().await;
