@@ -1,4 +1,4 @@
-//! The argument parser accepts every command that the manual shows.
+//! The argument parser accepts every command that the manual shows or a message advises.
 
 use crate::args::Args;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -50,6 +50,19 @@ fn every_example_is_accepted() {
         examples.iter().filter(|example| example.is_whole).count() > 250,
         "the script misses examples"
     );
+    let refusals: Vec<String> = examples.iter().filter_map(refusal).collect();
+    assert!(refusals.is_empty(), "{}", refusals.join("\n"));
+}
+
+#[test]
+fn every_advised_command_is_accepted() {
+    let example = |action: mainstay_model::Action| Example {
+        place: format!("{:?}", action.kind),
+        arguments: action.command.split(' ').skip(1).map(String::from).collect(),
+        is_whole: false,
+    };
+    let examples: Vec<Example> =
+        mainstay_model::action::samples().into_iter().map(example).collect();
     let refusals: Vec<String> = examples.iter().filter_map(refusal).collect();
     assert!(refusals.is_empty(), "{}", refusals.join("\n"));
 }
