@@ -20,6 +20,7 @@ fn error(status: u16, body: &[u8]) -> Error {
             field: problem.field,
             operation: problem.operation,
             choices: problem.choices,
+            actions: problem.actions,
             install: problem.install.map(Box::new),
             ..Error::new(kind(status, &problem.code), problem.code.as_str().into(), problem.detail)
         },
@@ -65,6 +66,16 @@ mod tests {
             (e.kind, e.code.as_str(), e.operation.as_deref()),
             (ErrorKind::Conflict, "operation_in_progress", Some("op_1"))
         );
+    }
+
+    #[test]
+    fn a_problem_keeps_its_actions() {
+        let action = mainstay_model::ActionKind::RepairCluster.on("shop");
+        let body = serde_json::json!({
+            "type": "about:blank", "title": "Conflict", "status": 409, "detail": "no primary",
+            "code": "no_primary", "request_id": "r", "actions": [&action],
+        });
+        assert_eq!(error(409, body.to_string().as_bytes()).actions, [action]);
     }
 
     #[test]
