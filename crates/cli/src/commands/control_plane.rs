@@ -11,11 +11,14 @@ use mainstay_api_types::{
     ConfirmControlPlaneKit, ControlPlaneBackup, ControlPlaneBackups, Operation, OperationStatus,
     routes,
 };
+use mainstay_drivers::wait::Wait;
 use mainstay_model::Error;
 use serde::Serialize;
 use std::{path::PathBuf, time::Duration};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long the command waits for the next storage to be tried.
+const MAX_STALL: Duration = Duration::from_secs(30 * 60);
 
 pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
     let backups = if now {
@@ -65,13 +68,20 @@ async fn back_up_and_wait(session: &Session) -> Outcome<Option<ControlPlaneBacku
             .find(|earlier| earlier.storage == backup.storage)
             .is_none_or(|earlier| earlier.tried_at != backup.tried_at)
     };
-    loop {
+    let mut wait = Wait::new(MAX_STALL, POLL_INTERVAL);
+    while wait.tick().await {
         let backups = session.get(routes::list_control_plane_backups()).await?;
-        if backups.items.iter().all(was_tried) {
+        let tried = backups.items.iter().filter(|backup| was_tried(backup)).count();
+        if tried == backups.items.len() {
             return Ok(Some(backups));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.reset_on_change(tried as u64);
     }
+    let message = format!(
+        "the backup has made no progress for {} minutes, and may still finish; check it with `mainstay backup control-plane`",
+        MAX_STALL.as_secs() / 60
+    );
+    Err(Failure::new(Exit::TimedOut, message))
 }
 
 #[derive(Serialize)]

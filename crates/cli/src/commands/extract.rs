@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     args::restore::Extract,
-    exit::{Failure, Outcome},
+    exit::{Exit, Failure, Outcome},
     input,
     output::{Show, bytes, card, clean, note},
     session::Session,
@@ -16,12 +16,17 @@ use mainstay_api_types::{
     output::{CopiedItem, RestoredFiles},
     routes,
 };
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, ErrorCode, ErrorKind, open_enum::OpenObject, restore::is_latest};
 use serde::Serialize;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long opening a backup may show no progress. Replaying a log may report none for minutes.
+const MAX_STALL: Duration = Duration::from_secs(30 * 60);
 
 pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
     let Extract {
@@ -129,6 +134,8 @@ async fn export_to_file(
 /// Waits until the backup is open, and returns whether only a part of it was restored.
 async fn wait_until_open(session: &Session, operation: &str) -> Outcome<bool> {
     note("restoring the backup into a temporary instance");
+    let mut wait = Wait::new(MAX_STALL, POLL_INTERVAL);
+    let mut last_progress = None;
     loop {
         match session.client.send(&routes::show_backup_contents(operation)).await {
             Ok(contents) => return Ok(contents.partial),
@@ -139,7 +146,19 @@ async fn wait_until_open(session: &Session, operation: &str) -> Outcome<bool> {
         if current.is_over() {
             return Err(Failure::from_operation(&current));
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        let progress = Some((current.percent, current.sentence));
+        if progress != last_progress {
+            wait.reset();
+            last_progress = progress;
+        }
+        if !wait.tick().await {
+            let message = format!(
+                "opening the backup has made no progress for {} minutes, so no file was written; \
+                 see where it stopped with `mainstay operation show {operation}`, check the storage and the host, and try again",
+                MAX_STALL.as_secs() / 60
+            );
+            return Err(Failure::new(Exit::Failed, message));
+        }
     }
 }
 

@@ -10,10 +10,13 @@ use crate::{
 use mainstay_api_types::{
     Rehearsal, RehearsalResult, Rehearsals, RehearsedCluster, SetRehearsalSchedule, routes,
 };
+use mainstay_drivers::wait::Wait;
 use mainstay_model::text::pluralize;
 use std::{io::Write, path::Path, time::Duration};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a report may be missing after the rehearsal has stopped waiting or running.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -63,13 +66,22 @@ async fn start(session: &Session) -> Outcome {
         "the rehearsal is running on the server; if you stop waiting, `mainstay rehearsal show` has its result later",
     );
     let previous = rehearsals.items.first().map(|report| report.id.clone());
+    let mut wait = Wait::new(REPORT_TIMEOUT, POLL_INTERVAL);
     loop {
         if let Some(report) =
             rehearsals.items.first().filter(|report| Some(&report.id) != previous.as_ref())
         {
             return session.show(report).and_then(|()| to_outcome(report));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        if rehearsals.requested_at.is_some() || rehearsals.started_at.is_some() {
+            wait.reset();
+        }
+        if !wait.tick().await {
+            return Err(Failure::new(
+                Exit::Failed,
+                "the rehearsal has ended without a report; check the server's log, and start it again",
+            ));
+        }
         rehearsals = session.get(routes::list_rehearsals()).await?;
     }
 }
