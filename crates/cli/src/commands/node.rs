@@ -143,7 +143,9 @@ async fn promote(session: &Session, args: &NodeArgs, allow_data_loss: bool) -> O
         result.planned.into_iter().flat_map(|planned| [planned.connections, planned.lost_slots]);
     planned_notes.chain([result.backup_refused, result.emptied]).flatten().for_each(note);
     if let Some(ForcedPromotion { lost, .. }) = result.forced {
-        let amount = lost.bytes.map_or("an unknown amount".into(), bytes);
+        let amount = lost
+            .bytes
+            .map_or("an unknown amount".into(), |amount| format_distance(amount, lost.unit));
         let later_writes = if lost.log_taken {
             ""
         } else {
@@ -255,5 +257,16 @@ impl Show for NodeMetrics {
             ("open files", or_dash(self.open_files, |n| n.to_string())),
             ("connections", or_dash(self.connections, |n| n.to_string())),
         ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distance_has_the_unit_of_the_engine() {
+        assert_eq!(format_distance(4096, PositionUnit::Bytes.into()), "4.0 KiB");
+        assert_eq!(format_distance(4096, PositionUnit::Transactions.into()), "4 transactions");
     }
 }

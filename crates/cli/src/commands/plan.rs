@@ -4,7 +4,7 @@ use crate::output::Show;
 use mainstay_api_types::Plan;
 
 /// The numbers that the plan's warnings already state in a sentence.
-const IN_WARNINGS: [&str; 2] = ["primaries_without_room", "stop_seconds"];
+const IN_WARNINGS: [&str; 3] = ["bytes_lost", "primaries_without_room", "stop_seconds"];
 /// The numbers that come from statistics or from an earlier run.
 const ESTIMATES: [&str; 4] = ["rows", "seconds", "bytes_to_copy", "keys_to_move"];
 
