@@ -25,6 +25,7 @@ use tokio::{
     sync::mpsc,
     time::{Interval, MissedTickBehavior, interval, timeout},
 };
+use tokio_tungstenite::tungstenite;
 use tokio_util::sync::CancellationToken;
 
 /// WebSocket subprotocol.
@@ -237,9 +238,12 @@ async fn told(
         }
         Some(Ok(Message::Close(_))) | None => return Err(gone()),
         Some(Err(e)) => {
-            let large = e.to_string().to_lowercase().contains("too long")
-                || e.to_string().to_lowercase().contains("capacity");
-            return Err(if large {
+            let cause = e.into_inner();
+            let is_too_large = matches!(
+                cause.downcast_ref::<tungstenite::Error>(),
+                Some(tungstenite::Error::Capacity(_))
+            );
+            return Err(if is_too_large {
                 ConsoleEnded::new(
                     ErrorCode::TooLarge,
                     "a message was larger than the limit for statements",
