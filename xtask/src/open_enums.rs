@@ -100,7 +100,7 @@ fn parse(file: &File) -> Vec<Definition<'_>> {
             let (name, is_enum) = match words(head).collect::<Vec<_>>()[..] {
                 ["pub", "struct", name, ..] => (name, false),
                 ["pub", "enum", name, ..] => (name, true),
-                [name] if file.path == RESULTS => (name, false),
+                [name] if file.path == RESULTS && name == head => (name, false),
                 _ => continue,
             };
             current = Some(Definition { file, name, is_enum, fields: vec![] });
