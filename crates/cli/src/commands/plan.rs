@@ -4,14 +4,14 @@ use crate::output::Show;
 use mainstay_api_types::Plan;
 
 /// The numbers that the plan's warnings already state in a sentence.
-const IN_WARNINGS: [&str; 3] = ["bytes_lost", "primaries_without_room", "stop_seconds"];
+const IN_WARNINGS: [&str; 2] = ["primaries_without_room", "stop_seconds"];
 /// The numbers that come from statistics or from an earlier run.
 const ESTIMATES: [&str; 4] = ["rows", "seconds", "bytes_to_copy", "keys_to_move"];
 
 impl Show for Plan {
     fn to_text(&self) -> String {
         let mut lines = self.summary.clone();
-        let numbers = self.numbers.iter().filter(|(name, _)| !IN_WARNINGS.contains(&name.as_str()));
+        let numbers = self.numbers.iter().filter(|(name, value)| !is_in_warnings(name, **value));
         lines.extend(numbers.map(|(name, value)| {
             format!("{}: {}", name.replace('_', " "), format_number(name, *value))
         }));
@@ -25,6 +25,12 @@ impl Show for Plan {
         }
         crate::output::clean(&crate::output::in_local_time(&lines.join("\n")))
     }
+}
+
+fn is_in_warnings(name: &str, value: Option<u64>) -> bool {
+    // Only the warning has the unit of a loss, which some engines count in transactions.
+    let is_loss = name == "bytes_lost" && value.is_some_and(|amount| amount > 0);
+    is_loss || IN_WARNINGS.contains(&name)
 }
 
 /// Formats a number of the plan with its unit, and marks an estimate.
