@@ -27,7 +27,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// For requests whose required role depends on their body.
+    /// Checks a role in a handler, where the required role depends on the body of the request.
     pub fn require(&self, role: Role) -> Answer<()> {
         Ok(permitted(&self.actor, RouteAccess::Role(role))?)
     }
@@ -195,14 +195,16 @@ pub(crate) async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Re
     let name = match (named, &actor.project, &actor.signed_in) {
         (Some(n), ..) => n.to_string(),
         (None, Some(own), _) => own.to_string(),
-        (None, None, Some(person)) if !actor.administrator => of_person(app, person).await?,
+        (None, None, Some(person)) if !actor.administrator => {
+            default_project_of(app, person).await?
+        }
         _ => projects::DEFAULT.to_string(),
     };
     seen(app, actor, &name).await
 }
 
 /// `default` if the user is a member of it, otherwise the user's oldest project.
-async fn of_person(app: &App, person: &app::SignedInUser) -> Result<String> {
+async fn default_project_of(app: &App, person: &app::SignedInUser) -> Result<String> {
     let default = projects::resolve(app, projects::DEFAULT).await?;
     if person.role_in(&default.id).is_some() {
         return Ok(default.id.to_string());

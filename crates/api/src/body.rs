@@ -29,7 +29,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// For routes without a body: it must be empty or an empty object.
+/// On a route that takes no body, the body must be empty or an empty object.
 pub fn nothing(headers: &HeaderMap, bytes: &Bytes) -> Result<()> {
     if bytes.is_empty() {
         return Ok(());

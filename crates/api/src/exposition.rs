@@ -55,9 +55,9 @@ pub(crate) async fn show(
         &vec![("version", env!("CARGO_PKG_VERSION").to_string())],
         1.0,
     );
-    of_tasks(&s, &mut families);
+    add_tasks(&s, &mut families);
     for project in &found {
-        of_project(&s, project, &mut families).await?;
+        add_project(&s, project, &mut families).await?;
     }
     let mut accepted =
         headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
@@ -66,7 +66,7 @@ pub(crate) async fn show(
     Ok(([(header::CONTENT_TYPE, media)], families.encode(is_openmetrics)?))
 }
 
-fn of_tasks(s: &ApiState, families: &mut Families) {
+fn add_tasks(s: &ApiState, families: &mut Families) {
     for (task, result) in s.app.task_results.all() {
         let labels = vec![("task", task.to_string())];
         families.set(
@@ -99,12 +99,12 @@ fn of_tasks(s: &ApiState, families: &mut Families) {
     }
 }
 
-async fn of_project(s: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
+async fn add_project(s: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
     let own = || vec![("project", project.name.to_string())];
     let paging = Paging { limit: ALL, cursor: None };
     let hosts = mainstay_control::services::hosts::all(&s.app).await?;
     for view in clusters::list(&s.app, &project.id, false, &paging).await?.items {
-        of_cluster(s, &own(), &view, families);
+        add_cluster(s, &own(), &view, families);
         databases::add_cluster(s, &view, &hosts, families).await?;
     }
     let storages = store::storages::list(&mut *s.app.store.read().await?, &project.id).await?;
@@ -158,7 +158,7 @@ async fn of_project(s: &ApiState, project: &Project, families: &mut Families) ->
     Ok(())
 }
 
-fn of_cluster(s: &ApiState, own: &Labels, view: &ClusterView, families: &mut Families) {
+fn add_cluster(s: &ApiState, own: &Labels, view: &ClusterView, families: &mut Families) {
     let cluster = [own.clone(), vec![("cluster", view.cluster.name.to_string())]].concat();
     let serves = matches!(view.status, ClusterStatus::Running | ClusterStatus::Degraded);
     families.set(
@@ -184,7 +184,7 @@ fn of_cluster(s: &ApiState, own: &Labels, view: &ClusterView, families: &mut Fam
             &labels,
             f64::from(node.observed.is_serving()),
         );
-        for gauge in crate::limit_gauges::of_node(node) {
+        for gauge in crate::limit_gauges::node_gauges(node) {
             families.set(
                 gauge.name,
                 gauge.help,

@@ -22,9 +22,9 @@ use std::{
 use tokio::sync::{Notify, broadcast, watch};
 
 /// Number of events kept per project for clients that reconnect.
-const KEPT: usize = 2_000;
+const MAX_HISTORY: usize = 2_000;
 /// Number of events that a client may be behind.
-const BEHIND: usize = 512;
+const MAX_BACKLOG: usize = 512;
 /// How long a client waits for the task to start.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -39,13 +39,13 @@ pub struct FeedEvent {
 
 struct Channel {
     next: u64,
-    kept: VecDeque<FeedEvent>,
+    history: VecDeque<FeedEvent>,
     live: broadcast::Sender<FeedEvent>,
 }
 
 impl Default for Channel {
     fn default() -> Self {
-        Channel { next: 1, kept: VecDeque::new(), live: broadcast::channel(BEHIND).0 }
+        Channel { next: 1, history: VecDeque::new(), live: broadcast::channel(MAX_BACKLOG).0 }
     }
 }
 
@@ -103,11 +103,16 @@ impl EventFeed {
                 .filter(|(run, _)| *run == self.run)
                 .and_then(|(_, seq)| seq.parse::<u64>().ok())
         });
-        let first = channel.kept.front().and_then(|t| t.seq).unwrap_or(channel.next);
+        let first = channel.history.front().and_then(|t| t.seq).unwrap_or(channel.next);
         let (missed, is_reset) = match last {
             None => (vec![], false),
             Some(Some(seq)) if seq + 1 >= first && seq < channel.next => (
-                channel.kept.iter().filter(|t| t.seq.is_some_and(|s| s > seq)).cloned().collect(),
+                channel
+                    .history
+                    .iter()
+                    .filter(|t| t.seq.is_some_and(|s| s > seq))
+                    .cloned()
+                    .collect(),
                 false,
             ),
             Some(_) => (vec![], true),
@@ -139,7 +144,7 @@ impl EventFeed {
         state.shown.clear();
         for channel in state.channels.values_mut() {
             // Clients that reconnect notice the gap in the sequence numbers.
-            channel.kept.clear();
+            channel.history.clear();
             channel.next += 1;
         }
     }
@@ -169,12 +174,12 @@ impl Channel {
         let seq = self.next;
         self.next += 1;
         let data = serde_json::json!({ "seq": seq, "noun": noun, "id": id, "action": action, "object": object }).to_string();
-        let told = FeedEvent { seq: Some(seq), data: data.into() };
-        if self.kept.len() == KEPT {
-            self.kept.pop_front();
+        let event = FeedEvent { seq: Some(seq), data: data.into() };
+        if self.history.len() == MAX_HISTORY {
+            self.history.pop_front();
         }
-        self.kept.push_back(told.clone());
-        let _ = self.live.send(told);
+        self.history.push_back(event.clone());
+        let _ = self.live.send(event);
     }
 }
 
@@ -198,8 +203,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn seqs(told: &[FeedEvent]) -> Vec<u64> {
-        told.iter().filter_map(|t| t.seq).collect()
+    fn seqs(events: &[FeedEvent]) -> Vec<u64> {
+        events.iter().filter_map(|t| t.seq).collect()
     }
 
     #[test]
@@ -223,13 +228,13 @@ mod tests {
         for strange in ["", "x-1", "other-3", &feed.id(99)] {
             assert!(feed.subscribe(&project, Some(strange)).is_reset, "{strange}");
         }
-        for n in 0..KEPT {
+        for n in 0..MAX_HISTORY {
             feed.put("backup", "bk_1", &project, &json!({ "n": n }));
         }
         assert!(feed.subscribe(&project, Some(&feed.id(1))).is_reset, "too long ago");
         feed.forget();
         assert!(
-            feed.subscribe(&project, Some(&feed.id(KEPT as u64 + 4))).is_reset,
+            feed.subscribe(&project, Some(&feed.id(MAX_HISTORY as u64 + 4))).is_reset,
             "no client was connected in between"
         );
     }

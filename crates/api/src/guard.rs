@@ -113,7 +113,7 @@ async fn outermost(State(shared): State<ApiState>, request: Request, next: Next)
             turned_away(&shared, entry, e).await
         }
     };
-    let mut response = problem::told(answer, &id);
+    let mut response = problem::render(answer, &id);
     let headers = response.headers_mut();
     for (name, value) in FIXED {
         // The dashboard sets its own policy.
@@ -129,11 +129,11 @@ async fn outermost(State(shared): State<ApiState>, request: Request, next: Next)
 /// Refused before authentication. Recorded like every refused request, but only the first ones of a
 /// flood.
 async fn turned_away(shared: &ApiState, entry: Option<AuditEntry>, e: Error) -> Response {
-    let Some(entry) = entry else { return carried(e) };
+    let Some(entry) = entry else { return error_response(e) };
     match audit::append(&shared.app, &entry).await {
-        Ok(()) => carried(e),
+        Ok(()) => error_response(e),
         Err(unwritten) => {
-            carried(unwritten.context("the refusal could not be written to the audit log"))
+            error_response(unwritten.context("the refusal could not be written to the audit log"))
         }
     }
 }
@@ -158,25 +158,26 @@ async fn guard(
     let work = async move {
         let endpoint = match g.table.row(request.method(), matched.as_str()) {
             Ok(endpoint) => endpoint,
-            Err(e) => return carried(e),
+            Err(e) => return error_response(e),
         };
         let needs_substitutes = earlier_cli::needs_substitutes(endpoint, request.headers());
         let response = guarded(&g.shared, endpoint, request, next).await;
         if !needs_substitutes {
             return response;
         }
-        earlier_cli::with_substitutes(response).await.unwrap_or_else(carried)
+        earlier_cli::with_substitutes(response).await.unwrap_or_else(error_response)
     };
-    tokio::spawn(work)
-        .await
-        .unwrap_or_else(|e| carried(Error::internal(format!("a handler did not end well: {e}"))))
+    tokio::spawn(work).await.unwrap_or_else(|e| {
+        error_response(Error::internal(format!("a handler did not end well: {e}")))
+    })
 }
 
 async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next: Next) -> Response {
     let peer = peer_of(&request);
     let mut act = AuditedRequest::new(endpoint, request.uri().path(), peer);
     let (parts, content) = request.into_parts();
-    let response = admit(shared, &mut act, parts, content, next).await.unwrap_or_else(carried);
+    let response =
+        admit(shared, &mut act, parts, content, next).await.unwrap_or_else(error_response);
     let response = crate::remedies::add_to_refusal(&shared.app, &act, response).await;
     let response = revocation::while_allowed(&shared.app, &act, response);
     let planned = act.is_dry_run && response.status().is_success();
@@ -190,7 +191,7 @@ async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next:
     let outcome = AuditOutcome::of(&act, &response);
     match audit::write(&shared.app, &act, outcome).await {
         Ok(()) => redaction::redact_refusal(act.actor.as_ref(), response),
-        Err(e) => carried(e.context("the request could not be written to the audit log")),
+        Err(e) => error_response(e.context("the request could not be written to the audit log")),
     }
 }
 
@@ -315,10 +316,10 @@ async fn project_of_operation(
 /// A panic in a handler is an internal error.
 async fn run(next: Next, request: Request) -> Response {
     let run = AssertUnwindSafe(next.run(request)).catch_unwind();
-    run.await.unwrap_or_else(|_| carried(Error::internal("a handler panicked")))
+    run.await.unwrap_or_else(|_| error_response(Error::internal("a handler panicked")))
 }
 
-fn carried(error: Error) -> Response {
+fn error_response(error: Error) -> Response {
     problem::Fault(error).into_response()
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// Maximum size of a stored response in bytes. Responses are usually a few kilobytes.
-const MAX_ANSWER: usize = 4 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
 pub struct Key {
     key: String,
@@ -35,25 +35,25 @@ pub fn key(parts: &Parts, body: &Bytes, actor: &Actor) -> Result<Option<Key>> {
     if text.is_empty() || text.len() > 200 || !text.bytes().all(|b| b.is_ascii_graphic()) {
         return Err(Error::invalid("Idempotency-Key", "1 to 200 visible ASCII characters"));
     }
-    let person = actor.signed_in.as_ref().map(|p| p.user_id().to_string());
+    let user_id = actor.signed_in.as_ref().map(|p| p.user_id().to_string());
     let actor = actor
         .token
         .as_ref()
         .map(ToString::to_string)
-        .or(person)
+        .or(user_id)
         .unwrap_or_else(|| actor.name.clone());
     Ok(Some(Key { key: text.into(), actor, fingerprint: fingerprint(parts, body) }))
 }
 
 /// Hash of everything that defines the request.
 fn fingerprint(parts: &Parts, body: &Bytes) -> String {
-    let seen = parts.headers.get(header::IF_MATCH).map(|v| v.as_bytes()).unwrap_or_default();
-    let mut h = Sha256::new();
-    for part in [parts.uri.to_string().as_bytes(), seen, body] {
-        h.update((part.len() as u64).to_be_bytes());
-        h.update(part);
+    let if_match = parts.headers.get(header::IF_MATCH).map(|v| v.as_bytes()).unwrap_or_default();
+    let mut hasher = Sha256::new();
+    for part in [parts.uri.to_string().as_bytes(), if_match, body] {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part);
     }
-    hex::encode(h.finalize())
+    hex::encode(hasher.finalize())
 }
 
 impl Key {
@@ -73,9 +73,9 @@ impl Key {
             IdempotencyStatus::New => Ok(None),
             IdempotencyStatus::Replay { status, body } => {
                 let plain = app.store.sealer().open(&self.actor, &self.key, &body)?;
-                let kept = serde_json::from_slice(&plain)
+                let stored = serde_json::from_slice(&plain)
                     .map_err(|e| Error::internal(format!("a kept answer does not read: {e}")))?;
-                Ok(Some(replay(status, kept)))
+                Ok(Some(replay(status, stored)))
             }
             IdempotencyStatus::InProgress => Err(Error::conflict(
                 ErrorCode::IdempotencyInProgress,
@@ -99,8 +99,8 @@ impl Key {
             return Ok(response);
         }
         let (parts, body) = response.into_parts();
-        let bytes = to_bytes(body, MAX_ANSWER).await.map_err(Error::internal)?;
-        let kept = StoredResponse {
+        let bytes = to_bytes(body, MAX_RESPONSE_BYTES).await.map_err(Error::internal)?;
+        let stored = StoredResponse {
             location: parts
                 .headers
                 .get(header::LOCATION)
@@ -108,7 +108,7 @@ impl Key {
                 .map(String::from),
             body: String::from_utf8_lossy(&bytes).into_owned(),
         };
-        let plain = serde_json::to_vec(&kept).map_err(Error::internal)?;
+        let plain = serde_json::to_vec(&stored).map_err(Error::internal)?;
         let sealed = app.store.sealer().seal(&self.actor, &self.key, &plain)?;
         let mut tx = app.store.begin_write().await?;
         store::idempotency::finish(
@@ -124,16 +124,16 @@ impl Key {
     }
 }
 
-fn replay(status: i64, kept: StoredResponse) -> Response {
+fn replay(status: i64, stored: StoredResponse) -> Response {
     let status = u16::try_from(status)
         .ok()
         .and_then(|s| StatusCode::from_u16(s).ok())
         .unwrap_or(StatusCode::OK);
-    let mut response = (status, kept.body).into_response();
+    let mut response = (status, stored.body).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert("idempotency-replayed", HeaderValue::from_static("true"));
-    if let Some(location) = kept.location.and_then(|l| HeaderValue::from_str(&l).ok()) {
+    if let Some(location) = stored.location.and_then(|l| HeaderValue::from_str(&l).ok()) {
         headers.insert(header::LOCATION, location);
     }
     response

@@ -11,7 +11,7 @@ use mainstay_drivers::storage::{
 use mainstay_model::{Secret, project::Project, storage_limits};
 use mainstay_store::storages::StorageRow;
 
-pub fn of(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
+pub fn project_kit(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
     dto::RecoveryKit {
         format: dto::KIT_FORMAT.into(),
         version: Some(env!("CARGO_PKG_VERSION").into()),
@@ -25,7 +25,7 @@ pub fn of(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
     }
 }
 
-pub fn of_control_plane(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
+pub fn control_plane_kit(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
     let read_me = [
         "Keep this file secret and away from the database hosts: it opens Mainstay's own backups, which hold the secrets of all projects.",
         "List the backups:                   mainstay recover --key THIS-FILE",

@@ -29,11 +29,11 @@ pub fn status(error: &Error) -> StatusCode {
         (_, ErrorCode::WrongHost) => StatusCode::MISDIRECTED_REQUEST,
         (_, ErrorCode::MethodNotAllowed) => StatusCode::METHOD_NOT_ALLOWED,
         (_, ErrorCode::UnsupportedMediaType) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        (kind, _) => of_kind(kind),
+        (kind, _) => status_for_kind(kind),
     }
 }
 
-fn of_kind(kind: ErrorKind) -> StatusCode {
+fn status_for_kind(kind: ErrorKind) -> StatusCode {
     match kind {
         ErrorKind::Malformed => StatusCode::BAD_REQUEST,
         ErrorKind::Invalid => StatusCode::UNPROCESSABLE_ENTITY,
@@ -56,7 +56,7 @@ fn of_kind(kind: ErrorKind) -> StatusCode {
 
 /// The final response: errors of handlers and of the framework become a problem document with the
 /// request ID. A page for a browser explains its own status.
-pub fn told(mut response: Response, request_id: &str) -> Response {
+pub fn render(mut response: Response, request_id: &str) -> Response {
     if let Some(ErrorExtension(error)) = response.extensions_mut().remove::<ErrorExtension>() {
         let remedies = response
             .extensions_mut()
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn every_kind_has_a_status_that_is_an_error() {
         for kind in ErrorKind::ALL {
-            assert!(of_kind(kind).as_u16() >= 400, "{kind:?}");
+            assert!(status_for_kind(kind).as_u16() >= 400, "{kind:?}");
         }
     }
 

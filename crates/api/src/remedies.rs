@@ -50,7 +50,7 @@ const REFUSALS: [ErrorCode; 17] = [
     ErrorCode::RemedyChanged,
 ];
 
-pub(crate) async fn of_view(app: &App, actor: &Actor, view: &ClusterView) -> Vec<Remedy> {
+pub(crate) async fn for_view(app: &App, actor: &Actor, view: &ClusterView) -> Vec<Remedy> {
     if actor.copy_scope.is_some() { vec![] } else { or_none(remedies::find(app, view).await) }
 }
 
@@ -67,12 +67,14 @@ pub(crate) async fn add_to_refusal(
         .get()
         .and_then(|object| ClusterId::parse(object.cluster.as_ref().unwrap_or(&object.id)));
     if let Some(cluster) = cluster.filter(|_| is_about_health && is_allowed) {
-        response.extensions_mut().insert(problem::OfferedRemedies(of_cluster(app, &cluster).await));
+        response
+            .extensions_mut()
+            .insert(problem::OfferedRemedies(for_cluster(app, &cluster).await));
     }
     response
 }
 
-pub(crate) async fn of_operation(
+pub(crate) async fn for_operation(
     app: &App,
     actor: &Actor,
     operation: &OperationView,
@@ -89,10 +91,10 @@ pub(crate) async fn of_operation(
     else {
         return vec![];
     };
-    let found = async {
+    let lookup = async {
         remedies::find(app, &clusters::show(app, &clusters::get(app, &id).await?).await?).await
     };
-    or_none(Box::pin(found).await)
+    or_none(Box::pin(lookup).await)
 }
 
 /// Converts alerts, and gives the open ones about a cluster's health its remedies.
@@ -110,8 +112,8 @@ pub(crate) async fn with_alerts(app: &App, alerts: Vec<Alert>) -> Vec<dto::Alert
             ids.push(id);
         }
     }
-    let found = join_all(ids.iter().map(|id| of_cluster(app, id))).await;
-    let by_cluster: BTreeMap<_, _> = ids.into_iter().zip(found).collect();
+    let lookup = join_all(ids.iter().map(|id| for_cluster(app, id))).await;
+    let by_cluster: BTreeMap<_, _> = ids.into_iter().zip(lookup).collect();
     let convert = |alert: Alert| {
         let remedies =
             subject(&alert).and_then(|id| by_cluster.get(&id).cloned()).unwrap_or_default();
@@ -124,17 +126,17 @@ pub fn is_about_health(kind: AlertKind) -> bool {
     ALERTS.contains(&kind)
 }
 
-/// By the latest probes.
-async fn of_cluster(app: &App, id: &ClusterId) -> Vec<Remedy> {
-    let found = async {
+/// Computes a cluster's remedies from the latest probes, without probing again.
+async fn for_cluster(app: &App, id: &ClusterId) -> Vec<Remedy> {
+    let lookup = async {
         remedies::find(app, &clusters::as_last_seen(app, clusters::get(app, id).await?).await?)
             .await
     };
-    or_none(Box::pin(found).await)
+    or_none(Box::pin(lookup).await)
 }
 
-fn or_none(found: Result<Vec<Remedy>>) -> Vec<Remedy> {
-    found.unwrap_or_else(|e| {
+fn or_none(lookup: Result<Vec<Remedy>>) -> Vec<Remedy> {
+    lookup.unwrap_or_else(|e| {
         // A cluster whose creation failed is gone, and needs none.
         if e.kind != ErrorKind::NotFound {
             tracing::warn!("the remedies of a cluster could not be computed: {e}");

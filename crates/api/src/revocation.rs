@@ -13,19 +13,19 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// Interval for checking access: short enough to end a response within two seconds.
-const LOOK: Duration = Duration::from_millis(1500);
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 
 /// The caller and the access that the response requires.
-struct Listener {
+struct Recipient {
     app: Arc<App>,
     actor: Actor,
     project: ProjectId,
     role: Role,
 }
 
-impl Listener {
+impl Recipient {
     /// If access cannot be checked, the response continues until the next check.
-    async fn may(&self) -> bool {
+    async fn has_access(&self) -> bool {
         people::stays(&self.app, &self.actor, &self.project, self.role).await.unwrap_or(true)
     }
 }
@@ -38,32 +38,32 @@ pub fn while_allowed(app: &Arc<App>, act: &AuditedRequest<'_>, response: Respons
     if response.body().size_hint().exact().is_some() {
         return response;
     }
-    let are_events = response
+    let is_event_stream = response
         .headers()
         .get(CONTENT_TYPE)
         .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
     let role = if let RouteAccess::Role(role) = act.endpoint.need { role } else { Role::Owner };
-    let listener =
-        Listener { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
-    let mut looks = interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    looks.reset();
+    let recipient =
+        Recipient { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
+    let mut access_checks = interval(ACCESS_CHECK_INTERVAL);
+    access_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    access_checks.reset();
     response.map(|body| {
-        let start = Some((body.into_data_stream(), looks, listener));
-        Body::from_stream(futures::stream::unfold(start, move |going| async move {
-            let (mut pieces, mut looks, listener) = going?;
+        let start = Some((body.into_data_stream(), access_checks, recipient));
+        Body::from_stream(futures::stream::unfold(start, move |state| async move {
+            let (mut chunks, mut access_checks, recipient) = state?;
             loop {
                 tokio::select! {
                     // Checked first, so that a fast stream cannot prevent it.
                     biased;
-                    _ = looks.tick() => if !listener.may().await {
-                        if are_events {
+                    _ = access_checks.tick() => if !recipient.has_access().await {
+                        if is_event_stream {
                             return None;
                         }
                         let ended = io::Error::other("the session, API token or role of the request has ended");
                         return Some((Err(axum::Error::new(ended)), None));
                     },
-                    piece = pieces.next() => return Some((piece?, Some((pieces, looks, listener)))),
+                    chunk = chunks.next() => return Some((chunk?, Some((chunks, access_checks, recipient)))),
                 }
             }
         }))

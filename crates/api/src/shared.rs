@@ -1,4 +1,4 @@
-//! What handlers and guards share.
+//! The state that handlers and guards share.
 
 use crate::{feed, hosts, last_used, rate::Rate};
 use mainstay_control::App;

@@ -37,7 +37,7 @@ pub fn served(name: &str, file: &EmbeddedFile, asked: &HeaderMap) -> Response {
         }
     };
     put(header::ETAG, &tag);
-    put(header::CACHE_CONTROL, kept(name));
+    put(header::CACHE_CONTROL, cache_control(name));
     put(header::VARY, "accept-encoding");
     put(header::CONTENT_SECURITY_POLICY, POLICY);
     if says(asked, header::IF_NONE_MATCH, &tag) {
@@ -54,7 +54,7 @@ pub fn served(name: &str, file: &EmbeddedFile, asked: &HeaderMap) -> Response {
 }
 
 /// Files with a hash in their name never change.
-fn kept(name: &str) -> &'static str {
+fn cache_control(name: &str) -> &'static str {
     if name.starts_with("assets/") { "public, max-age=31536000, immutable" } else { "no-cache" }
 }
 
@@ -98,8 +98,8 @@ mod tests {
 
     #[test]
     fn what_has_its_hash_in_its_name_is_kept_and_the_page_is_not() {
-        assert!(kept("assets/index-3f2a.js").contains("immutable"));
-        assert_eq!([kept("index.html"), kept("theme.js")], ["no-cache"; 2]);
+        assert!(cache_control("assets/index-3f2a.js").contains("immutable"));
+        assert_eq!([cache_control("index.html"), cache_control("theme.js")], ["no-cache"; 2]);
         assert_eq!(kind("assets/a.b.js"), "text/javascript; charset=utf-8");
         assert!(POLICY.contains("script-src 'self';"));
         assert!(POLICY.matches("unsafe").count() == 1);

@@ -5,7 +5,7 @@
 //! the user, the address, the duration and the number of statements.
 
 use crate::{audit, auth::Caller};
-use axum::extract::ws::{CloseFrame, Message, WebSocket};
+use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
 use mainstay_control::{
     App,
     requests::{clusters::terminals::Terminal, people},
@@ -31,16 +31,16 @@ use tokio_util::sync::CancellationToken;
 /// WebSocket subprotocol.
 pub const PROTOCOL: &str = "mainstay.terminal.v1";
 /// Interval for checking access.
-const LOOK: Duration = Duration::from_secs(2);
-const PING: Duration = Duration::from_secs(20);
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// A client that sends nothing for this long, not even a pong, is disconnected.
-const SILENCE: Duration = Duration::from_secs(70);
+const MAX_SILENCE: Duration = Duration::from_secs(70);
 /// Timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same for results in full: what reads the output of a script may pause, such as a pager.
+/// The timeout for a script that takes results in full. Its reader, such as a pager, may pause.
 const FULL_SEND_TIMEOUT: Duration = Duration::from_secs(STATEMENT_TIMEOUT_SECONDS);
 /// Maximum number of lines per second. Further lines wait.
-const LINES: u32 = 50;
+const MAX_LINES_PER_SECOND: u32 = 50;
 
 pub struct TerminalSession {
     pub app: Arc<App>,
@@ -53,23 +53,24 @@ pub struct TerminalSession {
     pub terminal: Terminal,
 }
 
-pub(crate) async fn hold(mut held: TerminalSession, mut socket: WebSocket) {
-    let begun = Instant::now();
-    let mut counted = TerminalStats::default();
-    let shutdown = held.shutdown.clone();
+/// Serves a console until it ends, writes its audit entry, and tells the client why it ended.
+pub(crate) async fn run(mut session: TerminalSession, mut socket: WebSocket) {
+    let started_at = Instant::now();
+    let mut stats = TerminalStats::default();
+    let shutdown = session.shutdown.clone();
     let ended = tokio::select! {
-        ended = serve(&mut held, &mut socket, &mut counted) => ended,
+        ended = serve(&mut session, &mut socket, &mut stats) => ended,
         () = shutdown.cancelled() => ConsoleEnded::new(ErrorCode::ServerStops, "Mainstay is stopping; the databases keep running"),
     };
-    let TerminalSession { app, caller, cluster, peer, terminal, .. } = held;
+    let TerminalSession { app, caller, cluster, peer, terminal, .. } = session;
     let entry = entry(
         &app,
         &caller,
         &cluster,
         peer,
         &terminal.opened.node,
-        begun.elapsed(),
-        counted.statements,
+        started_at.elapsed(),
+        stats.statements,
         &ended,
     );
     // The engine's session ends first, so that nothing is running any more when the client is told.
@@ -77,13 +78,14 @@ pub(crate) async fn hold(mut held: TerminalSession, mut socket: WebSocket) {
     if let Err(e) = audit::append(&app, &entry).await {
         tracing::error!("the end of a terminal could not be written to the audit: {e}");
     }
-    let code = if ended.code == ErrorCode::ServerStops { 1001 } else { 1000 };
-    let last = async {
+    let code =
+        if ended.code == ErrorCode::ServerStops { close_code::AWAY } else { close_code::NORMAL };
+    let farewell = async {
         send(&mut socket, &ConsoleOutput::Ended(ended.clone())).await?;
         let frame = CloseFrame { code, reason: ended.code.as_str().into() };
-        socket.send(Message::Close(Some(frame))).await.map_err(|_| gone())
+        socket.send(Message::Close(Some(frame))).await.map_err(|_| closed())
     };
-    let _ = timeout(Duration::from_secs(2), last).await;
+    let _ = timeout(Duration::from_secs(2), farewell).await;
 }
 
 #[derive(Default)]
@@ -99,11 +101,11 @@ fn entry(
     cluster: &Cluster,
     peer: IpAddr,
     node: &str,
-    lasted: Duration,
+    duration: Duration,
     statements: u64,
     ended: &ConsoleEnded,
 ) -> AuditEntry {
-    let seconds = lasted.as_secs();
+    let seconds = duration.as_secs();
     let detail =
         json!({ "node": node, "seconds": seconds, "statements": statements, "ended": ended.code });
     AuditEntry {
@@ -113,7 +115,7 @@ fn entry(
     }
 }
 
-fn gone() -> ConsoleEnded {
+fn closed() -> ConsoleEnded {
     ConsoleEnded::new(ErrorCode::Closed, "ended")
 }
 
@@ -130,59 +132,59 @@ impl LineRateLimit {
             *self = LineRateLimit { since: Instant::now(), lines: 0 };
         }
         self.lines += 1;
-        if self.lines > LINES {
+        if self.lines > MAX_LINES_PER_SECOND {
             tokio::time::sleep(second.saturating_sub(self.since.elapsed())).await;
         }
     }
 }
 
-fn every(period: Duration) -> Interval {
+fn ticker(period: Duration) -> Interval {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
 
 async fn serve(
-    held: &mut TerminalSession,
+    session: &mut TerminalSession,
     socket: &mut WebSocket,
-    counted: &mut TerminalStats,
+    stats: &mut TerminalStats,
 ) -> ConsoleEnded {
-    let first = ConsoleOutput::Opened(held.terminal.opened.clone());
+    let first = ConsoleOutput::Opened(session.terminal.opened.clone());
     if let Err(ended) = send(socket, &first).await {
         return ended;
     }
-    let mut looks = every(LOOK);
-    let mut pings = every(PING);
-    let (troubles, mut trouble) = mpsc::channel(4);
-    let mut heard = Instant::now();
-    let mut pace = LineRateLimit { since: Instant::now(), lines: 0 };
-    let send_timeout = if held.full { FULL_SEND_TIMEOUT } else { SEND_TIMEOUT };
+    let mut access_checks = ticker(ACCESS_CHECK_INTERVAL);
+    let mut pings = ticker(PING_INTERVAL);
+    let (interrupt_errors, mut failed_interrupts) = mpsc::channel(4);
+    let mut last_contact = Instant::now();
+    let mut rate_limit = LineRateLimit { since: Instant::now(), lines: 0 };
+    let send_timeout = if session.full { FULL_SEND_TIMEOUT } else { SEND_TIMEOUT };
     loop {
         let step = tokio::select! {
-            said = held.terminal.next() => match said {
+            output = session.terminal.next() => match output {
                 Ok(Some(ConsoleOutput::Ended(ended))) => Err(ended),
-                Ok(Some(said)) => {
-                    counted.statements += u64::from(said.ends_statement());
-                    let sent = send_within(socket, &said, send_timeout).await;
-                    // A client that takes output is there, although it has no time to say so.
-                    heard = Instant::now();
+                Ok(Some(output)) => {
+                    stats.statements += u64::from(output.ends_statement());
+                    let sent = send_within(socket, &output, send_timeout).await;
+                    // A client that takes output is alive, even if it has no time to send a pong.
+                    last_contact = Instant::now();
                     sent
                 }
-                Ok(None) => Err(gone()),
+                Ok(None) => Err(closed()),
                 Err(e) => Err(ConsoleEnded::new(ErrorCode::NodeGone, e.message)),
             },
             message = socket.recv() => {
-                heard = Instant::now();
-                told(held, socket, &mut pace, &troubles, message).await
+                last_contact = Instant::now();
+                handle_message(session, socket, &mut rate_limit, &interrupt_errors, message).await
             }
-            Some(e) = trouble.recv() => send(socket, &ConsoleOutput::notice(format!("not interrupted: {e}"))).await,
-            _ = looks.tick() => match may(held).await {
+            Some(e) = failed_interrupts.recv() => send(socket, &ConsoleOutput::notice(format!("not interrupted: {e}"))).await,
+            _ = access_checks.tick() => match has_access(session).await {
                 Ok(false) => Err(not_allowed()),
                 // If access cannot be checked now, it is checked with the next line.
                 Ok(true) | Err(_) => Ok(()),
             },
-            _ = pings.tick() => match heard.elapsed() < SILENCE {
-                true => timeout(SEND_TIMEOUT, socket.send(Message::Ping(Default::default()))).await.map(drop).map_err(|_| gone()),
+            _ = pings.tick() => match last_contact.elapsed() < MAX_SILENCE {
+                true => timeout(SEND_TIMEOUT, socket.send(Message::Ping(Default::default()))).await.map(drop).map_err(|_| closed()),
                 false => Err(ConsoleEnded::new(ErrorCode::Failed, "the client stopped responding")),
             },
         };
@@ -199,34 +201,35 @@ fn not_allowed() -> ConsoleEnded {
     )
 }
 
-async fn may(held: &mut TerminalSession) -> Result<bool, Error> {
-    people::stays(&held.app, &held.caller.actor, &held.caller.project.id, Role::Admin).await
+async fn has_access(session: &mut TerminalSession) -> Result<bool, Error> {
+    people::stays(&session.app, &session.caller.actor, &session.caller.project.id, Role::Admin)
+        .await
 }
 
-async fn send(socket: &mut WebSocket, said: &ConsoleOutput) -> Result<(), ConsoleEnded> {
-    send_within(socket, said, SEND_TIMEOUT).await
+async fn send(socket: &mut WebSocket, output: &ConsoleOutput) -> Result<(), ConsoleEnded> {
+    send_within(socket, output, SEND_TIMEOUT).await
 }
 
 async fn send_within(
     socket: &mut WebSocket,
-    said: &ConsoleOutput,
+    output: &ConsoleOutput,
     send_timeout: Duration,
 ) -> Result<(), ConsoleEnded> {
-    let text = serde_json::to_string(said)
+    let text = serde_json::to_string(output)
         .map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
     match timeout(send_timeout, socket.send(Message::Text(text.into()))).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(gone()),
+        Ok(Err(_)) => Err(closed()),
         Err(_) => Err(ConsoleEnded::new(ErrorCode::Failed, "the client stopped reading")),
     }
 }
 
 /// Handles one message from the client.
-async fn told(
-    held: &mut TerminalSession,
+async fn handle_message(
+    session: &mut TerminalSession,
     socket: &mut WebSocket,
-    pace: &mut LineRateLimit,
-    troubles: &mpsc::Sender<Error>,
+    rate_limit: &mut LineRateLimit,
+    interrupt_errors: &mpsc::Sender<Error>,
     message: Option<Result<Message, axum::Error>>,
 ) -> Result<(), ConsoleEnded> {
     let text = match message {
@@ -236,7 +239,7 @@ async fn told(
             return send(socket, &ConsoleOutput::refused("send messages as JSON in text frames"))
                 .await;
         }
-        Some(Ok(Message::Close(_))) | None => return Err(gone()),
+        Some(Ok(Message::Close(_))) | None => return Err(closed()),
         Some(Err(e)) => {
             let cause = e.into_inner();
             let is_too_large = matches!(
@@ -249,11 +252,11 @@ async fn told(
                     "a message was larger than the limit for statements",
                 )
             } else {
-                gone()
+                closed()
             });
         }
     };
-    let Ok(asked) = serde_json::from_str::<ConsoleInput>(&text) else {
+    let Ok(input) = serde_json::from_str::<ConsoleInput>(&text) else {
         return send(
             socket,
             &ConsoleOutput::refused(
@@ -262,21 +265,21 @@ async fn told(
         )
         .await;
     };
-    match asked {
+    match input {
         ConsoleInput::Cancel => {
-            let line = held.terminal.line.clone();
-            let troubles = troubles.clone();
-            // In the background, as the output of the interrupted statement must still be read.
+            let line = session.terminal.line.clone();
+            let interrupt_errors = interrupt_errors.clone();
+            // This runs in the background, as the output of the interrupted statement must still be read.
             tokio::spawn(async move {
                 if let Err(e) = line.interrupt().await {
-                    let _ = troubles.try_send(e);
+                    let _ = interrupt_errors.try_send(e);
                 }
             });
             Ok(())
         }
         ConsoleInput::Line { text } => {
-            pace.wait().await;
-            match may(held).await {
+            rate_limit.wait().await;
+            match has_access(session).await {
                 Ok(true) => {}
                 Ok(false) => return Err(not_allowed()),
                 Err(_) => {
@@ -289,7 +292,7 @@ async fn told(
                     .await;
                 }
             }
-            match held.terminal.line.tell(text).await {
+            match session.terminal.line.tell(text).await {
                 Ok(()) => Ok(()),
                 // The end of the console is reported separately.
                 Err(e) if e.code == ErrorCode::ConsoleEnded => Ok(()),

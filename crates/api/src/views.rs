@@ -30,74 +30,76 @@ use mainstay_store::{storages::StorageRow, tokens::TokenRow};
 pub use message::*;
 use std::collections::BTreeMap;
 
-pub fn backup(b: Backup, why: RetentionExplanation) -> dto::Backup {
-    let data_as_of = b.metadata.is_some().then(|| b.data_as_of());
-    let (error, error_actions, error_times) = stored_text(b.error.as_deref(), &b.error_actions);
-    let undelete = [ActionKind::UndeleteBackup.target(&b.id).short()];
+pub fn backup(stored: Backup, why: RetentionExplanation) -> dto::Backup {
+    let data_as_of = stored.metadata.is_some().then(|| stored.data_as_of());
+    let (error, error_actions, error_times) =
+        stored_text(stored.error.as_deref(), &stored.error_actions);
+    let undelete = [ActionKind::UndeleteBackup.target(&stored.id).short()];
     let keep_reason = Message::quoting(why.keep_reason, &undelete).with_times();
     dto::Backup {
-        shards: b.shard_count(),
-        id: b.id.to_string(),
-        cluster: b.cluster_name.to_string(),
-        cluster_id: b.cluster.to_string(),
-        kind: b.kind.into(),
-        method: method(b.kind, &b.copies),
-        schedule: b.schedule.as_ref().map(ToString::to_string),
-        status: b.status.into(),
-        cancelled: b.error.as_deref() == Some(CANCELLED),
-        proof: b.verification.into(),
+        shards: stored.shard_count(),
+        id: stored.id.to_string(),
+        cluster: stored.cluster_name.to_string(),
+        cluster_id: stored.cluster.to_string(),
+        kind: stored.kind.into(),
+        method: method(stored.kind, &stored.copies),
+        schedule: stored.schedule.as_ref().map(ToString::to_string),
+        status: stored.status.into(),
+        cancelled: stored.error.as_deref() == Some(CANCELLED),
+        proof: stored.verification.into(),
         keep_reason: keep_reason.text,
         keep_reason_actions: keep_reason.actions,
         keep_reason_times: keep_reason.times,
         keep_rule: why.keep_rule,
         deleting_until: why.deleting_until,
-        description: b.description,
-        created_at: b.created_at,
+        description: stored.description,
+        created_at: stored.created_at,
         data_as_of,
-        finished_at: b.finished_at,
+        finished_at: stored.finished_at,
         expires_at: why.expires_at,
-        engine: b.engine,
-        engine_version: plain_version(&b.engine_version).into(),
-        engine_build: split_version(&b.engine_version).1.map(Into::into),
-        contents: b.metadata.as_ref().and_then(|f| f.contents.clone()),
-        left_out: b.metadata.as_ref().and_then(damage::left_out),
-        position: b.metadata.and_then(|f| f.stop).map(|p| p.text),
-        data_bytes: b.data_bytes,
-        checks: b.checks,
-        drill: b.restore_test,
-        pinned: b.pinned,
-        group_backup: b.part_of.map(|g| g.to_string()),
+        engine: stored.engine,
+        engine_version: plain_version(&stored.engine_version).into(),
+        engine_build: split_version(&stored.engine_version).1.map(Into::into),
+        contents: stored.metadata.as_ref().and_then(|f| f.contents.clone()),
+        left_out: stored.metadata.as_ref().and_then(damage::left_out),
+        position: stored.metadata.and_then(|f| f.stop).map(|p| p.text),
+        data_bytes: stored.data_bytes,
+        checks: stored.checks,
+        drill: stored.restore_test,
+        pinned: stored.pinned,
+        group_backup: stored.part_of.map(|g| g.to_string()),
         error,
         error_actions,
         error_times,
-        copies: b.copies.into_iter().map(|c| copy(c, &why.copies, &undelete)).collect(),
+        copies: stored.copies.into_iter().map(|c| copy(c, &why.copies, &undelete)).collect(),
     }
 }
 
 fn copy(
-    c: mainstay_model::backup::StoredCopy,
+    stored: mainstay_model::backup::StoredCopy,
     why: &BTreeMap<StorageId, String>,
     undelete: &[Action],
 ) -> dto::BackupCopy {
-    let (error, error_actions, error_times) = stored_text(c.error.as_deref(), &c.error_actions);
+    let (error, error_actions, error_times) =
+        stored_text(stored.error.as_deref(), &stored.error_actions);
     let (keep_reason, keep_reason_actions, keep_reason_times) =
-        stored_text(why.get(&c.storage).map(String::as_str), undelete);
+        stored_text(why.get(&stored.storage).map(String::as_str), undelete);
     dto::BackupCopy {
-        expires_at: c.expires_at,
-        deleting_until: c.deleting_until,
+        expires_at: stored.expires_at,
+        deleting_until: stored.deleting_until,
         keep_reason,
         keep_reason_actions,
         keep_reason_times,
-        storage: c.storage_name,
-        status: c.status.into(),
-        added_bytes: c.added_bytes,
-        verified_at: c.verified_at,
+        storage: stored.storage_name,
+        status: stored.status.into(),
+        added_bytes: stored.added_bytes,
+        verified_at: stored.verified_at,
         error,
         error_actions,
         error_times,
-        snapshot: c.snapshot,
-        locked_until: c.lock.as_ref().and_then(|l| l.until),
-        lock_error: c.lock.and_then(|l| l.error),
+        snapshot: stored.snapshot,
+        locked_until: stored.lock.as_ref().and_then(|l| l.until),
+        lock_error: stored.lock.and_then(|l| l.error),
     }
 }
 
@@ -126,19 +128,19 @@ fn method(kind: BackupKind, copies: &[mainstay_model::backup::StoredCopy]) -> St
     format!("{by} {}", places.join(", "))
 }
 
-pub fn group(g: GroupView) -> dto::Group {
+pub fn group(view: GroupView) -> dto::Group {
     dto::Group {
-        id: g.group.id.to_string(),
-        name: g.group.name.to_string(),
-        members: g.members.iter().map(|m| m.name.to_string()).collect(),
-        size: g.group.members.len() as u64,
-        created_at: g.group.created_at,
-        last_backup: g.newest.map(group_backup),
+        id: view.group.id.to_string(),
+        name: view.group.name.to_string(),
+        members: view.members.iter().map(|m| m.name.to_string()).collect(),
+        size: view.group.members.len() as u64,
+        created_at: view.group.created_at,
+        last_backup: view.newest.map(group_backup),
     }
 }
 
-pub fn group_backup(v: GroupBackupView) -> dto::GroupBackup {
-    let restorable = v.is_restorable();
+pub fn group_backup(view: GroupBackupView) -> dto::GroupBackup {
+    let restorable = view.is_restorable();
     let part = |(part, found): (MemberBackup, Option<Backup>)| dto::GroupPart {
         cluster: part.cluster_name,
         backup_id: part.backup.to_string(),
@@ -148,67 +150,69 @@ pub fn group_backup(v: GroupBackupView) -> dto::GroupBackup {
         }),
     };
     dto::GroupBackup {
-        id: v.whole.id.to_string(),
-        group: v.whole.group_name.to_string(),
-        status: v.whole.status.into(),
-        cancelled: v.whole.error.as_deref() == Some(CANCELLED),
+        id: view.whole.id.to_string(),
+        group: view.whole.group_name.to_string(),
+        status: view.whole.status.into(),
+        cancelled: view.whole.error.as_deref() == Some(CANCELLED),
         restorable,
-        description: v.whole.description,
-        schedule: v.whole.schedule.map(|s| s.to_string()),
-        pinned: v.parts.iter().all(|(_, b)| b.as_ref().is_some_and(|b| b.pinned)),
-        created_at: v.whole.created_at,
-        finished_at: v.whole.finished_at,
-        parts: v.parts.into_iter().map(part).collect(),
-        error: v.whole.error,
+        description: view.whole.description,
+        schedule: view.whole.schedule.map(|s| s.to_string()),
+        pinned: view.parts.iter().all(|(_, b)| b.as_ref().is_some_and(|b| b.pinned)),
+        created_at: view.whole.created_at,
+        finished_at: view.whole.finished_at,
+        parts: view.parts.into_iter().map(part).collect(),
+        error: view.whole.error,
     }
 }
 
-pub fn restore(r: Restore) -> dto::Restore {
-    let (error, error_actions, error_times) = stored_text(r.error.as_deref(), &r.error_actions);
+pub fn restore(record: Restore) -> dto::Restore {
+    let (error, error_actions, error_times) =
+        stored_text(record.error.as_deref(), &record.error_actions);
     dto::Restore {
-        id: r.id.to_string(),
-        backup: r.backup.to_string(),
-        target_cluster: r.target_name,
-        status: r.status.into(),
-        cancelled: r.error.as_deref() == Some(CANCELLED),
-        started_at: r.started_at,
-        finished_at: r.finished_at,
-        previous_data_until: r.previous_until,
-        safety_backup: r.safety_backup.map(|b| b.to_string()),
-        until: r.until,
+        id: record.id.to_string(),
+        backup: record.backup.to_string(),
+        target_cluster: record.target_name,
+        status: record.status.into(),
+        cancelled: record.error.as_deref() == Some(CANCELLED),
+        started_at: record.started_at,
+        finished_at: record.finished_at,
+        previous_data_until: record.previous_until,
+        safety_backup: record.safety_backup.map(|b| b.to_string()),
+        until: record.until,
         error,
         error_actions,
         error_times,
-        differences: r.differences,
-        undoes: r.undoes.map(|id| id.to_string()),
+        differences: record.differences,
+        undoes: record.undoes.map(|id| id.to_string()),
     }
 }
 
-pub fn plan(p: PlannedRestore) -> dto::RestorePlan {
-    let action = serde_json::to_value(p.plan.action)
+pub fn plan(planned: PlannedRestore) -> dto::RestorePlan {
+    let plan = planned.plan;
+    let action = serde_json::to_value(plan.action)
         .ok()
         .and_then(|v| v.as_str().map(String::from))
         .unwrap_or_default();
-    let (warnings, warning_messages) = text_list(p.plan.warnings);
-    let (notes, note_messages) = text_list(p.plan.notes);
+    let (warnings, warning_messages) = text_list(plan.warnings);
+    let (notes, note_messages) = text_list(plan.notes);
     dto::RestorePlan {
-        hash: p.hash,
-        backup: p.plan.backup.to_string(),
-        storage: p.plan.storage_name,
-        target: p.plan.target,
+        hash: planned.hash,
+        backup: plan.backup.to_string(),
+        storage: plan.storage_name,
+        target: plan.target,
         action,
-        engine: p.plan.engine,
-        engine_version: plain_version(&p.plan.engine_version).into(),
-        loses: p.plan.loses,
-        steps: p.plan.steps,
-        recovery_point: p.plan.recovery_point,
-        position: p.plan.position.map(|p| p.text),
-        until: p.plan.until,
-        earliest: p.plan.window.map(|w| w.from),
-        latest: p.plan.window.map(|w| w.to),
-        gaps: p.plan.gaps.into_iter().map(gap).collect(),
-        space_needed_bytes: p.plan.space_needed_bytes,
-        expected_outage_seconds: p.plan.expected_outage_seconds,
+        engine: plan.engine,
+        engine_version: plain_version(&plan.engine_version).into(),
+        loses: plan.loses,
+        steps: plan.steps,
+        recovery_point: plan.recovery_point,
+        position: plan.position.map(|p| p.text),
+        until: plan.until,
+        earliest: plan.window.map(|w| w.from),
+        latest: plan.window.map(|w| w.to),
+        gaps: plan.gaps.into_iter().map(gap).collect(),
+        space_needed_bytes: plan.space_needed_bytes,
+        expected_outage_seconds: plan.expected_outage_seconds,
         warnings,
         warning_messages,
         notes,
@@ -231,35 +235,35 @@ pub fn dry_run_plan(kind: &str, summary: Vec<Message>, warnings: Vec<Message>) -
     }
 }
 
-pub fn operation(v: OperationView) -> dto::Operation {
-    let (failure, failure_actions, failure_times) = optional_text(v.failure_message());
+pub fn operation(view: OperationView) -> dto::Operation {
+    let (failure, failure_actions, failure_times) = optional_text(view.failure_message());
     // A migration's progress advises its cutover.
-    let mut advised = v.actions();
-    advised.extend(v.cluster.iter().map(|cluster| ActionKind::CutOver.on(cluster)));
+    let mut advised = view.actions();
+    advised.extend(view.cluster.iter().map(|cluster| ActionKind::CutOver.on(cluster)));
     let Message { text: sentence, actions, times } =
-        Message::quoting(v.sentence, &advised).with_times();
+        Message::quoting(view.sentence, &advised).with_times();
     dto::Operation {
         failure,
         failure_actions,
         failure_times,
-        id: v.id.to_string(),
-        kind: v.kind,
-        cluster: v.cluster,
-        status: status(v.status).into(),
-        step: v.step,
-        percent: v.percent,
+        id: view.id.to_string(),
+        kind: view.kind,
+        cluster: view.cluster,
+        status: status(view.status).into(),
+        step: view.step,
+        percent: view.percent,
         sentence,
         actions,
         times,
-        cutover: serde_json::from_value(v.facts).ok(),
-        requested_by: v.requested_by,
-        created_at: v.created_at,
-        finished_at: v.finished_at,
-        error: v.error.map(operation_error),
-        steps: v.steps.into_iter().map(step).collect(),
-        parent: v.parent.map(|p| p.to_string()),
-        output: v.output,
-        point_of_no_return_passed: v.point_of_no_return_passed,
+        cutover: serde_json::from_value(view.facts).ok(),
+        requested_by: view.requested_by,
+        created_at: view.created_at,
+        finished_at: view.finished_at,
+        error: view.error.map(operation_error),
+        steps: view.steps.into_iter().map(step).collect(),
+        parent: view.parent.map(|p| p.to_string()),
+        output: view.output,
+        point_of_no_return_passed: view.point_of_no_return_passed,
         object: None,
         remedies: vec![],
     }
@@ -270,18 +274,18 @@ fn operation_error(e: Error) -> dto::OperationError {
     dto::OperationError { code: e.code.to_string(), message, actions, times, kind: e.kind.into() }
 }
 
-fn step(s: mainstay_operations::StepView) -> dto::Step {
-    let status = serde_json::to_value(s.status)
+fn step(view: mainstay_operations::StepView) -> dto::Step {
+    let status = serde_json::to_value(view.status)
         .ok()
         .and_then(|v| v.as_str().map(String::from))
         .unwrap_or_default();
-    let (error, error_actions, error_times) = optional_text(s.error);
+    let (error, error_actions, error_times) = optional_text(view.error);
     dto::Step {
-        name: s.name,
-        title: s.title,
+        name: view.name,
+        title: view.title,
         status,
-        started_at: s.started_at,
-        finished_at: s.finished_at,
+        started_at: view.started_at,
+        finished_at: view.finished_at,
         error,
         error_actions,
         error_times,
@@ -375,21 +379,21 @@ pub fn project(p: Project, recovery_key_exported: bool) -> dto::Project {
     }
 }
 
-pub fn audit(e: AuditEntry) -> dto::AuditEntry {
+pub fn audit(entry: AuditEntry) -> dto::AuditEntry {
     dto::AuditEntry {
-        id: e.id.to_string(),
-        at: e.at,
-        actor: e.actor,
-        action: e.action,
-        project: e.project.map(|p| p.to_string()),
-        object_kind: e.object_kind,
-        object_id: e.object_id,
-        object_name: e.object_name,
-        result: e.result.as_str().into(),
-        from: e.from,
-        detail: in_words(&e.detail),
-        detail_parts: detail_parts(&e.detail),
-        changes: e.detail["asked"]
+        id: entry.id.to_string(),
+        at: entry.at,
+        actor: entry.actor,
+        action: entry.action,
+        project: entry.project.map(|p| p.to_string()),
+        object_kind: entry.object_kind,
+        object_id: entry.object_id,
+        object_name: entry.object_name,
+        result: entry.result.as_str().into(),
+        from: entry.from,
+        detail: in_words(&entry.detail),
+        detail_parts: detail_parts(&entry.detail),
+        changes: entry.detail["asked"]
             .as_object()
             .map(|asked| asked.clone().into_iter().collect())
             .unwrap_or_default(),
@@ -420,38 +424,47 @@ fn detail_parts(detail: &serde_json::Value) -> BTreeMap<String, serde_json::Valu
     shown.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-pub fn found(r: DiscoveredRepository) -> dto::FoundRepositoryView {
-    let newest = r.backups.iter().rev().find(|b| b.error.is_none());
-    let mut doubts = suspicious::doubts(&r.backups);
-    let word = serde_json::to_value(r.holds).ok().and_then(|v| v.as_str().map(String::from));
+pub fn found(repository: DiscoveredRepository) -> dto::FoundRepositoryView {
+    let newest = repository.backups.iter().rev().find(|b| b.error.is_none());
+    let mut doubts = suspicious::doubts(&repository.backups);
+    let word =
+        serde_json::to_value(repository.holds).ok().and_then(|v| v.as_str().map(String::from));
     dto::FoundRepositoryView {
         holds: word.unwrap_or_default(),
-        cluster: Some(r.name).filter(|n| !n.is_empty()),
-        cluster_id: r.cluster.to_string(),
-        project_id: r.project.to_string(),
-        edition: r.edition,
+        cluster: Some(repository.name).filter(|n| !n.is_empty()),
+        cluster_id: repository.cluster.to_string(),
+        project_id: repository.project.to_string(),
+        edition: repository.edition,
         engine: newest.map(|b| b.facts.engine.clone()),
         engine_version: newest.map(|b| b.facts.engine_version.clone()),
-        opens: r.opens,
-        unchecked: r.unchecked,
-        error: r.error,
-        wal_until: r.wal_parts.iter().map(|part| part.until).max(),
-        backups: r.backups.into_iter().rev().map(|b| found_backup(b, &mut doubts)).collect(),
+        opens: repository.opens,
+        unchecked: repository.unchecked,
+        error: repository.error,
+        wal_until: repository.wal_parts.iter().map(|part| part.until).max(),
+        backups: repository
+            .backups
+            .into_iter()
+            .rev()
+            .map(|b| found_backup(b, &mut doubts))
+            .collect(),
         storage: None,
     }
 }
 
-fn found_backup(b: DiscoveredBackup, doubts: &mut BTreeMap<BackupId, String>) -> dto::FoundBackup {
+fn found_backup(
+    discovered: DiscoveredBackup,
+    doubts: &mut BTreeMap<BackupId, String>,
+) -> dto::FoundBackup {
     dto::FoundBackup {
-        doubt: doubts.remove(&b.backup),
-        id: b.backup.to_string(),
-        kind: b.kind,
-        description: b.description,
-        created_at: b.created_at,
-        engine_version: b.facts.engine_version,
-        data_bytes: b.data_bytes,
-        snapshot: b.snapshot,
-        error: b.error,
-        unchecked: b.unchecked,
+        doubt: doubts.remove(&discovered.backup),
+        id: discovered.backup.to_string(),
+        kind: discovered.kind,
+        description: discovered.description,
+        created_at: discovered.created_at,
+        engine_version: discovered.facts.engine_version,
+        data_bytes: discovered.data_bytes,
+        snapshot: discovered.snapshot,
+        error: discovered.error,
+        unchecked: discovered.unchecked,
     }
 }

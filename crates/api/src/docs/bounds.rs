@@ -83,12 +83,12 @@ pub fn apply(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
     for (schema, field, bound) in ROWS {
         let Some(RefOr::T(Schema::Object(request))) = schemas.get_mut(schema) else { continue };
         if let Some(RefOr::T(property)) = request.properties.get_mut(field) {
-            hold(property, bound);
+            constrain(property, bound);
         }
     }
 }
 
-fn hold(property: &mut Schema, bound: FieldConstraint) {
+fn constrain(property: &mut Schema, bound: FieldConstraint) {
     match property {
         Schema::Object(value) => match bound {
             Form(pattern) => value.pattern = Some(pattern.into()),
@@ -103,7 +103,7 @@ fn hold(property: &mut Schema, bound: FieldConstraint) {
             if let ArrayItems::RefOrSchema(items) = &mut list.items
                 && let RefOr::T(item) = items.as_mut()
             {
-                hold(item, bound);
+                constrain(item, bound);
             }
         }
         _ => {}

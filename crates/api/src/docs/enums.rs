@@ -56,7 +56,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ]
         .concat()
     };
-    let told = [
+    let delivered = [
         words(NotificationKind::SELECTABLE),
         words([NotificationKind::Heartbeat, NotificationKind::Test]),
     ]
@@ -108,12 +108,12 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("Storage", "kind", words(STORAGES)),
         ("Threshold", "from", words(["cluster", "project", "default"])),
         ("Threshold", "name", words(threshold::ALL.map(|row| row.threshold))),
-        ("Undelivered", "event", told),
+        ("Undelivered", "event", delivered),
         ("Undelivered", "status", words(["pending", "dead"])),
     ]
 }
 
-/// As they are written in JSON.
+/// Converts values to the words that JSON has for them.
 fn words<T: Serialize>(all: impl IntoIterator<Item = T>) -> Words {
     all.into_iter().map(|word| json!(word)).collect()
 }
@@ -122,12 +122,12 @@ pub fn apply(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
     for (schema, field, words) in rows() {
         let Some(RefOr::T(Schema::Object(object))) = schemas.get_mut(schema) else { continue };
         if let Some(RefOr::T(property)) = object.properties.get_mut(field) {
-            hold(property, words);
+            restrict_to(property, words);
         }
     }
 }
 
-fn hold(property: &mut Schema, words: Words) {
+fn restrict_to(property: &mut Schema, words: Words) {
     match property {
         Schema::Object(value) => {
             value.pattern = None;
@@ -137,7 +137,7 @@ fn hold(property: &mut Schema, words: Words) {
             if let ArrayItems::RefOrSchema(items) = &mut list.items
                 && let RefOr::T(item) = items.as_mut()
             {
-                hold(item, words);
+                restrict_to(item, words);
             }
         }
         _ => {}
@@ -153,8 +153,8 @@ mod tests {
         let document = serde_json::to_value(crate::openapi()).unwrap();
         for (schema, field, words) in rows() {
             let property = &document["components"]["schemas"][schema]["properties"][field];
-            let held = if property["items"].is_object() { &property["items"] } else { property };
-            assert_eq!(held["enum"], json!(words), "{schema}.{field}: {property}");
+            let values = if property["items"].is_object() { &property["items"] } else { property };
+            assert_eq!(values["enum"], json!(words), "{schema}.{field}: {property}");
         }
     }
 }

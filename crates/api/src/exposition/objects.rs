@@ -8,16 +8,16 @@ use mainstay_model::objects::{
 /// A name, a help text and a value. A value that is unknown gets no series.
 type Figure = (&'static str, &'static str, Option<u64>);
 
-/// `found` is `None` if the last reading failed or is too old.
+/// `objects` is `None` if the last reading failed or is too old.
 pub(super) fn add_objects(
-    found: Option<&ClusterObjects>,
+    objects: Option<&ClusterObjects>,
     labels: &Labels,
     families: &mut Families,
 ) {
-    let is_complete = found.is_some_and(|found| found.warnings.is_empty());
+    let is_complete = objects.is_some_and(|objects| objects.warnings.is_empty());
     let help = "Whether the topics, queues or indices were read recently and without a failure";
     families.set("objects_read_successful", help, labels, f64::from(is_complete));
-    let Some(found) = found else { return };
+    let Some(objects) = objects else { return };
     let mut add = |names: &[(&'static str, &str)], figures: &[Figure]| {
         let mut labels = labels.clone();
         labels.extend(names.iter().map(|(label, name)| (*label, name.to_string())));
@@ -29,25 +29,25 @@ pub(super) fn add_objects(
     };
     let help = "Entries of the list that have no series because of its limit";
     add(
-        &[("list", found.kind.text(ObjectKind::as_str))],
-        &[("objects_omitted", help, Some(found.omitted))],
+        &[("list", objects.kind.text(ObjectKind::as_str))],
+        &[("objects_omitted", help, Some(objects.omitted))],
     );
-    if found.kind == ObjectKind::Topics {
-        add(&[("list", "consumer_lags")], &[("objects_omitted", help, Some(found.omitted_lags))]);
+    if objects.kind == ObjectKind::Topics {
+        add(&[("list", "consumer_lags")], &[("objects_omitted", help, Some(objects.omitted_lags))]);
     }
-    for topic in &found.topics {
+    for topic in &objects.topics {
         add(&[("topic", topic.name.as_str())], &topic_figures(topic));
     }
-    for lag in &found.consumer_lags {
+    for lag in &objects.consumer_lags {
         let help = "Offsets of the topic that the consumer group has yet to commit";
         let names = [("group", lag.group.as_str()), ("topic", lag.topic.as_str())];
         add(&names, &[("consumer_group_lag", help, lag.lag)]);
     }
-    for queue in &found.queues {
+    for queue in &objects.queues {
         let names = [("vhost", queue.vhost.as_str()), ("queue", queue.name.as_str())];
         add(&names, &queue_figures(queue));
     }
-    for index in &found.indices {
+    for index in &objects.indices {
         add(&[("index", index.name.as_str())], &index_figures(index));
         if let Some(health) = index.health {
             let names =
@@ -94,18 +94,18 @@ fn index_figures(index: &IndexStats) -> [Figure; 2] {
 mod tests {
     use super::*;
 
-    fn series(found: Option<&ClusterObjects>) -> Vec<String> {
+    fn series(objects: Option<&ClusterObjects>) -> Vec<String> {
         let mut families = Families::default();
-        add_objects(found, &vec![("cluster", "jobs".to_string())], &mut families);
+        add_objects(objects, &vec![("cluster", "jobs".to_string())], &mut families);
         let text = families.encode(false).unwrap();
         text.lines().filter(|line| !line.starts_with('#')).map(String::from).collect()
     }
 
     #[test]
     fn names_are_escaped_and_unknown_figures_have_no_series() {
-        let mut found = ClusterObjects::new(ObjectKind::Queues);
-        found.omitted = 4;
-        found.queues.push(QueueStats {
+        let mut objects = ClusterObjects::new(ObjectKind::Queues);
+        objects.omitted = 4;
+        objects.queues.push(QueueStats {
             vhost: "/".into(),
             name: "a\"b\\c\nd".into(),
             queue_type: None,
@@ -120,7 +120,7 @@ mod tests {
             r#"mainstay_objects_omitted{cluster="jobs",list="queues"} 4.0"#,
             r#"mainstay_queue_consumers{cluster="jobs",vhost="/",queue="a\"b\\c\nd"} 0.0"#,
         ];
-        assert_eq!(series(Some(&found)), expected);
+        assert_eq!(series(Some(&objects)), expected);
     }
 
     #[test]

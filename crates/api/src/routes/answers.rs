@@ -59,7 +59,7 @@ pub(crate) fn warned(
     warnings: impl IntoIterator<Item = impl AsRef<str>>,
 ) -> Response {
     for warning in warnings {
-        // Not parsed as a string, which would lose every warning with an umlaut.
+        // The header is not parsed as a string, because that would lose every warning with an umlaut.
         if let Ok(value) = HeaderValue::from_bytes(warning.as_ref().as_bytes()) {
             answer.headers_mut().append("x-mainstay-warning", value);
         }

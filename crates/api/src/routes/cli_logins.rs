@@ -106,7 +106,7 @@ fn counting(
     Ok(login)
 }
 
-/// Without the code, with which a reader of the audit log could decide first.
+/// The audit entry leaves out the code, with which a reader of the log could decide first.
 fn on(v: &Visitor, login: &PendingLogin) {
     v.on(
         "cli-login",

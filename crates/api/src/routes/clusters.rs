@@ -61,7 +61,7 @@ use mainstay_model::{
 async fn shown(s: &ApiState, c: &Caller, cluster: &Cluster) -> Answer {
     let view = clusters::show(&s.app, cluster).await?;
     let hosts = on_cluster::host(s).await;
-    let remedies = crate::remedies::of_view(&s.app, &c.actor, &view).await;
+    let remedies = crate::remedies::for_view(&s.app, &c.actor, &view).await;
     let mut shown = dto::Cluster { remedies, ..views::cluster(view, &hosts) };
     for alert in &mut shown.alerts {
         if alert.kind.known().is_some_and(crate::remedies::is_about_health) {

@@ -124,7 +124,7 @@ async fn plan_copy(s: &ApiState, source: &Cluster, new: &NewCopy) -> Answer {
         )),
     }
     .without(&[MEET]);
-    // What the plan of the restore says names tables and nodes of the source.
+    // The texts of the restore plan name tables and nodes of the source.
     if copy.token.is_none() {
         would = planned
             .plan

@@ -179,7 +179,7 @@ async fn answer(
         .await
 }
 
-/// What happens to the user, as the end of a sentence.
+/// Describes the change to the user, as the end of a sentence.
 fn outcome(state: &set_db_user::State) -> String {
     let access = state.user.access.as_str();
     match (state.change, &state.overlap) {

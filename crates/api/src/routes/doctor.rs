@@ -19,8 +19,8 @@ pub(crate) async fn show(
     Extension(c): Extension<Caller>,
     q: Query,
 ) -> Answer {
-    let only = q.get("project").map(|_| &c.project.id);
-    let findings = doctor::examine(&s.app, &c.actor, only).await?;
+    let project = q.get("project").map(|_| &c.project.id);
+    let findings = doctor::examine(&s.app, &c.actor, project).await?;
     let report = dto::DoctorReport {
         ready: findings.iter().all(|finding| finding.state == planner::State::Accepted),
         includes_installation: c.actor.administrator,
@@ -55,35 +55,35 @@ async fn target(s: &ApiState, c: &Caller, code: &str, name: Option<&str>) -> Res
     Ok(target)
 }
 
-fn finding(found: DoctorFinding) -> dto::Finding {
-    let state = match found.state {
+fn finding(source: DoctorFinding) -> dto::Finding {
+    let state = match source.state {
         planner::State::Open => dto::FindingState::Open,
         planner::State::Unknown => dto::FindingState::Unknown,
         planner::State::Accepted => dto::FindingState::Accepted,
     };
     dto::Finding {
-        code: found.check.code.into(),
+        code: source.check.code.into(),
         state: state.into(),
-        title: found.check.title.into(),
-        remedy: found.check.remedy.into(),
-        object_kind: found.check.test.object_kind().into(),
-        count: found.count as u64,
-        objects: found.objects.into_iter().map(object).collect(),
-        manual_path: Some(manual::finding_path(found.check.code)),
+        title: source.check.title.into(),
+        remedy: source.check.remedy.into(),
+        object_kind: source.check.test.object_kind().into(),
+        count: source.count as u64,
+        objects: source.objects.into_iter().map(object).collect(),
+        manual_path: Some(manual::finding_path(source.check.code)),
     }
 }
 
-fn object(found: Object) -> dto::FindingObject {
+fn object(source: Object) -> dto::FindingObject {
     let Message { text: detail, actions, times } =
-        Message::new(found.gap.detail, found.gap.actions).with_times();
+        Message::new(source.gap.detail, source.gap.actions).with_times();
     dto::FindingObject {
-        name: found.name,
-        project: found.project,
+        name: source.name,
+        project: source.project,
         detail,
         actions,
         times,
-        command: found.gap.command,
-        accepted: found.acceptance.map(|a| dto::FindingAcceptance {
+        command: source.gap.command,
+        accepted: source.acceptance.map(|a| dto::FindingAcceptance {
             by: a.by,
             at: a.at,
             reason: a.reason,

@@ -60,7 +60,7 @@ pub(crate) async fn add(
                 add::plan(&s.app, NewHost { name, address, region, labels, no_etcd }, access(ssh)?)
                     .await?;
             if q.is_true("dry_run") {
-                return would(&planned.state, &planned.summary)
+                return dry_run_plan(&planned.state, &planned.summary)
                     .warning(planned.warnings)
                     .planned(&s)
                     .await;
@@ -80,7 +80,7 @@ pub(crate) async fn add(
                 ..ordered.hosts.remove(0)
             };
             if q.is_true("dry_run") {
-                return would(
+                return dry_run_plan(
                     &state,
                     &[ordered.sentence, format!("it will join as host {}", state.name)],
                 )
@@ -102,7 +102,7 @@ pub(crate) async fn add(
     accepted(&s, &operation, Some(("host", host.host.as_str()))).await
 }
 
-fn would<'a>(state: &add_host::State, summary: &[String]) -> DryRunPlan<'a> {
+fn dry_run_plan<'a>(state: &add_host::State, summary: &[String]) -> DryRunPlan<'a> {
     let idle = AddHost.skipped_steps(state);
     summary[1..]
         .iter()

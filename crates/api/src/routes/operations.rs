@@ -57,7 +57,7 @@ fn tag(v: &OperationView) -> String {
     etag(&(&v.id, v.status, v.steps.iter().map(|s| s.status).collect::<Vec<_>>()))
 }
 
-fn shown(view: OperationView) -> Answer {
+fn respond_with(view: OperationView) -> Answer {
     Ok(with_etag(&tag(&view), Json(views::operation(view))))
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn show(
 }
 
 async fn with_remedies(s: &ApiState, c: &Caller, view: OperationView) -> dto::Operation {
-    let remedies = crate::remedies::of_operation(&s.app, &c.actor, &view).await;
+    let remedies = crate::remedies::for_operation(&s.app, &c.actor, &view).await;
     dto::Operation { remedies, ..views::operation(view) }
 }
 
@@ -148,7 +148,7 @@ pub(crate) async fn cancel(
     headers: HeaderMap,
 ) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
-    shown(s.app.runner.cancel(&id, &c.actor.name).await?)
+    respond_with(s.app.runner.cancel(&id, &c.actor.name).await?)
 }
 
 pub(crate) async fn force_cancel(
@@ -169,7 +169,7 @@ pub(crate) async fn retry(
     headers: HeaderMap,
 ) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
-    shown(s.app.runner.retry(&id, &c.actor.name).await?)
+    respond_with(s.app.runner.retry(&id, &c.actor.name).await?)
 }
 
 pub(crate) async fn skip(
@@ -179,7 +179,7 @@ pub(crate) async fn skip(
     headers: HeaderMap,
 ) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
-    shown(s.app.runner.skip(&id, &c.actor.name).await?)
+    respond_with(s.app.runner.skip(&id, &c.actor.name).await?)
 }
 
 pub(crate) async fn abandon(
@@ -189,5 +189,5 @@ pub(crate) async fn abandon(
     headers: HeaderMap,
 ) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
-    shown(s.app.runner.abandon(&id, &c.actor.name).await?)
+    respond_with(s.app.runner.abandon(&id, &c.actor.name).await?)
 }

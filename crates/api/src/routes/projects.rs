@@ -99,7 +99,7 @@ pub(crate) async fn export_kit(
     let made = recovery_kit::make(&s.app, &project).await?;
     services::restores::recovery_keys::note_kit_exported(&s.app, &project.id, made.made_at).await?;
     mark_exported(&s, &project.id).await?;
-    Ok(Json(kit::of(&project, made)).into_response())
+    Ok(Json(kit::project_kit(&project, made)).into_response())
 }
 
 pub(crate) async fn keys(

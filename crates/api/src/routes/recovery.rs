@@ -163,7 +163,7 @@ pub(crate) async fn copy_now(State(s): State<ApiState>) -> Answer {
 
 pub(crate) async fn export_kit(State(s): State<ApiState>) -> Answer {
     let (project, made) = control_plane_kit::make(&s.app).await?;
-    Ok(Json(kit::of_control_plane(&project, made)).into_response())
+    Ok(Json(kit::control_plane_kit(&project, made)).into_response())
 }
 
 pub(crate) async fn confirm_kit(

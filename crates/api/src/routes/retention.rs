@@ -29,7 +29,7 @@ use mainstay_model::{
     ActionKind, Message, Result, cluster::Cluster, retention::BackupPolicy, text::pluralize,
 };
 
-fn seen(cluster: &Cluster, p: &BackupPolicy) -> dto::BackupPolicy {
+fn policy_view(cluster: &Cluster, p: &BackupPolicy) -> dto::BackupPolicy {
     dto::BackupPolicy {
         cluster: cluster.name.to_string(),
         manual_keep_last: p.manual_keep_last,
@@ -50,7 +50,7 @@ pub(crate) async fn show(
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let policy = retention::policy(&s.app, &cluster.id).await?;
-    Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
+    Ok(with_etag(&policy_tag(&policy), Json(policy_view(&cluster, &policy))))
 }
 
 /// Dry run: backups that are deleted. There are no steps.
@@ -123,7 +123,7 @@ pub(crate) async fn set(
         confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
     }
     retention::set_policy(&s.app, &cluster, &policy).await?;
-    Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
+    Ok(with_etag(&policy_tag(&policy), Json(policy_view(&cluster, &policy))))
 }
 
 pub(crate) async fn apply(

@@ -44,7 +44,7 @@ pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
         }
     };
     let timing = &v.schedule.timing;
-    let (cluster, group) = owned(&v.schedule);
+    let (cluster, group) = owner_names(&v.schedule);
     let (waiting, waiting_actions, waiting_times) =
         crate::views::stored_text(v.schedule.waiting.as_deref(), &v.schedule.waiting_actions);
     dto::Schedule {
@@ -74,7 +74,7 @@ pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
 }
 
 /// Names of the cluster and the group. One of them is set.
-fn owned(s: &Schedule) -> (Option<String>, Option<String>) {
+fn owner_names(s: &Schedule) -> (Option<String>, Option<String>) {
     let name = Some(s.owner.name().to_string());
     if s.owner.group().is_some() { (None, name) } else { (name, None) }
 }
@@ -85,7 +85,7 @@ fn tag(s: &Schedule) -> String {
     etag(&(&s.id, &s.timing, &s.retention, &s.storages, &s.copy_retention, switches))
 }
 
-fn shown(v: ScheduleView) -> axum::response::Response {
+fn respond_with(v: ScheduleView) -> axum::response::Response {
     with_etag(&tag(&v.schedule), Json(view(v)))
 }
 
@@ -204,7 +204,7 @@ pub(crate) async fn set(
     let cluster = find(&s, &c, &id).await?;
     let saved = schedules::set(&s.app, &cluster, wish(b)?).await?;
     let stop = stop_note(&s, &saved.schedule).await;
-    Ok(warned(shown(saved), stop))
+    Ok(warned(respond_with(saved), stop))
 }
 
 /// How long each backup stops the nodes, if it does. A schedule is also saved while its backup
@@ -224,7 +224,7 @@ pub(crate) async fn set_of_group(
     Body(b): Body<dto::SetSchedule>,
 ) -> Answer {
     let group = groups::get(&s, &c, &id).await?;
-    Ok(shown(schedules::set(&s.app, &group, wish(b)?).await?))
+    Ok(respond_with(schedules::set(&s.app, &group, wish(b)?).await?))
 }
 
 pub(crate) async fn preview(
@@ -252,7 +252,7 @@ async fn previewed(s: &ApiState, owner: ScheduleOwner, q: &Query, b: dto::SetSch
     let (schedule, next_runs) = schedules::preview(&s.app, owner, wish(b)?, count).await?;
     let outlook = count_forecast::in_a_year(&schedule.timing, &schedule.retention, s.app.now())?;
     let days = |since: Time| (outlook.at.micros() - since.micros()) / 86_400_000_000;
-    let (cluster, group) = owned(&schedule);
+    let (cluster, group) = owner_names(&schedule);
     let stop = stop_note(s, &schedule).await;
     let preview = dto::SchedulePreview {
         in_a_year: Some(dto::YearForecast {
@@ -280,7 +280,7 @@ pub(crate) async fn show(
     Path(id): Path<String>,
 ) -> Answer {
     let schedule = get(&s, &c, &id).await?;
-    Ok(shown(schedules::view(&s.app, schedule).await?))
+    Ok(respond_with(schedules::view(&s.app, schedule).await?))
 }
 
 pub(crate) async fn remove(
@@ -322,5 +322,5 @@ async fn switched(
 ) -> Answer {
     let schedule = get(s, c, id).await?;
     still(headers, &[&tag(&schedule)])?;
-    Ok(shown(schedules::set_enabled(&s.app, &schedule, enabled).await?))
+    Ok(respond_with(schedules::set_enabled(&s.app, &schedule, enabled).await?))
 }

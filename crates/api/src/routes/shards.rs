@@ -20,7 +20,7 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer 
     let cluster = on.cluster().await?;
     let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {
-        return would(&cluster, b.shards, planned, s.app.agent.is_single_host())
+        return dry_run_plan(&cluster, b.shards, planned, s.app.agent.is_single_host())
             .locking(cluster.id.as_str())
             .planned(s)
             .await;
@@ -34,7 +34,7 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer 
     .await
 }
 
-fn would(
+fn dry_run_plan(
     cluster: &Cluster,
     shards: u32,
     planned: PlannedReshard,

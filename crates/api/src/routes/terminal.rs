@@ -20,7 +20,7 @@ use mainstay_control::requests::{clusters::terminals, nodes};
 use mainstay_model::{Error, ErrorCode, console::MAX_STATEMENT_BYTES};
 
 /// Maximum size of a message. Larger ones close the connection.
-const MESSAGE: usize = 4 * MAX_STATEMENT_BYTES;
+const MAX_MESSAGE_BYTES: usize = 4 * MAX_STATEMENT_BYTES;
 
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
@@ -35,29 +35,33 @@ pub(crate) async fn open(
     let cluster = find(&s, &c, &id).await?;
     nodes::find(&topology(&s, &cluster).await?, &node)?;
     terminals::check(&s.app, &cluster, &node).await?;
-    let plain = |_| {
+    let not_a_websocket = |_| {
         Error::malformed(
             "this route requires a WebSocket connection; use `mainstay cluster connect`",
         )
         .with_code(ErrorCode::NotAWebsocket)
     };
-    let upgrade = upgrade.map_err(plain)?;
+    let upgrade = upgrade.map_err(not_a_websocket)?;
     if let Some(wait) = s.openings.note(c.actor.name.clone()) {
         return Err(too_many_openings(wait).into());
     }
-    let wanted = terminals::TerminalOptions { asks: q.is_true("confirm"), full: q.is_true("full") };
+    let options =
+        terminals::TerminalOptions { asks: q.is_true("confirm"), full: q.is_true("full") };
     let terminal =
-        terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), wanted).await?;
-    let held = TerminalSession {
+        terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), options).await?;
+    let session = TerminalSession {
         app: s.app.clone(),
         shutdown: s.shutdown.clone(),
         caller: c,
         cluster,
         peer: v.peer,
-        full: wanted.full,
+        full: options.full,
         terminal,
     };
     let tracker = s.app.terminals.connections.clone();
-    let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE).max_frame_size(MESSAGE);
-    Ok(upgrade.on_upgrade(move |socket| tracker.track_future(terminal::hold(held, socket))))
+    let upgrade = upgrade
+        .protocols([PROTOCOL])
+        .max_message_size(MAX_MESSAGE_BYTES)
+        .max_frame_size(MAX_MESSAGE_BYTES);
+    Ok(upgrade.on_upgrade(move |socket| tracker.track_future(terminal::run(session, socket))))
 }

@@ -141,7 +141,7 @@ async fn would_upgrade(
     would.warning([risks, planned.warnings].concat()).planned(s).await
 }
 
-/// What follows an upgrade to another minor version, and its risks.
+/// Describes the effects and the risks of an upgrade to another minor version.
 fn minor_effects(cluster: &Cluster, planned: &CheckedUpgrade) -> (Vec<Message>, Vec<String>) {
     let mut effects = vec![];
     let mut risks = vec![];

@@ -31,109 +31,109 @@ use mainstay_model::{
 /// The host of a node whose machine is not ready yet.
 const UNKNOWN: &str = "unknown";
 
-pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
-    let has_replica = v.nodes.len() > 1;
+pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
+    let has_replica = view.nodes.len() > 1;
     let endpoint = |a: &SocketAddress| dto::Endpoint {
         host: a.host.clone(),
         port: a.port,
-        url: v.url_form.with(a),
+        url: view.url_form.with(a),
     };
-    let pooling = pooling(&v, endpoint);
-    let extra = extra_endpoint(&v);
-    let shards = v
+    let pooling = pooling(&view, endpoint);
+    let extra = extra_endpoint(&view);
+    let shards = view
         .cluster
         .setup
         .shards
         .iter()
-        .filter(|_| v.cluster.deleted_at.is_none())
-        .map(|one| shard(&v, one))
+        .filter(|_| view.cluster.deleted_at.is_none())
+        .map(|definition| shard(&view, definition))
         .collect();
-    let (warnings, warning_messages) = text_list(warnings(&v, hosts));
-    let (notes, note_messages) = text_list(notes(&v));
-    let maintenance_window = maintenance_window(&v);
-    let last_maintenance = last_maintenance(&v);
+    let (warnings, warning_messages) = text_list(warnings(&view, hosts));
+    let (notes, note_messages) = text_list(notes(&view));
+    let maintenance_window = maintenance_window(&view);
+    let last_maintenance = last_maintenance(&view);
     let point_in_time =
-        (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
-    let pending_upgrade = v.cluster.pending_upgrade().map(|pending| dto::PendingUpgrade {
+        (view.log.keeping.is_some() || !view.log.spans.is_empty()).then(|| point_in_time(view.log));
+    let pending_upgrade = view.cluster.pending_upgrade().map(|pending| dto::PendingUpgrade {
         from: plain_version(&pending.from).into(),
         can_finalize: pending.is_rolled_out,
         can_undo: pending.can_return,
     });
     let (status_reason, status_reason_actions, status_reason_times) =
-        optional_text(v.status_reason);
+        optional_text(view.status_reason);
     dto::Cluster {
-        id: v.cluster.id.to_string(),
-        name: v.cluster.name.to_string(),
-        project: v.project,
-        engine: v.cluster.engine.clone(),
-        version: plain_version(&v.cluster.version).into(),
-        build: split_version(&v.cluster.version).1.map(Into::into),
-        mode: v.cluster.mode.into(),
-        mode_label: v.cluster.mode.label(v.votes).into(),
+        id: view.cluster.id.to_string(),
+        name: view.cluster.name.to_string(),
+        project: view.project,
+        engine: view.cluster.engine.clone(),
+        version: plain_version(&view.cluster.version).into(),
+        build: split_version(&view.cluster.version).1.map(Into::into),
+        mode: view.cluster.mode.into(),
+        mode_label: view.cluster.mode.label(view.votes).into(),
         shards,
-        survives_host_loss: v.host_failover.as_ref().is_some_and(|outlook| outlook.is_ready),
-        plan: v.cluster.setup.plan.as_ref().map(|plan| plan.name.clone()),
-        size: v.cluster.setup.plan,
-        maintenance: v.cluster.setup.maintenance.map(|m| dto::Maintenance {
+        survives_host_loss: view.host_failover.as_ref().is_some_and(|outlook| outlook.is_ready),
+        plan: view.cluster.setup.plan.as_ref().map(|plan| plan.name.clone()),
+        size: view.cluster.setup.plan,
+        maintenance: view.cluster.setup.maintenance.map(|m| dto::Maintenance {
             size: m.size,
-            begins_at: v.maintenance_at,
+            begins_at: view.maintenance_at,
             problem: m.problem,
         }),
         maintenance_window,
         last_maintenance,
-        pending_updates: v.pending_updates,
-        end_of_life: v.end_of_life,
-        copy_of: v.cluster.setup.copy.as_ref().map(|copy| copy.source.to_string()),
-        copy: v.cluster.setup.copy.map(cluster_copy),
-        status: v.status.into(),
+        pending_updates: view.pending_updates,
+        end_of_life: view.end_of_life,
+        copy_of: view.cluster.setup.copy.as_ref().map(|copy| copy.source.to_string()),
+        copy: view.cluster.setup.copy.map(cluster_copy),
+        status: view.status.into(),
         status_reason,
         status_reason_actions,
         status_reason_times,
-        status_alert_kinds: v.status_alert_kinds.into_iter().map(OpenEnum::Known).collect(),
-        protected: v.cluster.protected,
-        auto_failover: v.cluster.auto_failover,
-        host_failover: v.host_failover.map(host_failover),
+        status_alert_kinds: view.status_alert_kinds.into_iter().map(OpenEnum::Known).collect(),
+        protected: view.cluster.protected,
+        auto_failover: view.cluster.auto_failover,
+        host_failover: view.host_failover.map(host_failover),
         pooling,
         endpoints: dto::Endpoints {
-            read_write: endpoint(&v.shared_address.apply_to(&v.cluster.read_write)),
-            read_only: v
+            read_write: endpoint(&view.shared_address.apply_to(&view.cluster.read_write)),
+            read_only: view
                 .cluster
                 .read_only
                 .as_ref()
                 .filter(|_| has_replica)
-                .map(|a| endpoint(&v.shared_address.apply_to(a))),
-            nodes: v
+                .map(|a| endpoint(&view.shared_address.apply_to(a))),
+            nodes: view
                 .nodes
                 .iter()
-                .filter_map(|n| v.cluster.setup.node_endpoints.get(&n.node.name))
+                .filter_map(|n| view.cluster.setup.node_endpoints.get(&n.node.name))
                 .map(endpoint)
                 .collect(),
             extra,
         },
-        attached: v.cluster.setup.attached,
-        nodes: v
+        attached: view.cluster.setup.attached,
+        nodes: view
             .nodes
             .into_iter()
-            .filter(|_| !v.cluster.setup.attached)
+            .filter(|_| !view.cluster.setup.attached)
             .map(|n| node(n, hosts))
             .collect(),
-        allow_list: v.cluster.allow_list,
-        require_tls: v.cluster.setup.require_tls,
-        created_at: v.cluster.created_at,
-        deleted_at: v.cluster.deleted_at,
-        in_recycle_bin: v.cluster.bin.is_some(),
-        deleted_until: v.cluster.bin.and_then(|b| b.until),
-        recoverability: recoverability(v.recoverability),
-        offsite: offsite_restore_point(&v.offsite),
-        storages: v.storages,
+        allow_list: view.cluster.allow_list,
+        require_tls: view.cluster.setup.require_tls,
+        created_at: view.cluster.created_at,
+        deleted_at: view.cluster.deleted_at,
+        in_recycle_bin: view.cluster.bin.is_some(),
+        deleted_until: view.cluster.bin.and_then(|b| b.until),
+        recoverability: recoverability(view.recoverability),
+        offsite: offsite_restore_point(&view.offsite),
+        storages: view.storages,
         point_in_time,
-        previous_version: v.cluster.setup.previous_version.map(previous_version),
+        previous_version: view.cluster.setup.previous_version.map(previous_version),
         pending_upgrade,
         warnings,
         warning_messages,
         notes,
         note_messages,
-        alerts: v.alerts.into_iter().map(alert).collect(),
+        alerts: view.alerts.into_iter().map(alert).collect(),
         remedies: vec![],
     }
 }
@@ -158,43 +158,48 @@ fn cluster_copy(copy: CopyConfig) -> dto::ClusterCopy {
 }
 
 fn pooling(
-    v: &ClusterView,
+    view: &ClusterView,
     endpoint: impl Fn(&SocketAddress) -> dto::Endpoint,
 ) -> Option<dto::Pooling> {
-    let p = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
-    let endpoint = endpoint(&v.shared_address.apply_to(&p.route.listen));
+    let p = view.cluster.setup.pooling.as_ref().filter(|_| view.cluster.deleted_at.is_none())?;
+    let endpoint = endpoint(&view.shared_address.apply_to(&p.route.listen));
     Some(dto::Pooling {
         mode: p.mode.into(),
         size: p.size,
         endpoint,
-        problem: v.pooler_problem.clone(),
+        problem: view.pooler_problem.clone(),
     })
 }
 
-fn extra_endpoint(v: &ClusterView) -> Option<dto::ExtraEndpoint> {
-    let (title, form) = v.extra_endpoint.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
-    let endpoint = v.cluster.extra_endpoint().map(|address| {
-        let address = v.shared_address.apply_to(&address);
+fn extra_endpoint(view: &ClusterView) -> Option<dto::ExtraEndpoint> {
+    let (title, form) =
+        view.extra_endpoint.as_ref().filter(|_| view.cluster.deleted_at.is_none())?;
+    let endpoint = view.cluster.extra_endpoint().map(|address| {
+        let address = view.shared_address.apply_to(&address);
         dto::Endpoint { url: form.with(&address), host: address.host, port: address.port }
     });
     Some(dto::ExtraEndpoint { title: title.clone(), endpoint })
 }
 
-fn maintenance_window(v: &ClusterView) -> Option<dto::MaintenanceWindow> {
-    let wanted =
-        v.cluster.setup.maintenance_window.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
+fn maintenance_window(view: &ClusterView) -> Option<dto::MaintenanceWindow> {
+    let setting = view
+        .cluster
+        .setup
+        .maintenance_window
+        .as_ref()
+        .filter(|_| view.cluster.deleted_at.is_none())?;
     Some(dto::MaintenanceWindow {
-        window: wanted.window.to_string(),
-        time_zone: wanted.window.begins.time_zone.clone(),
-        auto_upgrade: wanted.auto_upgrade,
-        weekly_restart: wanted.weekly_restart,
-        next_begins_at: v.next_window.map(|span| span.begins),
-        next_ends_at: v.next_window.map(|span| span.ends),
+        window: setting.window.to_string(),
+        time_zone: setting.window.begins.time_zone.clone(),
+        auto_upgrade: setting.auto_upgrade,
+        weekly_restart: setting.weekly_restart,
+        next_begins_at: view.next_window.map(|span| span.begins),
+        next_ends_at: view.next_window.map(|span| span.ends),
     })
 }
 
-fn last_maintenance(v: &ClusterView) -> Option<dto::LastMaintenance> {
-    let last = v.cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
+fn last_maintenance(view: &ClusterView) -> Option<dto::LastMaintenance> {
+    let last = view.cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
     Some(dto::LastMaintenance {
         at: last.at,
         result: last.result.into(),
@@ -212,17 +217,17 @@ fn offsite_restore_point(offsite: &Offsite) -> dto::OffsiteRestorePoint {
 }
 
 fn recoverability(
-    r: mainstay_control::plan::backups::recoverability::Recoverability,
+    summary: mainstay_control::plan::backups::recoverability::Recoverability,
 ) -> dto::Recoverability {
     dto::Recoverability {
-        to: r.to,
-        copies_verified: r.copies_verified,
-        copies: r.copies,
-        last_drill_at: r.last_drill_at,
-        last_drill_seconds: r.last_drill_seconds,
-        contents: r.contents,
-        sentence: r.sentence,
-        three_two_one: r.three_two_one,
+        to: summary.to,
+        copies_verified: summary.copies_verified,
+        copies: summary.copies,
+        last_drill_at: summary.last_drill_at,
+        last_drill_seconds: summary.last_drill_seconds,
+        contents: summary.contents,
+        sentence: summary.sentence,
+        three_two_one: summary.three_two_one,
     }
 }
 
@@ -251,16 +256,18 @@ fn host_failover(
     }
 }
 
-fn timeline(t: mainstay_control::plan::nodes::leader::Takeover) -> dto::FailoverTimeline {
-    let steps =
-        t.steps().map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds }).into();
+fn timeline(takeover: mainstay_control::plan::nodes::leader::Takeover) -> dto::FailoverTimeline {
+    let steps = takeover
+        .steps()
+        .map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds })
+        .into();
     dto::FailoverTimeline {
-        under_way: t.at.is_none(),
-        at: t.at,
-        from: t.from,
-        to: t.to,
+        under_way: takeover.at.is_none(),
+        at: takeover.at,
+        from: takeover.from,
+        to: takeover.to,
         steps,
-        lost: t.lost,
+        lost: takeover.lost,
     }
 }
 
@@ -276,24 +283,24 @@ pub fn gap(s: Span) -> dto::Gap {
     dto::Gap { from: s.from, to: s.to }
 }
 
-pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
-    let window = v.window();
-    let gaps = v.gaps();
+pub fn point_in_time(view: pitr::View) -> dto::PointInTime {
+    let window = view.window();
+    let gaps = view.gaps();
     let place = |p: pitr::PlaceView| dto::LogStorage {
         storage: p.storage_name,
         to: p.to,
         trouble: p.trouble,
     };
     dto::PointInTime {
-        on: v.keeping.is_some(),
-        keep_days: v.keeping.map(|k| k.keep_days),
+        on: view.keeping.is_some(),
+        keep_days: view.keeping.map(|k| k.keep_days),
         from: window.map(|w| w.from),
         to: window.map(|w| w.to),
         gaps: gaps.into_iter().map(gap).collect(),
-        storages: v.places.into_iter().map(place).collect(),
-        waiting: v.waiting,
-        trouble: v.trouble,
-        breaks: v
+        storages: view.places.into_iter().map(place).collect(),
+        waiting: view.waiting,
+        trouble: view.trouble,
+        breaks: view
             .breaks
             .into_iter()
             .map(|b| dto::LogBreak { at: b.at, sentence: b.sentence })
@@ -301,97 +308,101 @@ pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
     }
 }
 
-pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
-    let c = a.condition;
-    let Message { text: sentence, actions, times } = c.message().with_times();
+pub fn alert(stored: mainstay_model::alert::Alert) -> dto::Alert {
+    let condition = stored.condition;
+    let Message { text: sentence, actions, times } = condition.message().with_times();
     dto::Alert {
-        id: a.id.to_string(),
-        kind: OpenEnum::Known(c.kind),
-        state: if a.cleared_at.is_some() { "cleared".into() } else { "open".into() },
-        object_kind: c.object_kind,
-        object: c.object,
-        object_name: c.object_name,
-        cluster: c.cluster_name,
+        id: stored.id.to_string(),
+        kind: OpenEnum::Known(condition.kind),
+        state: if stored.cleared_at.is_some() { "cleared".into() } else { "open".into() },
+        object_kind: condition.object_kind,
+        object: condition.object,
+        object_name: condition.object_name,
+        cluster: condition.cluster_name,
         sentence,
         actions,
         times,
-        raised_at: a.raised_at,
-        acknowledged_at: a.acknowledged_at,
-        acknowledged_by: a.acknowledged_by,
-        cleared_at: a.cleared_at,
+        raised_at: stored.raised_at,
+        acknowledged_at: stored.acknowledged_at,
+        acknowledged_by: stored.acknowledged_by,
+        cleared_at: stored.cleared_at,
         remedies: vec![],
-        manual_path: Some(mainstay_model::manual::alert_path(c.kind)),
+        manual_path: Some(mainstay_model::manual::alert_path(condition.kind)),
     }
 }
 
-/// Without the warnings that most clusters share, which `GET /doctor` groups.
-fn notes(v: &ClusterView) -> Vec<Message> {
-    let unscheduled = version_notes::unscheduled(&v.cluster);
-    own_warnings(v).into_iter().filter(|warning| unscheduled.as_ref() != Some(warning)).collect()
+/// Returns the warnings, except those that most clusters share, which `GET /doctor` groups.
+fn notes(view: &ClusterView) -> Vec<Message> {
+    let unscheduled = version_notes::unscheduled(&view.cluster);
+    own_warnings(view).into_iter().filter(|warning| unscheduled.as_ref() != Some(warning)).collect()
 }
 
-fn own_warnings(v: &ClusterView) -> Vec<Message> {
-    let mut out = v.retention_warnings.clone();
-    if v.cluster.deleted_at.is_some() {
-        return out;
+fn own_warnings(view: &ClusterView) -> Vec<Message> {
+    let mut messages = view.retention_warnings.clone();
+    if view.cluster.deleted_at.is_some() {
+        return messages;
     }
-    let waiting =
-        v.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| &n.observed.pending_settings);
-    out.extend(settings::notes(&v.cluster, waiting.map_or(&[][..], |w| &w[..])));
-    out.extend(v.notes.iter().cloned());
-    out
+    let waiting = view
+        .nodes
+        .iter()
+        .find(|n| n.role == NodeRole::Primary)
+        .map(|n| &n.observed.pending_settings);
+    messages.extend(settings::notes(&view.cluster, waiting.map_or(&[][..], |w| &w[..])));
+    messages.extend(view.notes.iter().cloned());
+    messages
 }
 
-fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<Message> {
-    let mut out = own_warnings(v);
-    if v.cluster.deleted_at.is_some() {
-        return out;
+fn warnings(view: &ClusterView, hosts: &[Host]) -> Vec<Message> {
+    let mut messages = own_warnings(view);
+    if view.cluster.deleted_at.is_some() {
+        return messages;
     }
-    let on: Vec<&str> = v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
+    let on: Vec<&str> = view.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
-    out.extend(shared_hosts(&on).map(Message::from).filter(|_| {
-        !on.contains(&UNKNOWN) && (!v.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))
+    messages.extend(shared_hosts(&on).map(Message::from).filter(|_| {
+        !on.contains(&UNKNOWN)
+            && (!view.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))
     }));
-    if v.cluster.is_open_to_all() {
-        let allow = ActionKind::ChangeAllowList.on(&v.cluster.name).short();
+    if view.cluster.is_open_to_all() {
+        let allow = ActionKind::ChangeAllowList.on(&view.cluster.name).short();
         let warning =
             format!("any IP address can connect to the endpoint; restrict access with {allow}");
-        out.push(Message::new(warning, [allow]));
+        messages.push(Message::new(warning, [allow]));
     }
-    out
+    messages
 }
 
 pub(crate) fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
     hosts.iter().find(|host| host.id_unless_first() == node.host).map_or(UNKNOWN, |host| &host.name)
 }
 
-pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
+pub fn node(view: NodeView, hosts: &[Host]) -> dto::Node {
     let (status_reason, status_reason_actions, status_reason_times) =
-        optional_text(v.status_reason);
+        optional_text(view.status_reason);
     dto::Node {
-        host: host_name(&v.node, hosts).into(),
-        size: v.size,
-        id: v.node.id.to_string(),
-        name: v.node.name,
-        role: v.role.into(),
-        shard: v.shard,
-        receives_clients: v.receives_clients,
-        status: node_status(v.status).into(),
-        verifying: v.status == NodeStatus::Verifying,
+        host: host_name(&view.node, hosts).into(),
+        size: view.size,
+        id: view.node.id.to_string(),
+        name: view.node.name,
+        role: view.role.into(),
+        shard: view.shard,
+        receives_clients: view.receives_clients,
+        status: node_status(view.status).into(),
+        verifying: view.status == NodeStatus::Verifying,
         status_reason,
         status_reason_actions,
         status_reason_times,
-        address: v.node.address.host,
-        port: v.node.address.port,
-        lag_bytes: v.observed.lag_bytes,
-        lag: v.observed.lag_bytes.map(|bytes| v.observed.lag_unit().convert_bytes(bytes)),
-        lag_unit: v.observed.lag_unit().into(),
-        lag_seconds: v.observed.lag_seconds,
-        position: v.observed.position.map(|p| p.text),
-        connections: v.observed.connections,
-        limits: v.limits,
-        created_at: v.node.created_at,
-        observed_at: v.observed.at,
+        address: view.node.address.host,
+        port: view.node.address.port,
+        lag_bytes: view.observed.lag_bytes,
+        lag: view.observed.lag_bytes.map(|bytes| view.observed.lag_unit().convert_bytes(bytes)),
+        lag_unit: view.observed.lag_unit().into(),
+        lag_seconds: view.observed.lag_seconds,
+        position: view.observed.position.map(|p| p.text),
+        connections: view.observed.connections,
+        limits: view.limits,
+        created_at: view.node.created_at,
+        observed_at: view.observed.at,
     }
 }
 
@@ -410,15 +421,16 @@ fn node_status(status: NodeStatus) -> dto::NodeStatus {
     }
 }
 
-fn shard(v: &ClusterView, shard: &Shard) -> dto::Shard {
-    let name = |id: &NodeId| v.nodes.iter().find(|n| n.node.id == *id).map(|n| n.node.name.clone());
-    let looks: Vec<_> = v
+fn shard(view: &ClusterView, shard: &Shard) -> dto::Shard {
+    let name =
+        |id: &NodeId| view.nodes.iter().find(|n| n.node.id == *id).map(|n| n.node.name.clone());
+    let observations: Vec<_> = view
         .nodes
         .iter()
         .filter(|n| n.node.id == shard.primary)
         .map(|n| (&n.node, n.observed.clone()))
         .collect();
-    let state = shards::state(shard, &looks);
+    let state = shards::state(shard, &observations);
     dto::Shard {
         number: shard.number,
         primary: name(&shard.primary).unwrap_or_default(),

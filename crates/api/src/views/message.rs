@@ -11,7 +11,7 @@ pub fn optional_text(message: Option<impl Into<Message>>) -> TextFields {
     (Some(text), actions, times)
 }
 
-/// For a text that is kept apart from its actions. It gets only those that it quotes, as the others
+/// Converts a text that is stored apart from its actions. It gets only those that it quotes, as the others
 /// may belong to an earlier text.
 pub fn stored_text(text: Option<&str>, actions: &[Action]) -> TextFields {
     optional_text(text.map(|text| Message::quoting(text, actions)))
