@@ -19,7 +19,7 @@ fn schemes(entries: &[(&str, u16, Option<bool>)]) -> Vec<SourceScheme> {
 fn whole_server(tables: &str, rows: &str, schemes: Vec<SourceScheme>) -> MigrationProfile {
     MigrationProfile {
         nouns: MigrationNouns::new(tables, rows),
-        source_effect: SourceEffect::Unchanged,
+        source_effect: SourceEffect::Unchanged.into(),
         schemes,
         database_label: None,
         needs_database: false,
@@ -36,7 +36,7 @@ pub(crate) fn rabbitmq() -> MigrationProfile {
     let schemes =
         schemes(&[("amqp", 5672, PLAIN), ("amqps", 5671, TLS), ("rabbitmq", 5672, EITHER)]);
     MigrationProfile {
-        source_effect: SourceEffect::Emptied,
+        source_effect: SourceEffect::Emptied.into(),
         database_label: Some("Virtual host".into()),
         dump_formats: Some("A JSON file of definitions, which has no messages.".into()),
         ..whole_server("queues", "messages", schemes)

@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(written.get("actions"), None);
         written["actions"] = json!([{ "kind": "later", "command": "mainstay later" }]);
         let error: Error = serde_json::from_value(written.clone()).unwrap();
-        assert_eq!(error.actions[0].kind, OpenEnum::Unknown("later".into()));
+        assert_eq!(error.actions[0].kind, OpenEnum::Unknown("later"));
         assert_eq!(json!(error), written);
     }
 }

@@ -3,7 +3,7 @@
 //! Every statement ends with exactly one `done` or `error`, and every line with one `prompt`, so
 //! that scripts can follow. Values are sent as exact text, with the type that the engine reports.
 
-use crate::ErrorCode;
+use crate::{ErrorCode, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -124,7 +124,8 @@ pub struct ConsoleOpened {
     /// Name of the database. `null` if the engine has no named databases.
     pub database: Option<String>,
     /// Input language: `sql` or `commands`.
-    pub language: ConsoleLanguage,
+    #[schema(value_type = ConsoleLanguage)]
+    pub language: OpenEnum<ConsoleLanguage>,
     /// Whether the node accepts writes. `false` on a replica.
     pub writable: bool,
 }

@@ -43,7 +43,7 @@ impl DbAccess {
 }
 
 /// A database user that Mainstay manages.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DbUser {
     /// Name of the user.
     pub name: String,
@@ -58,7 +58,6 @@ pub struct DbUser {
     /// Whether logins of the user are refused.
     pub disabled: bool,
     /// When the user was created.
-    #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,
     /// The most connections that the user may have to each node. `null` means no limit.
     #[serde(default)]
@@ -75,7 +74,6 @@ pub struct DbUser {
     /// password. A time in the past means that Mainstay has not been able to remove the old
     /// password yet.
     #[serde(default)]
-    #[schema(value_type = Option<String>, format = DateTime)]
     pub old_password_until: Option<Time>,
 }
 

@@ -1,6 +1,6 @@
 //! The catalogue entry of an engine as users see it.
 
-use crate::{
+use crate::{open_enum::OpenEnum, 
     Action, amount, build::EngineBuild, cluster::ClusterMode, migration::MigrationProfile,
 };
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,8 @@ pub struct EngineEntry {
     pub download: String,
     /// What the engine is mainly used for.
     #[serde(default)]
-    pub category: EngineCategory,
+    #[schema(value_type = EngineCategory)]
+    pub category: OpenEnum<EngineCategory>,
     /// What the engine is for, in one sentence.
     #[serde(default)]
     pub purpose: String,
@@ -60,7 +61,8 @@ pub struct EngineEntry {
     #[serde(default)]
     pub install_command: String,
     /// Supported modes: `single`, `primary-replica` and `multi-primary`.
-    pub modes: Vec<ClusterMode>,
+    #[schema(value_type = Vec<ClusterMode>)]
+    pub modes: Vec<OpenEnum<ClusterMode>>,
     /// Guarantees and limitations of the mode `multi-primary`, one sentence each. Empty if the
     /// engine does not support this mode.
     #[serde(default)]
@@ -125,6 +127,7 @@ pub struct Parameter {
     /// Name of the parameter.
     pub name: String,
     /// Type and allowed values.
+    #[serde(with = "open_parameter_kind")]
     pub kind: ParameterKind,
     /// Default value.
     pub default: String,
@@ -272,6 +275,28 @@ pub enum ParameterKind {
         /// Allowed values.
         values: Vec<String>,
     },
+    /// A type, unit or form that a later version has added, as it was sent.
+    #[serde(skip)]
+    Unknown(serde_json::Value),
+}
+
+/// Reads and writes a [`ParameterKind`] that may be [unknown](ParameterKind::Unknown).
+mod open_parameter_kind {
+    use super::ParameterKind;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(kind: &ParameterKind, to: S) -> Result<S::Ok, S::Error> {
+        match kind {
+            ParameterKind::Unknown(json) => json.serialize(to),
+            known => known.serialize(to),
+        }
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<ParameterKind, D::Error> {
+        let json = serde_json::Value::deserialize(from)?;
+        let known = ParameterKind::deserialize(&json).ok();
+        Ok(known.unwrap_or(ParameterKind::Unknown(json)))
+    }
 }
 
 /// Required format of a text parameter: `host` (a host name or an address, without a port) or `url`

@@ -1,6 +1,6 @@
 //! A cluster's maintenance window, what Mainstay did in it, and the updates that wait.
 
-use crate::{Action, NodeId, OperationId, Time, cluster::VersionConfig, timing::RecurringWindow};
+use crate::{open_enum::OpenEnum, Action, NodeId, OperationId, Time, cluster::VersionConfig, timing::RecurringWindow};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -132,7 +132,8 @@ pub enum PendingUpdateKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PendingUpdate {
     /// Type of the update.
-    pub kind: PendingUpdateKind,
+    #[schema(value_type = PendingUpdateKind)]
+    pub kind: OpenEnum<PendingUpdateKind>,
     /// What waits, and how to apply it.
     pub sentence: String,
     /// What `sentence` advises. Absent if it advises nothing.

@@ -1,6 +1,6 @@
 //! Migration of data from an external database into a cluster.
 
-use crate::Time;
+use crate::{Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 
 /// How the connection to another database is encrypted: `verify` (TLS with a valid certificate),
@@ -75,7 +75,8 @@ pub struct MigrationProfile {
     /// The engine's words for what is counted.
     pub nouns: MigrationNouns,
     /// What a migration does to its source.
-    pub source_effect: SourceEffect,
+    #[schema(value_type = SourceEffect)]
+    pub source_effect: OpenEnum<SourceEffect>,
     /// Schemes of the source's URL. The first has the default port. If the list is empty, the
     /// scheme is ignored.
     pub schemes: Vec<SourceScheme>,
@@ -94,7 +95,7 @@ impl Default for MigrationProfile {
     fn default() -> Self {
         MigrationProfile {
             nouns: MigrationNouns::new("tables", "rows"),
-            source_effect: SourceEffect::ReadOnly,
+            source_effect: SourceEffect::ReadOnly.into(),
             schemes: vec![],
             database_label: Some("Database".into()),
             needs_database: true,
@@ -123,7 +124,8 @@ pub struct MigrationCheck {
     /// Name of the check.
     pub name: String,
     /// Result of the check.
-    pub result: MigrationCheckResult,
+    #[schema(value_type = MigrationCheckResult)]
+    pub result: OpenEnum<MigrationCheckResult>,
     /// What was found.
     pub detail: String,
     /// How to solve the problem. `null` if there is no problem.
@@ -135,7 +137,7 @@ impl MigrationCheck {
     pub fn ok(name: &str, detail: impl Into<String>) -> Self {
         MigrationCheck {
             name: name.into(),
-            result: MigrationCheckResult::Ok,
+            result: MigrationCheckResult::Ok.into(),
             detail: detail.into(),
             fix: None,
         }
@@ -144,7 +146,7 @@ impl MigrationCheck {
     pub fn warning(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck {
             name: name.into(),
-            result: MigrationCheckResult::Warning,
+            result: MigrationCheckResult::Warning.into(),
             detail: detail.into(),
             fix: Some(fix.into()),
         }
@@ -152,7 +154,7 @@ impl MigrationCheck {
     /// A check before a migration that found a problem which keeps the migration from starting.
     pub fn stop(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck {
-            result: MigrationCheckResult::Stop,
+            result: MigrationCheckResult::Stop.into(),
             ..MigrationCheck::warning(name, detail, fix)
         }
     }
@@ -161,7 +163,7 @@ impl MigrationCheck {
 /// The failed checks that block a migration, with their fixes, in one sentence. `None` if there are
 /// none.
 pub fn describe_blockers(checks: &[MigrationCheck]) -> Option<String> {
-    let stops = checks.iter().filter(|check| check.result == MigrationCheckResult::Stop);
+    let stops = checks.iter().filter(|check| check.result >= MigrationCheckResult::Stop);
     let sentences = stops.map(|check| match &check.fix {
         Some(fix) => format!("{} ({fix})", check.detail),
         None => check.detail.clone(),

@@ -1,6 +1,6 @@
 //! A node: one running engine instance of a cluster.
 
-use crate::{
+use crate::{open_enum::OpenEnum, 
     Action, ClusterId, HostId, Message, NodeId, Time,
     cluster::SocketAddress,
     engine::{PendingSetting, RefusedSettings},
@@ -171,6 +171,20 @@ impl PositionUnit {
                 crate::text::pluralize(self.convert_bytes(bytes), "transaction")
             }
             PositionUnit::Changes => crate::text::pluralize(bytes, "change"),
+        }
+    }
+}
+
+impl OpenEnum<PositionUnit> {
+    pub fn is_bytes(&self) -> bool {
+        *self == PositionUnit::Bytes
+    }
+
+    /// Works like [`PositionUnit::format_amount`]. Bytes cannot be converted to an unknown unit.
+    pub fn format_amount(self, bytes: u64) -> String {
+        match self {
+            OpenEnum::Known(unit) => unit.format_amount(bytes),
+            OpenEnum::Unknown(unit) => format!("an unknown number of {unit}"),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The resources that a database server can exhaust: connections, memory, transaction IDs, the
 //! values of a sequence, its disk.
 
-use crate::{Action, amount};
+use crate::{open_enum::OpenEnum, Action, amount};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -35,7 +35,8 @@ pub enum LimitEffect {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeLimit {
     /// What is limited.
-    pub name: LimitName,
+    #[schema(value_type = LimitName)]
+    pub name: OpenEnum<LimitName>,
     /// The sequence, column or disk. Absent for limits of the whole server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<String>,
@@ -44,7 +45,8 @@ pub struct NodeLimit {
     /// How much can be used.
     pub max: u64,
     /// What happens at the limit.
-    pub effect: LimitEffect,
+    #[schema(value_type = LimitEffect)]
+    pub effect: OpenEnum<LimitEffect>,
     /// What helps.
     pub advice: String,
     /// What `advice` advises. Absent if it quotes no command.
@@ -115,11 +117,11 @@ impl NodeLimit {
         advice: String,
     ) -> NodeLimit {
         NodeLimit {
-            name,
+            name: name.into(),
             object: None,
             used: used.min(max),
             max,
-            effect,
+            effect: effect.into(),
             advice,
             advice_actions: vec![],
             days_to_full: None,
@@ -144,7 +146,10 @@ impl NodeLimit {
     /// Names the limited resource for a message, without numbers that change over time:
     /// `its 40 connections`.
     pub fn subject(&self) -> String {
-        match self.name {
+        let Some(name) = self.name.known() else {
+return format!("its {}", self.name.text(LimitName::as_str));
+};
+match name {
             LimitName::Connections => format!("its {} connections", self.max),
             LimitName::Memory => format!("its {} of memory", amount::approximate_size(self.max)),
             LimitName::TransactionIds => "its transaction IDs".into(),

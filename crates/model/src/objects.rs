@@ -1,6 +1,7 @@
 //! The topics, queues or indices of a cluster, with the figures that their operators watch. A
 //! figure that could not be read is `None`.
 
+use crate::open_enum::OpenEnum;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use utoipa::ToSchema;
@@ -37,7 +38,8 @@ impl ObjectKind {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterObjects {
     /// Which list the engine fills. The others are empty. `consumer_lags` belongs to `topics`.
-    pub kind: ObjectKind,
+    #[schema(value_type = ObjectKind)]
+    pub kind: OpenEnum<ObjectKind>,
     /// Topics: those with offline or under-replicated partitions first, then the largest.
     pub topics: Vec<TopicStats>,
     /// The lag of each consumer group in each topic: unknown lags first, then the largest.
@@ -131,7 +133,8 @@ pub struct IndexStats {
     /// Name of the index.
     pub name: String,
     /// Health of the index. `null` if unknown.
-    pub health: Option<IndexHealth>,
+    #[schema(value_type = Option<IndexHealth>)]
+    pub health: Option<OpenEnum<IndexHealth>>,
     /// Whether the index is closed. Its documents and size are then unknown.
     pub closed: bool,
     /// Number of primary shards. `null` if unknown.
@@ -148,7 +151,7 @@ impl ClusterObjects {
     /// Empty lists for an engine of this kind.
     pub fn new(kind: ObjectKind) -> ClusterObjects {
         ClusterObjects {
-            kind,
+            kind: kind.into(),
             topics: vec![],
             consumer_lags: vec![],
             queues: vec![],

@@ -3,7 +3,7 @@
 //! Results are stored, and scripts read them. A new field needs a default, because earlier releases
 //! stored results without it.
 
-use crate::{
+use crate::{open_enum::{OpenEnum, OpenObject}, 
     BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time,
     migration::{MigrationNouns, SourceEffect},
     node::PositionUnit,
@@ -46,7 +46,7 @@ pub enum RebuildMethod {
 #[serde(default)]
 pub struct RebuildResult {
     /// How the node got its primary's data: by a full copy, a rewind, or only resuming replication.
-    pub method: RebuildMethod,
+    pub method: OpenEnum<RebuildMethod>,
     /// Why all data was copied although a rewind (a copy of only the differences) was requested.
     pub reason: Option<String>,
     /// The directory with the node's old data, if that was kept because it may have writes that the
@@ -57,7 +57,7 @@ pub struct RebuildResult {
 impl RebuildResult {
     /// The result of a rebuild that copied all data instead of rewinding, with the reason.
     pub fn copy(reason: &str, kept_in: Option<String>) -> RebuildResult {
-        RebuildResult { method: RebuildMethod::Copy, reason: Some(reason.into()), kept_in }
+        RebuildResult { method: RebuildMethod::Copy.into(), reason: Some(reason.into()), kept_in }
     }
 }
 
@@ -176,7 +176,7 @@ results! {
     DbUserSet {
         cluster: ClusterId,
         user: String,
-        change: DbUserChange;
+        change: OpenEnum<DbUserChange>;
         /// Whether the change takes full effect only after a restart.
         restart_needed: bool
     }
@@ -277,7 +277,7 @@ results! {
         /// The engine's words for `tables` and `rows`.
         nouns: Option<MigrationNouns>,
         /// What the migration has done to its source. `None` for a dump, and in earlier releases.
-        source_effect: Option<SourceEffect>
+        source_effect: Option<OpenEnum<SourceEffect>>
     }
 
     /// The result of deleting a cluster.
@@ -341,7 +341,7 @@ results! {
         backup: BackupId;
         copied: Option<CopiedItem>,
         /// How much of the backup was restored to read them.
-        restored: Option<RestoredFiles>
+        restored: Option<OpenObject<RestoredFiles>>
     }
 
     /// The result of a restore that replaced the data of an existing cluster.
@@ -546,8 +546,8 @@ pub struct DataLoss {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_error: Option<String>,
     /// The unit in which the engine counts, for showing `bytes` to users.
-    #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
-    pub unit: PositionUnit,
+    #[serde(default, skip_serializing_if = "OpenEnum::is_bytes")]
+    pub unit: OpenEnum<PositionUnit>,
 }
 
 impl DataLoss {

@@ -1,6 +1,6 @@
 //! Why a query is slow: its trend, its plan, and advice on indexes.
 
-use crate::Time;
+use crate::{Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -110,7 +110,8 @@ pub enum IndexProblem {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IndexFinding {
     /// What is wrong.
-    pub problem: IndexProblem,
+    #[schema(value_type = IndexProblem)]
+    pub problem: OpenEnum<IndexProblem>,
     /// Database in which to run the statement.
     pub database: String,
     /// Name of the table.

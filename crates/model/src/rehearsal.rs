@@ -1,7 +1,7 @@
 //! The report of a rehearsal: a disaster recovery from the kit and the off-site storages, whose
 //! result is checked and deleted.
 
-use crate::{Action, RehearsalId, Time, backup::Check};
+use crate::{open_enum::OpenEnum, Action, RehearsalId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -80,7 +80,8 @@ pub struct RehearsedCluster {
     /// Database engine.
     pub engine: String,
     /// Whether the cluster was restored and passed its checks.
-    pub result: RehearsalResult,
+    #[schema(value_type = RehearsalResult)]
+    pub result: OpenEnum<RehearsalResult>,
     /// Why the cluster failed or was skipped. `null` if it passed.
     pub reason: Option<String>,
     /// What `reason` advises. Absent if it advises nothing.
@@ -118,9 +119,9 @@ impl Rehearsal {
     /// none.
     pub fn failure(&self) -> Option<String> {
         let failed =
-            self.clusters.iter().filter(|cluster| cluster.result == RehearsalResult::Failed);
+            self.clusters.iter().filter(|cluster| cluster.result != RehearsalResult::Passed && cluster.result != RehearsalResult::Skipped);
         let reasons = failed.map(|cluster| {
-            format!("{}: {}", cluster.cluster, cluster.reason.as_deref().unwrap_or("failed"))
+            format!("{}: {}", cluster.cluster, cluster.reason.as_deref().unwrap_or(cluster.result.text(RehearsalResult::as_str)))
         });
         let all: Vec<String> = self.error.clone().into_iter().chain(reasons).collect();
         (!all.is_empty()).then(|| all.join("; "))
@@ -179,7 +180,7 @@ impl RehearsedCluster {
         let names = format!("{} | {} | {}", self.project, self.cluster, self.engine);
         format!(
             "| {names} | {} | {at} | {} | {} |",
-            self.result.as_str(),
+            self.result.text(RehearsalResult::as_str),
             seconds(self.loss_seconds),
             seconds(self.seconds)
         )
@@ -188,7 +189,7 @@ impl RehearsedCluster {
     fn section(&self) -> Vec<String> {
         let mut lines = vec![
             String::new(),
-            format!("## {}/{}: {}", self.project, self.cluster, self.result.as_str()),
+            format!("## {}/{}: {}", self.project, self.cluster, self.result.text(RehearsalResult::as_str)),
             String::new(),
         ];
         lines.extend(self.backup.iter().map(|backup| format!("- Backup: {backup}")));

@@ -1,7 +1,7 @@
 //! Remedies: the next steps that bring an unhealthy cluster back. They are computed on demand and
 //! never stored.
 
-use crate::{Action, ActionKind, Message, Time};
+use crate::{open_enum::OpenEnum, Action, ActionKind, Message, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -72,7 +72,8 @@ pub enum RemedyLoss {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Remedy {
     /// What the remedy does.
-    pub action: RemedyAction,
+    #[schema(value_type = RemedyAction)]
+    pub action: OpenEnum<RemedyAction>,
     /// Name of the node or host, or ID of the operation, backup or restore. `null` if the action is
     /// about the whole cluster.
     pub target: Option<String>,
@@ -84,7 +85,8 @@ pub struct Remedy {
     /// What is wrong, in one sentence.
     pub reason: String,
     /// Which acknowledged writes the cluster lacks afterwards.
-    pub loss: RemedyLoss,
+    #[schema(value_type = RemedyLoss)]
+    pub loss: OpenEnum<RemedyLoss>,
     /// Writes up to this time are kept. `null` unless `loss` is `after`.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub loses_after: Option<Time>,
@@ -96,10 +98,20 @@ pub struct Remedy {
 }
 
 impl Remedy {
+    /// Returns the action. One of a later version counts as manual work, so it is never performed.
+    pub fn known_action(&self) -> RemedyAction {
+        self.action.known().unwrap_or(RemedyAction::Manual)
+    }
+
+    /// Returns the loss. One of a later version counts as unknown.
+    pub fn known_loss(&self) -> RemedyLoss {
+        self.loss.known().unwrap_or(RemedyLoss::Unknown)
+    }
+
     /// Whether this repair step loses more writes than the user has agreed to, which `loss` and
     /// `loses_after` describe.
     pub fn loses_more_than(&self, loss: RemedyLoss, loses_after: Option<Time>) -> bool {
-        match (self.loss, loss) {
+        match (self.known_loss(), loss) {
             (RemedyLoss::None, _) | (_, RemedyLoss::Unknown) => false,
             (RemedyLoss::After, RemedyLoss::After) => {
                 loses_after.is_none() || self.loses_after < loses_after
@@ -115,7 +127,7 @@ impl Remedy {
 
     /// The writes that the remedy loses, worded for a message: `loses nothing`.
     pub fn describe_loss(&self) -> String {
-        match (self.loss, self.loses_after) {
+        match (self.known_loss(), self.loses_after) {
             (RemedyLoss::None, _) => "loses nothing".into(),
             (RemedyLoss::After, Some(at)) => format!("loses the writes after {at}"),
             _ => "may lose writes".into(),
@@ -132,7 +144,7 @@ impl Remedy {
         } else {
             format!(", which {}", self.describe_loss())
         };
-        match self.command.as_ref().filter(|_| self.action.is_request()) {
+        match self.command.as_ref().filter(|_| self.action.known().is_none_or(RemedyAction::is_request)) {
             Some(command) => format!("{title} with `{command}`{loss}"),
             None => title,
         }
@@ -156,11 +168,11 @@ pub fn repair_hint(cluster: &str) -> Message {
 /// manual work nor a decision. It skips `tried`: the steps performed, and the expired waits.
 pub fn next_unattended<'a>(remedies: &'a [Remedy], tried: &[Remedy]) -> Option<&'a Remedy> {
     let is_harmless =
-        |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.action.needs_decision();
+        |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.known_action().needs_decision();
     let is_new = |remedy: &&Remedy| !tried.iter().any(|earlier| earlier.is_same_as(remedy));
     remedies
         .iter()
-        .filter(|remedy| remedy.action != RemedyAction::Manual)
+        .filter(|remedy| remedy.known_action() != RemedyAction::Manual)
         .filter(is_harmless)
         .find(is_new)
 }
@@ -171,12 +183,12 @@ mod tests {
 
     fn remedy(action: RemedyAction, loss: RemedyLoss, loses_after: Option<i64>) -> Remedy {
         Remedy {
-            action,
+            action: action.into(),
             target: None,
             until: None,
             title: "Promote shop-2".into(),
             reason: String::new(),
-            loss,
+            loss: loss.into(),
             loses_after: loses_after.map(Time),
             command: Some("mainstay node promote shop shop-2".into()),
             actions: vec![],

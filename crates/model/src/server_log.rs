@@ -1,6 +1,6 @@
 //! The text logs of a node's server, as opposed to its WAL.
 
-use crate::Time;
+use crate::{Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -23,7 +23,8 @@ pub struct LogEntry {
     #[schema(value_type = Option<String>, format = DateTime)]
     pub at: Option<Time>,
     /// Severity of the entry.
-    pub severity: LogSeverity,
+    #[schema(value_type = LogSeverity)]
+    pub severity: OpenEnum<LogSeverity>,
     /// Whether it records a slow query or command.
     pub slow: bool,
     /// The entry as the server wrote it, in one or several lines. A long entry is cut and ends with

@@ -1,6 +1,6 @@
 //! A database server's workload: its sessions, its queries, and its largest tables or keys.
 
-use crate::connection::SessionClient;
+use crate::{connection::SessionClient, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -46,7 +46,8 @@ pub struct DbSession {
     #[serde(default)]
     pub peer: Option<String>,
     /// What the session does.
-    pub state: DbSessionState,
+    #[schema(value_type = DbSessionState)]
+    pub state: OpenEnum<DbSessionState>,
     /// What the session waits for, in the engine's words. `null` if it does not wait.
     pub wait: Option<String>,
     /// Seconds since the query began, or since the session became idle.

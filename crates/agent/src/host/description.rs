@@ -112,13 +112,13 @@ impl Agent {
                 .filter(|family: &String| !family.is_empty()),
             fixed_user: fixed_user(engine),
             download: info.download_description.into(),
-            category: info.category,
+            category: info.category.into(),
             purpose: info.purpose.into(),
             experimental: info.experimental.map(Into::into),
             available: !installed.is_empty(),
             install_hint: advice.hint,
             install_command: advice.command,
-            modes: info.modes.to_vec(),
+            modes: info.modes.iter().copied().map(Into::into).collect(),
             multi_primary_notes: engine
                 .capabilities()
                 .multi_primary

@@ -74,7 +74,7 @@ impl<'a> Search<'a> {
         let next = match self.format.map_or(unknown, |format| format.parse_line(line)) {
             LogLine::Ignored => return Ok(()),
             LogLine::Begins { at, severity, is_slow } => Some(PartialLogEntry {
-                entry: LogEntry { at, severity, slow: is_slow, text: String::new() },
+                entry: LogEntry { at, severity: severity.into(), slow: is_slow, text: String::new() },
                 ..PartialLogEntry::default()
             }),
             LogLine::Continues(at) => {

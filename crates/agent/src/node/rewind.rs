@@ -76,7 +76,7 @@ impl Agent {
                     root.remove_empty(DATA).and_then(|()| root.rename(work.as_str(), DATA))
                 })
                 .await?;
-                RebuildResult { method, reason: None, kept_in }
+                RebuildResult { method: method.into(), reason: None, kept_in }
             }
             Err(e) if e.is_transient() || context.progress.is_cancelled() => return Err(e),
             Err(e) => {

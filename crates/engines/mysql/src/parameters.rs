@@ -354,7 +354,7 @@ fn to_server_value(name: &str, kind: &ParameterKind, value: &str) -> Option<Stri
         ParameterKind::Decimal { .. } => {
             value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}"))
         }
-        ParameterKind::Text { .. } => text_settings::to_server_value(name, value),
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => text_settings::to_server_value(name, value),
         ParameterKind::Duration { .. } => None,
     }
 }

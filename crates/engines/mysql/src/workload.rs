@@ -123,7 +123,7 @@ impl WorkloadInspector for MariaDb {
                 peer: host
                     .filter(|host| host.contains(':'))
                     .map(|host| host.replace("localhost", "127.0.0.1")),
-                state,
+                state: state.into(),
                 wait: thread_state.filter(|_| state == DbSessionState::Blocked),
                 seconds: parse_cell(&seconds).unwrap_or(0.0),
                 transaction_seconds: parse_cell::<f64>(&transaction)

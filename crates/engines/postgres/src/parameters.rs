@@ -106,7 +106,7 @@ fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
         }
         ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
-        ParameterKind::Text { .. } => None,
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => None,
     }
 }
 

@@ -75,7 +75,7 @@ impl LogFormat for RedisFamily {
             );
             Some((
                 id.unsigned_abs(),
-                LogEntry { at: Some(at), severity: LogSeverity::Info, slow: true, text },
+                LogEntry { at: Some(at), severity: LogSeverity::Info.into(), slow: true, text },
             ))
         };
         Ok(entries.into_iter().rev().filter_map(entry).collect())

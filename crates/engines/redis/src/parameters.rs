@@ -397,7 +397,7 @@ fn to_server_notation(kind: &ParameterKind, value: &str) -> Option<String> {
             .then(|| if value == "none" { String::new() } else { value.into() }),
         ParameterKind::Duration { .. }
         | ParameterKind::Decimal { .. }
-        | ParameterKind::Text { .. } => None,
+        | ParameterKind::Text { .. } | ParameterKind::Unknown(_) => None,
     }
 }
 

@@ -62,7 +62,7 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
             _ if flags.contains('b') => DbSessionState::Active,
             _ if flags.contains('x') => DbSessionState::IdleInTransaction,
             _ => DbSessionState::Idle,
-        },
+        }.into(),
         wait: flags.contains('b').then(|| "blocking command".into()),
         seconds: text("idle")?.parse().ok()?,
         transaction_seconds: None,

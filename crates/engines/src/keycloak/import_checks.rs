@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn the_newest_version_of_the_source_decides() {
         let worst = |summary: SchemaSummary| {
-            check_schema(&summary, "public", "26.7.3").iter().map(|c| c.result).max()
+            check_schema(&summary, "public", "26.7.3").iter().filter_map(|c| c.result.known()).max()
         };
         assert_eq!(worst(summary(&["9.0.3", "26.7.3"])), Some(Passed));
         assert_eq!(worst(summary(&["9.0.3", "24.0.5"])), Some(Warning));

@@ -52,7 +52,7 @@ fn index_stats(row: &Value) -> Option<IndexStats> {
     let has_all_shards = matches!(health, Some(IndexHealth::Green | IndexHealth::Yellow));
     Some(IndexStats {
         name: name.into(),
-        health,
+        health: health.map(Into::into),
         closed: row["status"] == "close",
         shards: number("pri"),
         replicas: number("rep"),

@@ -160,7 +160,7 @@ fn non_default_value(parameter: &Parameter) -> String {
         ParameterKind::Text { form: Some(TextForm::Url) } => "http://localhost".into(),
         ParameterKind::Text { .. } if parameter.name == "sql_mode" => "ANSI_QUOTES".into(),
         ParameterKind::Text { .. } if parameter.name == "time_zone" => "+02:00".into(),
-        ParameterKind::Text { .. } => "localhost".into(),
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => "localhost".into(),
     }
 }
 
@@ -172,6 +172,6 @@ fn bounds(kind: &ParameterKind) -> Vec<String> {
         ParameterKind::Duration { min, max } => vec![format!("{min}ms"), max.to_string()],
         ParameterKind::Boolean => vec!["on".into(), "off".into()],
         ParameterKind::OneOf { values } => values.clone(),
-        ParameterKind::Text { .. } => vec![],
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => vec![],
     }
 }

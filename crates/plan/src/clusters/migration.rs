@@ -18,7 +18,7 @@ pub fn apply_source_trust(
     for check in checks.iter_mut().filter(|c| {
         trusts_source && c.name == TOOLS_CHECK && c.result == MigrationCheckResult::Stop
     }) {
-        check.result = MigrationCheckResult::Warning;
+        check.result = MigrationCheckResult::Warning.into();
     }
     checks
 }

@@ -116,7 +116,7 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
 }
 
 fn is_gentle(remedy: &Remedy) -> bool {
-    !remedy.action.needs_decision()
+    !remedy.known_action().needs_decision()
         || remedy.loss != RemedyLoss::None && remedy.action == RemedyAction::RemoveHost
 }
 
@@ -159,7 +159,7 @@ fn remedy_for_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     let title: String =
         letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect();
     let reason =
-        format!("{name} {}: it has used up {}", limit.effect.present_tense(), limit.subject());
+        format!("{name} {}: it has used up {}", limit.effect.text(|effect| effect.present_tense()), limit.subject());
     let actions = limit.advice_actions.clone();
     Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, &reason, None) })
 }
@@ -347,12 +347,12 @@ fn remedy(
     command: Option<Action>,
 ) -> Remedy {
     Remedy {
-        action,
+        action: action.into(),
         target: target.map(Into::into),
         until: None,
         title,
         reason: reason.into(),
-        loss: RemedyLoss::None,
+        loss: RemedyLoss::None.into(),
         loses_after: None,
         command: command.as_ref().map(|action| action.command.clone()),
         actions: Vec::from_iter(command),
@@ -360,9 +360,9 @@ fn remedy(
 }
 
 fn with_unknown_loss(remedy: Remedy) -> Remedy {
-    Remedy { loss: RemedyLoss::Unknown, loses_after: None, ..remedy }
+    Remedy { loss: RemedyLoss::Unknown.into(), loses_after: None, ..remedy }
 }
 
 fn with_loss_after(time: Time, remedy: Remedy) -> Remedy {
-    Remedy { loss: RemedyLoss::After, loses_after: Some(time), ..remedy }
+    Remedy { loss: RemedyLoss::After.into(), loses_after: Some(time), ..remedy }
 }

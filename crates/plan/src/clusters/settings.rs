@@ -114,7 +114,8 @@ fn normalize_value(kind: &ParameterKind, value: &str) -> Option<String> {
         ParameterKind::Duration { min, max } => parse_duration(value)
             .filter(|v| (*min..=*max).contains(v))
             .and_then(|_| normalize_duration(value)),
-        ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
+        ParameterKind::Unknown(_) => None,
+ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
         // The text ends up in configuration files, and in commands that people run.
         ParameterKind::Text { form } => {
             let is_safe = value.chars().count() <= 500
@@ -160,7 +161,8 @@ fn describe_range(kind: &ParameterKind) -> String {
                 format_duration(*max)
             )
         }
-        ParameterKind::Boolean => "on or off".into(),
+        ParameterKind::Unknown(_) => "of a type that only a later version of Mainstay knows".into(),
+ParameterKind::Boolean => "on or off".into(),
         ParameterKind::Text { form: Some(TextForm::Host) } => {
             "a host name or an address, without a port".into()
         }
@@ -224,7 +226,7 @@ mod tests {
             experimental: None,
             name: "memo".into(),
             title: "Memo".into(),
-            category: EngineCategory::Databases,
+            category: EngineCategory::Databases.into(),
             purpose: String::new(),
             versions: vec![],
             available: true,

@@ -162,7 +162,7 @@ impl AwaitingUpdates {
         all.into_iter()
             .filter_map(|(kind, message)| {
                 let Message { text: sentence, actions, .. } = message?;
-                Some(PendingUpdate { kind, sentence, actions })
+                Some(PendingUpdate { kind: kind.into(), sentence, actions })
             })
             .collect()
     }

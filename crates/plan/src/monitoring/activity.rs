@@ -80,7 +80,7 @@ fn named_result(operation: &OperationView) -> Option<String> {
     match operation.kind.as_str() {
         "set_db_user" => {
             let output: DbUserSet = serde_json::from_value(operation.output.clone()).ok()?;
-            let change = match output.change {
+            let change = match output.change.known()? {
                 DbUserChange::Create => "was created",
                 DbUserChange::Set => "was changed",
                 DbUserChange::Rotate => "got a new password",

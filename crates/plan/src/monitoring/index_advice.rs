@@ -19,7 +19,7 @@ pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
     };
     let mut findings: Vec<IndexFinding> = vec![];
     for finding in nodes.iter().flat_map(|node| &node.findings) {
-        let is_certain = match finding.problem {
+        let is_certain = match finding.problem.known().unwrap_or(IndexProblem::Unused) {
             IndexProblem::Unused => uses_are_known && is_everywhere(finding),
             IndexProblem::Duplicate => is_everywhere(finding),
             IndexProblem::Scanned | IndexProblem::Invalid => true,
@@ -67,7 +67,7 @@ mod tests {
 
     fn node(findings: &[(IndexProblem, &str)], counted_seconds: u64) -> IndexAdvice {
         let finding = |(problem, index): &(IndexProblem, &str)| IndexFinding {
-            problem: *problem,
+            problem: (*problem).into(),
             database: "shop".into(),
             table: "orders".into(),
             index: Some(index.to_string()),

@@ -40,7 +40,7 @@ pub fn refusal(node_name: &str, observation: &NodeObservation) -> Option<String>
         return Some(format!("{node_name} refuses writes: {why}"));
     }
     let limit = observation.health.all_limits().find(|limit| limit.refuses_clients())?;
-    Some(format!("{node_name} {}: {}", limit.effect.present_tense(), limit.reason()))
+    Some(format!("{node_name} {}: {}", limit.effect.text(|effect| effect.present_tense()), limit.reason()))
 }
 
 /// The kind of the alert that reports the node's [`refusal`].
@@ -125,7 +125,7 @@ fn near(
             health.cluster.name,
             limit.percent().floor(),
             limit.subject(),
-            limit.effect.infinitive(),
+            limit.effect.text(|effect| effect.infinitive()),
             limit.advice
         )
     })
@@ -137,7 +137,7 @@ fn reached(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit) -> Opti
             "node {} of cluster {} {}: {}",
             node.node.name,
             health.cluster.name,
-            limit.effect.present_tense(),
+            limit.effect.text(|effect| effect.present_tense()),
             limit.reason()
         )
     })

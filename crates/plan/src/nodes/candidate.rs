@@ -151,7 +151,7 @@ pub fn may_force(
         primary: primary.map(|(p, _)| p.text.clone()),
         node: own_position.map(|p| p.text.clone()),
         log_taken: false,
-        unit: own_position.map(|own_position| own_position.unit).unwrap_or_default(),
+        unit: own_position.map(|own_position| own_position.unit).unwrap_or_default().into(),
         apply_error: candidate.apply_error.clone(),
     })
 }
@@ -357,7 +357,7 @@ mod tests {
             "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
              lost"
         );
-        let counted = DataLoss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
+        let counted = DataLoss { unit: PositionUnit::Transactions.into(), bytes: Some(4 * 1024), ..some };
         assert!(counted.warning("abc-2").starts_with("4 transactions will be lost"));
         assert!(counted.outcome_message().starts_with("4 transactions"));
         assert!(

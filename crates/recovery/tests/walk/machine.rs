@@ -139,8 +139,8 @@ impl Machine {
         let desk = machine.world.desk().await?;
         let mut report = Report::default();
         for cluster in rehearse::all(&desk.app, options, now(), &Silent).await? {
-            match cluster.result {
-                RehearsalResult::Failed => {
+            match cluster.result.known() {
+                Some(RehearsalResult::Failed) => {
                     report.failed.extend(cluster.reason.map(|why| (cluster.cluster, why)))
                 }
                 _ => report.restored.extend(cluster.data_as_of.map(|at| (cluster.cluster, at))),

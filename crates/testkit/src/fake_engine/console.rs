@@ -126,7 +126,7 @@ impl ConsoleSession for FakeSession {
             version: self.node.plan.version.clone(),
             user: user.user.clone(),
             database: user.database.clone(),
-            language: ConsoleLanguage::Sql,
+            language: ConsoleLanguage::Sql.into(),
             writable,
         }
     }

@@ -42,7 +42,7 @@ impl ConsoleSession for FakeEngine {
             version: text(),
             user: text(),
             database: None,
-            language: ConsoleLanguage::Commands,
+            language: ConsoleLanguage::Commands.into(),
             writable: true,
         }
     }

@@ -314,7 +314,7 @@ impl Operation for Migrate {
             notes: s.notes.clone(),
             to_allow_writes: s.to_allow_writes.clone().filter(|command| !command.is_empty()),
             nouns: s.nouns.clone(),
-            source_effect: s.source_effect,
+            source_effect: s.source_effect.map(Into::into),
         };
         output::ClusterMigrated { cluster: s.cluster.clone(), summary }
     }

@@ -175,7 +175,7 @@ impl Operation for SetDbUser {
         output::DbUserSet {
             cluster: s.cluster.clone(),
             user: s.user.name.clone(),
-            change: s.change,
+            change: s.change.into(),
             restart_needed,
         }
     }

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     extract::{CopiedItem, ExtractAction, ExtractSpec},
     partial::RestoreSubset,
 };
-use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
+use mainstay_model::{open_enum::OpenObject, BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
 use mainstay_operations::{LockMode, Operation, StepContext, steps};
 use mainstay_rpc::verbs::{ApplyExtractAction, CopyExtract, PrepareNode, StageRestore};
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ impl Operation for Extract {
         output::DataExtracted {
             backup: s.backup.clone(),
             copied: s.copied.clone(),
-            restored: s.restored.clone(),
+            restored: s.restored.clone().map(OpenObject::Known),
         }
     }
 }

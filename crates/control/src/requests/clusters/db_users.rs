@@ -121,7 +121,7 @@ fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
 }
 
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
-    user.validate(engines::get(app, &cluster.engine).await?.category)?;
+    user.validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
     let topology = with_all_hosts(app, cluster).await?;
     if user.name == topology.accounts.user.user || topology.accounts.has_login(&user.name) {
         return Err(set_db_user::exists(&user.name));
@@ -171,7 +171,7 @@ pub async fn plan_set(
     require_user_options(app, &topology)?;
     let before = find(cluster, &topology.accounts, name)?.user.clone();
     let after = change(before.clone());
-    after.validate(engines::get(app, &cluster.engine).await?.category)?;
+    after.validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
     let disconnects = !before.has_same_rights(&after);
     let did_replicate = before.is_replication_user();
     let notes = app

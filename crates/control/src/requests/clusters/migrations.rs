@@ -120,7 +120,7 @@ pub async fn check(
         &survey.checks,
     );
     let profile = engine.migration.unwrap_or_default();
-    let source_effect = verb.source.is_some().then_some(profile.source_effect);
+    let source_effect = verb.source.is_some().then_some(profile.source_effect.known()).flatten();
     Ok(CheckedMigration {
         cluster,
         survey,

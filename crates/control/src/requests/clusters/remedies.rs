@@ -107,9 +107,9 @@ pub struct RemedyChoice<'a> {
 impl<'a> From<&'a Remedy> for RemedyChoice<'a> {
     fn from(remedy: &'a Remedy) -> Self {
         RemedyChoice {
-            action: remedy.action,
+            action: remedy.known_action(),
             target: remedy.target.as_deref(),
-            loss: remedy.loss,
+            loss: remedy.known_loss(),
             loses_after: remedy.loses_after,
         }
     }
@@ -158,7 +158,7 @@ pub async fn perform(
 async fn is_accepted(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
     use RemedyAction::{Abandon, Cancel, ForceCancel, Manual, RemoveHost, Retry, Wait};
     // The runner has said which decisions it accepts, and any silent host can be removed.
-    if matches!(remedy.action, Wait | Manual | RemoveHost | Retry | Cancel | ForceCancel | Abandon)
+    if matches!(remedy.known_action(), Wait | Manual | RemoveHost | Retry | Cancel | ForceCancel | Abandon)
     {
         return true;
     }
@@ -179,7 +179,7 @@ async fn submit(app: &App, by: &Actor, cluster: &Cluster, remedy: &Remedy) -> Re
     let node = [target.to_string()];
     let operation =
         || OperationId::parse(target).ok_or_else(|| Error::not_found("operation", target));
-    match remedy.action {
+    match remedy.known_action() {
         RemedyAction::Start => Box::pin(clusters::start(app, by, cluster)).await,
         RemedyAction::StartEmpty => Box::pin(start_empty::start(app, by, cluster, name)).await,
         RemedyAction::RestartNode => Box::pin(nodes::reboot(app, by, cluster, target)).await,

@@ -111,8 +111,8 @@ pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Resul
     if mode == ClusterMode::Sharded && !supports("shards") {
         return Err(Error::invalid("shards", format!("{} has no shards in Mainstay", entry.title)));
     }
-    if mode != ClusterMode::Sharded && !entry.modes.contains(&mode) {
-        let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(supports("quorum"))).collect();
+    if mode != ClusterMode::Sharded && !entry.modes.contains(&mode.into()) {
+        let modes: Vec<&str> = entry.modes.iter().filter_map(|mode| mode.known()).map(|m| m.label(supports("quorum"))).collect();
         let shards = if supports("shards") { "; for its cluster mode, use --shards" } else { "" };
         return Err(Error::invalid(
             "mode",

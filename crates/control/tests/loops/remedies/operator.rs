@@ -287,7 +287,7 @@ impl Operator {
                 remedy.reason,
                 titles(&offered)
             ));
-            match remedy.action {
+            match remedy.known_action() {
                 RemedyAction::Wait => waits += 1,
                 _ => tried.push(remedy.clone()),
             }
@@ -311,7 +311,7 @@ impl Operator {
         let app = self.desk.app.clone();
         let target = remedy.target.as_deref().unwrap_or_default();
         let mut operation = None;
-        match remedy.action {
+        match remedy.known_action() {
             RemedyAction::Wait => {
                 let seconds = remedy.until.map_or(0.0, |until| until.seconds_since(app.now()));
                 tokio::time::sleep(Duration::from_secs_f64(seconds.clamp(0.0, 2.0))).await;
@@ -334,7 +334,7 @@ impl Operator {
         if let Some(id) = operation {
             self.wait_for(&id).await?;
         }
-        let from = match remedy.loss {
+        let from = match remedy.known_loss() {
             RemedyLoss::None => return Ok(()),
             RemedyLoss::After | RemedyLoss::Unknown => remedy.loses_after.unwrap_or(Time(0)),
         };

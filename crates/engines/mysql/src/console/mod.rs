@@ -72,7 +72,7 @@ impl Console for MariaDb {
             version: version.split('-').next().unwrap_or_default().into(),
             user: user.user.clone(),
             database: user.database.clone(),
-            language: ConsoleLanguage::Sql,
+            language: ConsoleLanguage::Sql.into(),
             writable: read_only == "0",
         };
         let handle = Arc::new(SessionHandle { node: node.clone(), id });

@@ -55,7 +55,7 @@ impl Console for Postgres {
             version: wire.setting("server_version").unwrap_or_default().into(),
             user: user.user.clone(),
             database: Some(database),
-            language: ConsoleLanguage::Sql,
+            language: ConsoleLanguage::Sql.into(),
             writable,
         };
         let guard_context = guard::SqlGuardContext {

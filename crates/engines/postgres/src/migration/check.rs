@@ -604,7 +604,7 @@ mod tests {
     }
 
     fn results(facts: SourceFacts) -> Vec<(String, MigrationCheckResult)> {
-        check_facts(&facts, &source()).into_iter().map(|c| (c.name, c.result)).collect()
+        check_facts(&facts, &source()).into_iter().map(|c| (c.name, c.result.known().unwrap())).collect()
     }
 
     #[test]
@@ -638,7 +638,7 @@ mod tests {
 
     #[test]
     fn old_tools_read_only_from_those_who_are_trusted() {
-        let result = |version: &str, has_source| check_tools(version, false, has_source).result;
+        let result = |version: &str, has_source| check_tools(version, false, has_source).result.known().unwrap();
         assert_eq!(
             (result("17.12", true), result("17.11", true), result("17.11", false)),
             (MigrationCheckResult::Ok, MigrationCheckResult::Stop, MigrationCheckResult::Warning)

@@ -78,7 +78,7 @@ async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn ConsoleSessio
             .to_string(),
         user: node.plan.accounts.user.user.clone(),
         database: None,
-        language: ConsoleLanguage::Commands,
+        language: ConsoleLanguage::Commands.into(),
         writable: info.role() == Some(NodeRole::Primary),
     };
     let interrupter = Arc::new(CommandInterrupter {

@@ -103,7 +103,7 @@ fn memory_limit(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
     let advice = format!("delete keys, or raise maxmemory with {settings}");
     Some(if resident > limit.max / 4 * 5 {
         let advice = format!("its process takes over 1.25 times maxmemory; {advice}");
-        NodeLimit { used: limit.max, effect: LimitEffect::RefusesWrites, advice, ..limit }
+        NodeLimit { used: limit.max, effect: LimitEffect::RefusesWrites.into(), advice, ..limit }
     } else {
         NodeLimit { advice: format!("{advice}; for a cache, set cache_mode=on"), ..limit }
     })

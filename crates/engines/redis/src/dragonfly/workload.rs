@@ -41,7 +41,7 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
         application,
         client: None,
         peer: Some(peer),
-        state: if is_blocked { DbSessionState::Active } else { DbSessionState::Idle },
+        state: if is_blocked { DbSessionState::Active } else { DbSessionState::Idle }.into(),
         wait: is_blocked.then(|| "blocking command".into()),
         seconds: text("idle")?.parse().ok()?,
         transaction_seconds: None,

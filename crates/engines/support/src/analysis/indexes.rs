@@ -63,7 +63,7 @@ pub struct TableOfFinding<'a> {
 impl TableOfFinding<'_> {
     pub fn finding(&self, problem: IndexProblem) -> IndexFinding {
         IndexFinding {
-            problem,
+            problem: problem.into(),
             database: self.database.into(),
             table: self.name.into(),
             index: None,

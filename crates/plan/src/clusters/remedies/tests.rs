@@ -114,7 +114,7 @@ impl Case {
                 .unwrap_or_default();
             let loss = [(RemedyLoss::After, "!"), (RemedyLoss::Unknown, "?")]
                 .into_iter()
-                .find(|(loss, _)| *loss == remedy.loss);
+                .find(|(loss, _)| *loss == remedy.known_loss());
             format!("{:?}{target}{}", remedy.action, loss.map_or("", |(_, mark)| mark))
         };
         candidates(&facts).iter().map(word).collect::<Vec<_>>().join(" ")

@@ -63,7 +63,7 @@ pub async fn all(
                 ));
             }
             if result.reason.is_none() {
-                result.result = RehearsalResult::Passed;
+                result.result = RehearsalResult::Passed.into();
                 result.data_as_of = Some(point.at);
                 result.loss_seconds =
                     Some(options.until.unwrap_or(started_at).seconds_since(point.at).max(0.0));
@@ -100,7 +100,7 @@ fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
     };
     let backup = plan.best().map(|(_, backup)| backup.id.to_string());
     RehearsedCluster {
-        result,
+        result: result.into(),
         reason,
         backup,
         notes: plan.notes.clone(),
@@ -117,7 +117,7 @@ fn blank_failure(project: String, cluster: String, engine: String) -> RehearsedC
         project,
         cluster,
         engine,
-        result: RehearsalResult::Failed,
+        result: RehearsalResult::Failed.into(),
         reason: None,
         backup: None,
         data_as_of: None,

@@ -209,7 +209,7 @@ fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdR
         }
         ParameterKind::Boolean => vec!["on".into(), "off".into()],
         ParameterKind::OneOf { values } => values.clone(),
-        ParameterKind::Text { .. } => match name.as_str() {
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => match name.as_str() {
             "sql_mode" => vec![
                 "ANSI_QUOTES,STRICT_ALL_TABLES".into(),
                 "NO_BACKSLASH_ESCAPES".into(),
@@ -237,7 +237,7 @@ fn number(kind: &ParameterKind, value: &str) -> Option<f64> {
         ParameterKind::Boolean => {
             parse_bool(value).or((value == "pglz").then_some(true)).map(f64::from)
         }
-        ParameterKind::OneOf { .. } | ParameterKind::Text { .. } => None,
+        ParameterKind::OneOf { .. } | ParameterKind::Text { .. } | ParameterKind::Unknown(_) => None,
     }
 }
 
