@@ -172,7 +172,7 @@ pub(crate) async fn copy(
 ) -> Answer {
     let backup = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
-        let storage = services::backups::copies::wanted(&s.app, &backup, &b.storage).await?;
+        let storage = services::backups::copies::resolve_target(&s.app, &backup, &b.storage).await?;
         let summary = format!(
             "backup {} of {} will be copied to storage {}",
             backup.id, backup.cluster_name, storage.name

@@ -127,7 +127,7 @@ pub(crate) async fn create(
             .shards
             .map(|shards| format!("{} with {replicas} each", pluralize(shards, "shard")))
             .unwrap_or(replicas);
-        let mode = p.mode.label(engines::votes(&s.app, &p.engine).await?);
+        let mode = p.mode.label(engines::needs_quorum(&s.app, &p.engine).await?);
         let summary = format!(
             "{} {} cluster {}, mode {mode}, {replicas}{size}",
             p.engine,

@@ -143,7 +143,7 @@ pub(crate) async fn add(
         let placed =
             nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
         let votes =
-            mainstay_control::services::hosts::engines::votes(&s.app, &cluster.engine).await?;
+            mainstay_control::services::hosts::engines::needs_quorum(&s.app, &cluster.engine).await?;
         let kind = if cluster.is_multi_primary() || votes {
             "node that accepts writes"
         } else {
@@ -194,7 +194,7 @@ pub(crate) async fn move_to(
             placed.names.join(", ")
         ));
         let votes =
-            mainstay_control::services::hosts::engines::votes(&s.app, &cluster.engine).await?;
+            mainstay_control::services::hosts::engines::needs_quorum(&s.app, &cluster.engine).await?;
         let would = match topology.is_primary(node) {
             true if cluster.is_multi_primary() || votes => {
                 would.also("clients will be sent to the new node; their open connections will be closed")

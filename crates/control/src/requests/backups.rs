@@ -48,7 +48,7 @@ pub async fn create(
 ) -> Result<(Backup, OperationId)> {
     may_create(app, cluster).await?;
     let is_cold = is_cold(app, cluster, &new).await?;
-    let backup = new_backup::wanted(app, cluster, &new).await?;
+    let backup = new_backup::build_row(app, cluster, &new).await?;
     let mut tx = app.store.begin_write().await?;
     new_backup::within_limit(app, &mut tx, cluster).await?;
     let operation = match is_cold {
@@ -209,7 +209,7 @@ pub async fn set_pinned(app: &App, backup: &Backup, pinned: bool) -> Result<Back
 }
 
 pub async fn verify(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
-    backups::staying(backup)?;
+    backups::require_not_deleting(backup)?;
     backups::restorable_or_failed(backup)?;
     submit_verify(app, backup, &verify::State::new(&backup.id, vec![]), &by.name).await
 }
@@ -220,7 +220,7 @@ pub(crate) async fn reread(
     backup: &Backup,
     storages: Vec<StorageId>,
 ) -> Result<OperationId> {
-    backups::staying(backup)?;
+    backups::require_not_deleting(backup)?;
     submit_verify(app, backup, &verify::State::new(&backup.id, storages), "mainstay").await
 }
 

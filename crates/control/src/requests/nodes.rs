@@ -122,7 +122,7 @@ pub async fn plan_rebuild(
         app.with_observed(node, |seen| seen.is_serving() && seen.link_up != Some(false))
     });
     let copied = if cluster.is_multi_primary() {
-        Some(multi_primary::copied(app, &topology, &chosen).await?)
+        Some(multi_primary::rebuild_source(app, &topology, &chosen).await?)
     } else {
         None
     };
@@ -243,7 +243,7 @@ pub async fn plan_add(
         &Vec::from_iter(host.map(String::from)),
     )
     .await?;
-    if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
+    if cluster.is_multi_primary() || engines::needs_quorum(app, &cluster.engine).await? {
         placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(
             topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1,
         ));

@@ -424,7 +424,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         ));
     }
     let voters = restore.previous_voters.clone();
-    if cluster.is_sharded() || services::nodes::multi_primary::vote(app, &cluster).await? {
+    if cluster.is_sharded() || services::nodes::multi_primary::needs_quorum(app, &cluster).await? {
         let nodes = app.cluster_nodes(&cluster.id).await?;
         if nodes.len() != voters.len() + 1
             || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))

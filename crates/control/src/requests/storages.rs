@@ -502,7 +502,7 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
 async fn undeletable_check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     let left =
         store::undeletable_objects::of_storage(&mut *app.store.read().await?, &row.id).await?;
-    Ok(undeletable::row(&left, self_backup::stays(app, row).await?.as_deref()))
+    Ok(undeletable::row(&left, self_backup::deletion_refusal(app, row).await?.as_deref()))
 }
 
 /// Fails if the storage has parts of a WAL archive that are still needed.

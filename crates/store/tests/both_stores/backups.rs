@@ -291,3 +291,25 @@ pub(super) async fn log_queries(p: Place) {
         assert_eq!(wal::parts(&mut tx, &cluster.id).await.unwrap(), []);
     });
 }
+
+pub(super) async fn expired_backups_need_no_build(p: Place) {
+    const BUILD: &str = "3fa9c1d2e4b5";
+    let cluster = stored_cluster(&p.store, "shop").await;
+    let with_status = |status, seconds| Backup {
+        status,
+        engine_version: format!("18.6+{BUILD}"),
+        ..backup(&cluster, at(seconds), &[])
+    };
+    let completed = with_status(BackupStatus::Completed, 1);
+    // Its deletion can still be cancelled.
+    let deleting = with_status(BackupStatus::Deleting, 2);
+    let failed = with_status(BackupStatus::Failed, 3);
+    let expired = with_status(BackupStatus::Expired, 4);
+    write!(p.store, |tx| {
+        for row in [&completed, &deleting, &failed, &expired] {
+            backups::insert(&mut tx, row).await.unwrap();
+        }
+    });
+    let mut conn = p.store.read().await.unwrap();
+    assert_eq!(backups::made_with(&mut conn, BUILD, 10).await.unwrap(), [deleting, completed]);
+}

@@ -52,7 +52,7 @@ pub(super) async fn cluster_queries(p: Place) {
     write!(p.store, |tx| {
         nodes::insert(&mut tx, &unborn).await.unwrap();
         for _ in 0..2 {
-            clusters::remove_unborn(&mut tx, &reborn.id).await.unwrap();
+            clusters::remove_with_nodes(&mut tx, &reborn.id).await.unwrap();
         }
         not_found(clusters::get(&mut tx, &reborn.id).await);
         not_found(nodes::get(&mut tx, &unborn.id).await);

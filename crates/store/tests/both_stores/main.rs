@@ -52,6 +52,7 @@ const BODIES: &[(&str, Body)] = bodies![
     clusters::address_queries,
     storages::storage_queries,
     backups::backup_queries,
+    backups::expired_backups_need_no_build,
     restores::restore_queries,
     restores::old_restores_are_pruned,
     keys::keys_by_prefix,

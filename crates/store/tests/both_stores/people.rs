@@ -191,7 +191,7 @@ pub(super) async fn session_queries(p: Place) {
         assert_eq!(links::by_hash(&mut tx, "l1", NOW).await, Ok(Some(link.clone())));
         assert_eq!(links::by_hash(&mut tx, "l1", NOW.plus_days(2)).await, Ok(None));
         assert_eq!(links::of_project(&mut tx, &project.id, NOW).await, Ok(vec![link.clone()]));
-        assert_eq!(links::of_nobody(&mut tx).await, Ok(vec![reset.clone()]));
+        assert_eq!(links::without_project(&mut tx).await, Ok(vec![reset.clone()]));
 
         sessions::touch(&mut tx, &one.id, NOW.plus_seconds(9)).await.unwrap();
         assert_eq!(sessions::end_of_user(&mut tx, &ada.id, Some(&one.id)).await, Ok(1));
@@ -209,7 +209,7 @@ pub(super) async fn session_queries(p: Place) {
             Ok(None),
             "sessions go with the person"
         );
-        assert_eq!(links::of_nobody(&mut tx).await, Ok(vec![]));
+        assert_eq!(links::without_project(&mut tx).await, Ok(vec![]));
         sessions::end(&mut tx, &two.id).await.unwrap();
         assert_eq!(
             sessions::forget_ended(&mut tx, NOW.plus_seconds(10), NOW.plus_seconds(9)).await,

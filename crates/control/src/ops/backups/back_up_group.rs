@@ -65,7 +65,7 @@ pub(crate) async fn begin_anew(app: &App, whole: &GroupBackup, by: &str) -> Resu
     for (_, backup) in rows.iter_mut().filter(|_| whole.schedule.is_some()) {
         (backup.kind, backup.schedule) = (BackupKind::Scheduled, whole.schedule.clone());
         backup.retention.clone_from(&whole.retention);
-        copies::lapse(backup, &by_storage);
+        copies::set_expiry(backup, &by_storage);
     }
     let mut whole = GroupBackup { round: whole.round + 1, ..whole.clone() };
     let mut tx = app.store.begin_write().await?;

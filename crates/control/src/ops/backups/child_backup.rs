@@ -103,7 +103,7 @@ pub(crate) async fn child(
     days: Option<i64>,
     from: ReadPreference,
 ) -> Result<BackupId> {
-    let places = copies::first_places(&cx.app, cluster).await?;
+    let places = copies::preferred_storages(&cx.app, cluster).await?;
     let child = |storage: &StorageRow| Child {
         kind,
         description: description.clone(),

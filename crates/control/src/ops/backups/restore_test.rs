@@ -185,7 +185,7 @@ async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
         return Ok(());
     }
     for copy in backup.copies.clone().iter().filter(|copy| copy.is_damaged()) {
-        damage::acquit(tx, &mut backup, &copy.storage).await?;
+        damage::clear_failed_test(tx, &mut backup, &copy.storage).await?;
     }
     backups::update(tx, &backup).await
 }

@@ -100,7 +100,7 @@ impl AddressAssignment {
         let had = [("rw", Some(&was.read_write)), ("ro", was.read_only.as_ref())];
         for (which, address) in &had {
             if let Some(n) = address.and_then(|a| number_in(block, &a.host)) {
-                store::addresses::take_this(tx, &endpoint_owner(&was.id, which), n).await?;
+                store::addresses::take_if_free(tx, &endpoint_owner(&was.id, which), n).await?;
             }
         }
         let endpoints: &[&str] = if self.nodes.len() > 1 { &["rw", "ro"] } else { &["rw"] };

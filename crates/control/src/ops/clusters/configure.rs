@@ -180,10 +180,10 @@ async fn update_alert(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<(
     let kind = AlertKind::SettingsRefused;
     let now = cx.app.now();
     let Some(refused) = &s.refused else {
-        return alerts::over(tx, now, kind, s.cluster.as_str()).await;
+        return alerts::clear(tx, now, kind, s.cluster.as_str()).await;
     };
     let cluster = store::clusters::get(tx, &s.cluster).await?;
     let condition =
         AlertCondition::for_cluster(&cluster, kind, settings::refusal(&cluster, refused));
-    alerts::hold(tx, now, &condition).await
+    alerts::raise(tx, now, &condition).await
 }

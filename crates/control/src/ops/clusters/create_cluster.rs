@@ -143,7 +143,7 @@ pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) ->
     let topology = topology::load(&cx.app, cluster).await?;
     let mut joins = vec![];
     for replica in topology.replicas() {
-        joins.push(hosts::joining(&cx.app, &topology, replica).await?);
+        joins.push(hosts::join_request(&cx.app, &topology, replica).await?);
     }
     if topology.cluster.is_multi_primary() {
         cold_start::ensure_first(cx, &topology).await?;
@@ -192,6 +192,6 @@ pub(crate) async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
     addresses::release(tx, &s.cluster, &nodes, &["rw", "ro"]).await?;
     store::schedules::delete_of_cluster(tx, &s.cluster).await?;
     store::assertions::delete_of_cluster(tx, &s.cluster).await?;
-    store::clusters::remove_unborn(tx, &s.cluster).await?;
+    store::clusters::remove_with_nodes(tx, &s.cluster).await?;
     store::secrets::delete_owner(tx, s.cluster.as_str()).await
 }

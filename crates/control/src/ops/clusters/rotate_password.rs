@@ -51,7 +51,7 @@ impl Operation for Rotate {
         let topology = topology::load(&cx.app, &s.cluster).await?;
         apply(cx, s, topology.accounts.clone()).await?;
         // A pooler that does not take it now is shown with the cluster, and gets it later.
-        let _ = crate::services::clusters::pooling::keep(&cx.app, &topology).await;
+        let _ = crate::services::clusters::pooling::ensure_running(&cx.app, &topology).await;
         Ok(())
     }
 

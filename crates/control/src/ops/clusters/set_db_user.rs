@@ -317,7 +317,7 @@ async fn apply(cx: &StepContext<App>, topology: &Topology, name: &str) -> Result
     call_agent(cx, ApplyUser { plan: topology.primary_plan()?, name: name.into() }).await?;
     enforce(cx, topology, name).await?;
     // A pooler that does not take it now is shown with the cluster, and gets it later.
-    let _ = pooling::keep(&cx.app, topology).await;
+    let _ = pooling::ensure_running(&cx.app, topology).await;
     Ok(())
 }
 

@@ -47,7 +47,7 @@ impl Operation for SetPooling {
                 // An agent ends the pooler of a route that has none.
                 let topology =
                     apply(cx, &s.cluster, |c| c.setup.pooling.clone_from(&s.after)).await?;
-                pooling::keep(&cx.app, &topology).await
+                pooling::ensure_running(&cx.app, &topology).await
             }
         }
     }

@@ -141,7 +141,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
             .nodes
             .push(s.node.clone());
     } else if !cluster.is_multi_primary() {
-        cluster.mode = if engines::votes(&cx.app, &cluster.engine).await? {
+        cluster.mode = if engines::needs_quorum(&cx.app, &cluster.engine).await? {
             ClusterMode::MultiPrimary
         } else {
             ClusterMode::PrimaryReplica
@@ -199,7 +199,7 @@ async fn unprepare(cx: &StepContext<App>, s: &State) -> Result<()> {
 async fn seed(cx: &StepContext<App>, s: &State) -> Result<()> {
     copy_verification::require_verified(cx, &s.cluster).await?;
     let topology = shards::load(&cx.app, &s.cluster).await?;
-    call_agent(cx, hosts::joining(&cx.app, &topology, topology.node(&s.node)?).await?)
+    call_agent(cx, hosts::join_request(&cx.app, &topology, topology.node(&s.node)?).await?)
         .await
         .map(drop)
 }

@@ -134,7 +134,7 @@ pub async fn start_replicas_if_possible(cx: &StepContext<App>, topology: &Topolo
 
 /// Returns whether the nodes vote. If so, a majority of them serves afterwards.
 async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
-    if !services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await? {
+    if !services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await? {
         return Ok(false);
     }
     if probe::probe_cluster(&cx.app, topology)
@@ -173,7 +173,7 @@ pub async fn may_stop(
     purpose: StopReason,
 ) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
-    if services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await? {
+    if services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await? {
         call_agent(cx, CheckCanStop { plan: topology.plan_of(node)?, purpose }).await?;
     }
     Ok(())
@@ -187,7 +187,7 @@ pub async fn evacuate(
     node: &NodeId,
     is_wanted: bool,
 ) -> Result<()> {
-    if !services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await? {
+    if !services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await? {
         return Ok(());
     }
     let plan = topology.plan_of(node)?;
@@ -208,7 +208,7 @@ pub async fn hand_over_jobs(
 ) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     if !topology.cluster.is_multi_primary()
-        || services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await?
+        || services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await?
         || !cx.app.observed(node).is_serving()
     {
         return Ok(());
@@ -228,7 +228,7 @@ pub async fn hand_over_jobs(
 /// other.
 pub async fn leave_early(cx: &StepContext<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
-    if services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await? {
+    if services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await? {
         start_voters(cx, &topology).await?;
         call_agent(
             cx,

@@ -91,7 +91,7 @@ impl Operation for RemoveNode {
             let cluster = store::clusters::get(tx, &s.cluster).await?;
             store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
         }
-        store::restores::forget_aside(tx, &s.node).await?;
+        store::restores::forget_replaced_data(tx, &s.node).await?;
         addresses::forget_node(tx, &s.cluster, &s.node).await
     }
 

@@ -117,7 +117,7 @@ impl Operation for ResyncNode {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
-                placement::place_anew(
+                placement::place_hostless(
                     &cx.app,
                     &topology::load(&cx.app, &s.cluster).await?,
                     |node| node.id == s.node,
@@ -306,7 +306,7 @@ async fn seed(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         s.rebuild = rewind(cx, &topology, node).await?;
     }
     if s.rebuild.method == RebuildMethod::Copy {
-        call_agent(cx, hosts::joining(&cx.app, &topology, node).await?).await?;
+        call_agent(cx, hosts::join_request(&cx.app, &topology, node).await?).await?;
     }
     Ok(())
 }

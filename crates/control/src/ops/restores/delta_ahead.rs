@@ -164,7 +164,7 @@ async fn ensure_fresh_base(
 
 async fn has_fresh_base(app: &App, topology: &Topology, primary: &Node) -> Result<bool> {
     let cluster = &topology.cluster.id;
-    let places = copies::first_places(app, cluster).await?;
+    let places = copies::preferred_storages(app, cluster).await?;
     let Some(place) = places.first() else { return Ok(false) };
     let mut conn = app.store.read().await?;
     let made = store::backups::of_cluster(&mut conn, cluster).await?;

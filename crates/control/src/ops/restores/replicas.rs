@@ -188,7 +188,7 @@ async fn reserve_wal(
     topology: &Topology,
     replica: &Node,
 ) -> Result<JoinNode> {
-    let join = hosts::joining(&cx.app, topology, replica).await?;
+    let join = hosts::join_request(&cx.app, topology, replica).await?;
     call_agent(cx, StopNode { node: replica.id.clone() }).await?;
     call_agent(cx, ReserveWal { plan: join.plan.clone(), upstream: join.upstream.clone() }).await?;
     Ok(join)
@@ -229,7 +229,7 @@ async fn copy(
     if old == OldData::Overwrite {
         drop_old(cx, replica, coverage).await?;
     }
-    call_agent(cx, hosts::joining(&cx.app, topology, replica).await?).await?;
+    call_agent(cx, hosts::join_request(&cx.app, topology, replica).await?).await?;
     drop_old(cx, replica, coverage).await
 }
 

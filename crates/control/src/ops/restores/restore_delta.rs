@@ -260,7 +260,7 @@ async fn read_backups(
     topology: &Topology,
     skips_safety_backup: bool,
 ) -> Result<()> {
-    placement::place_anew(&cx.app, topology, |_| true).await?;
+    placement::place_hostless(&cx.app, topology, |_| true).await?;
     let backup = backups::get(&cx.app, &s.backup).await?;
     let read = read_copy(cx, &backup, Some(&s.storage), ScrubDepth::Data).await;
     s.refused = Refused::by(&read, &s.storage, None);

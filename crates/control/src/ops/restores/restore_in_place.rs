@@ -180,7 +180,7 @@ impl Operation for RestoreInPlace {
         match step {
             Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
             Effect::Restore => {
-                crate::services::hosts::placement::place_anew(&cx.app, &topology, |_| true).await?;
+                crate::services::hosts::placement::place_hostless(&cx.app, &topology, |_| true).await?;
                 restore(cx, s, &topology::load(&cx.app, &s.cluster).await?, None).await
             }
             Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
@@ -554,7 +554,7 @@ async fn voters(
     except: &[NodeId],
 ) -> Result<Vec<NodeId>> {
     let vote = topology.cluster.is_sharded()
-        || crate::services::nodes::multi_primary::vote(&cx.app, &topology.cluster).await?;
+        || crate::services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await?;
     Ok(topology
         .nodes
         .iter()

@@ -251,7 +251,7 @@ async fn mend(cx: &StepContext<App>, cluster: &Cluster, storage: &StorageId) -> 
 async fn acquit(app: &App, damaged: &SnapshotHealth) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     if let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? {
-        damage::acquit(&mut tx, &mut backup, &damaged.storage).await?;
+        damage::clear_failed_test(&mut tx, &mut backup, &damaged.storage).await?;
         backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await

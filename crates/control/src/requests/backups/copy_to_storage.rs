@@ -10,7 +10,7 @@ use mainstay_operations::{LockMode, Submission};
 
 /// Copies the backup to another storage.
 pub async fn add(app: &App, by: &Actor, backup: &Backup, storage: &str) -> Result<OperationId> {
-    let row = copies::wanted(app, backup, storage).await?;
+    let row = copies::resolve_target(app, backup, storage).await?;
     crate::requests::submit::on_backup(app, submission(backup, &row.id, &by.name)?).await
 }
 

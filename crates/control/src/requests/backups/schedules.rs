@@ -287,7 +287,7 @@ async fn apply_request(
     request: SetSchedule,
 ) -> Result<(Schedule, bool)> {
     let name = Name::parse(request.name.as_deref().unwrap_or(DEFAULT))?;
-    let all = store::schedules::of(tx, owner.id()).await?;
+    let all = store::schedules::of_owner(tx, owner.id()).await?;
     let old = all.iter().find(|s| s.name == name).cloned();
     if old.is_none() && all.len() >= MAX_SCHEDULES {
         return Err(Error::conflict(
@@ -360,7 +360,7 @@ async fn shorter_copy_retention(
             .map(|(id, days)| (id.to_string(), *days))
             .collect()
     });
-    copies::shorter(&storages.iter().collect::<Vec<_>>(), &named, Some(&schedule.retention))
+    copies::shorter_retentions(&storages.iter().collect::<Vec<_>>(), &named, Some(&schedule.retention))
 }
 
 /// The storages of a new schedule that names none: those of its cluster, or those that all members

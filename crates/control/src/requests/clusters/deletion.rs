@@ -43,7 +43,7 @@ pub async fn may_delete(app: &App, cluster: &Cluster, deletion: &Deletion) -> Re
         ));
     }
     if deletion.delete_backups {
-        backups::all_unread(&mut *app.store.read().await?, &cluster.id).await?;
+        backups::require_none_in_use(&mut *app.store.read().await?, &cluster.id).await?;
     }
     if deletion.skip_final_backup {
         return Ok(());

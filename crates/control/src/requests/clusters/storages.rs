@@ -106,7 +106,7 @@ async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId)
     {
         let members = cluster_storages::members(tx, group).await?;
         if cluster_storages::shared_by(tx, &cluster.project, &members).await?.contains(storage) {
-            let schedules = store::schedules::of(tx, group.id.as_str()).await?;
+            let schedules = store::schedules::of_owner(tx, group.id.as_str()).await?;
             add_to_a_schedule(tx, schedules, storage).await?;
         }
     }

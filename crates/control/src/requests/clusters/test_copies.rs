@@ -104,7 +104,7 @@ async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
             .any(|copy| copy.storage == row.id && copy.is_good())
     };
     let is_down = |row: &StorageRow| row.last_check.as_ref().is_some_and(|check| !check.ok);
-    let mut rows = copies::first_places(app, &source.id).await?;
+    let mut rows = copies::preferred_storages(app, &source.id).await?;
     rows.extend(
         storages::list(app, &source.project)
             .await?

@@ -131,7 +131,7 @@ pub async fn record_replacement(app: &App, replaced: &ReplacementCause) -> Resul
     );
     let mut tx = app.store.begin_write().await?;
     claims::write(&mut tx, &Record { replaced: Some(replaced.clone()), ..record }).await?;
-    alerts::hold_only(&mut tx, app.now(), &condition).await?;
+    alerts::raise_exclusively(&mut tx, app.now(), &condition).await?;
     store::commit(tx).await
 }
 
@@ -164,7 +164,7 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
     // The other control plane has rebuilt etcd without this machine.
     leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd())
         .await?;
-    alerts::over(&mut tx, app.now(), AlertKind::ControlPlaneReplaced, ALERT_OBJECT).await?;
+    alerts::clear(&mut tx, app.now(), AlertKind::ControlPlaneReplaced, ALERT_OBJECT).await?;
     store::commit(tx).await?;
     app.leadership.restart.cancel();
     Ok(())

@@ -175,7 +175,7 @@ async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Res
     }
     let mut tx = app.store.begin_write().await?;
     if refusals.is_empty() {
-        alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, &object).await?;
+        alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, &object).await?;
     } else {
         let row = store::notifiers::get(&mut tx, id).await?;
         let name = row.name.to_string();
@@ -192,7 +192,7 @@ async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Res
             ("notifier", object.as_str(), name.as_str()),
             sentence,
         );
-        alerts::hold(&mut tx, app.now(), &condition).await?;
+        alerts::raise(&mut tx, app.now(), &condition).await?;
     }
     store::commit(tx).await
 }
@@ -327,9 +327,9 @@ fn retry_now(app: &App, row: &mut NotifierRow) {
 
 pub async fn remove(app: &App, row: &NotifierRow) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, row.id.as_str()).await?;
+    alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, row.id.as_str()).await?;
     store::notifiers::delete(&mut tx, &row.id).await?;
-    alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_of(&row.id)).await?;
+    alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_of(&row.id)).await?;
     store::commit(tx).await
 }
 

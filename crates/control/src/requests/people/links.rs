@@ -82,7 +82,7 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     if store::users::count(&mut tx).await? > 0 {
         return Ok(None);
     }
-    for old in store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.kind == LinkKind::First)
+    for old in store::links::without_project(&mut tx).await?.iter().filter(|l| l.kind == LinkKind::First)
     {
         store::links::remove(&mut tx, &old.id).await?;
     }
@@ -151,7 +151,7 @@ pub async fn password_link(app: &App, actor: &Actor, user: &User) -> Result<(One
     };
     let mut tx = app.store.begin_write().await?;
     for old in
-        store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&user.id))
+        store::links::without_project(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&user.id))
     {
         store::links::remove(&mut tx, &old.id).await?;
     }

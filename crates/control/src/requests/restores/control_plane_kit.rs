@@ -39,7 +39,7 @@ pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
         ));
     }
     control_plane_key::note_saved(&mut tx, app.now()).await?;
-    alerts::over(
+    alerts::clear(
         &mut tx,
         app.now(),
         AlertKind::ControlPlaneKeyUnsaved,
@@ -76,7 +76,7 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
             return Ok(());
         };
         if location::takes_backups(row)
-            && self_backup::standing(app, row)
+            && self_backup::load_status(app, row)
                 .await?
                 .last
                 .is_none_or(|last| last.repository.is_none())

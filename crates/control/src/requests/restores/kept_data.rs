@@ -51,7 +51,7 @@ pub(super) async fn of_replicas(
     is_given_up: bool,
 ) -> Result<Vec<String>> {
     if topology.cluster.is_sharded()
-        || crate::services::nodes::multi_primary::vote(app, &topology.cluster).await?
+        || crate::services::nodes::multi_primary::needs_quorum(app, &topology.cluster).await?
     {
         return Ok(vec![]);
     }

@@ -213,5 +213,5 @@ pub async fn purge(
 
 /// Fails while a restore reads one of the cluster's backups.
 pub async fn may_purge(app: &App, deleted: &Cluster) -> Result<()> {
-    backups::all_unread(&mut *app.store.read().await?, &deleted.id).await
+    backups::require_none_in_use(&mut *app.store.read().await?, &deleted.id).await
 }

@@ -101,7 +101,7 @@ async fn expected_repositories(app: &App, row: &StorageRow) -> Result<Vec<Expect
         paging.cursor = Some(next);
     }
     if let Some(self_backup::LastSelfBackup { repository: Some(repository), snapshot, .. }) =
-        self_backup::standing(app, row).await?.last
+        self_backup::load_status(app, row).await?.last
     {
         copies.insert(repository, (vec![snapshot], vec![]));
     }

@@ -122,7 +122,7 @@ async fn wal_failures(
 }
 
 async fn own_backup_failure(app: &App, row: &StorageRow) -> Result<Option<FailedUpload>> {
-    let status = self_backup::standing(app, row).await?;
+    let status = self_backup::load_status(app, row).await?;
     let failure = |(why, at)| FailedUpload {
         at,
         is_ongoing: false,

@@ -148,7 +148,7 @@ pub async fn check(
     let valid_since = valid_since.filter(|at| *at <= now);
     let mut due_storages = Vec::new();
     for row in target_storages(app).await? {
-        let status = self_backup::standing(app, &row).await?;
+        let status = self_backup::load_status(app, &row).await?;
         let copied_at = status.last.as_ref().map(|last| last.at);
         let may_retry = |at: Time| now.seconds_since(at).abs() >= URGENT_SECONDS;
         let has_returned = status.error.is_some()
@@ -283,7 +283,7 @@ async fn copy_to_storages(
 async fn save_status(app: &App, row: &StorageRow, status: &SelfBackupStatus) -> Result<()> {
     let text = serde_json::to_string(status).map_err(Error::internal)?;
     let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, &self_backup::standing_key(row), &text).await?;
+    store::kv::put(&mut tx, &self_backup::status_key(row), &text).await?;
     store::commit(tx).await
 }
 
@@ -368,7 +368,7 @@ pub async fn list(app: &App) -> Result<Vec<CopyView>> {
     let urgent_at = last_urgent_change(app).await?;
     let mut views = Vec::new();
     for row in target_storages(app).await? {
-        let status = self_backup::standing(app, &row).await?;
+        let status = self_backup::load_status(app, &row).await?;
         let late = is_late(&status, &mark, row.created_at, now)
             || lacks_urgent_change(&row, &status, urgent_at, now);
         let SelfBackupStatus { last, tried_at, error, .. } = status;
@@ -387,7 +387,7 @@ pub(crate) async fn late(app: &App) -> Result<Vec<AlertCondition>> {
     let urgent_at = last_urgent_change(app).await?;
     let mut conditions = Vec::new();
     for row in target_storages(app).await? {
-        let status = self_backup::standing(app, &row).await?;
+        let status = self_backup::load_status(app, &row).await?;
         if is_late(&status, &mark, row.created_at, now)
             || lacks_urgent_change(&row, &status, urgent_at, now)
         {
@@ -409,7 +409,7 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
          from them. Run {save}, and keep the file on another machine"
     );
     for row in self_backup::all_storages(app).await? {
-        if self_backup::standing(app, &row).await?.last.is_some() {
+        if self_backup::load_status(app, &row).await?.last.is_some() {
             let object = ("control_plane", control_plane_key::ALERT_OBJECT, "Mainstay");
             return Ok(Some(AlertCondition::for_object(
                 &row.project,

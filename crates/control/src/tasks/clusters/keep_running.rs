@@ -212,7 +212,7 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
         if cluster.phase.is_some() {
             return Ok(true);
         }
-        if !multi_primary::vote(app, cluster).await? {
+        if !multi_primary::needs_quorum(app, cluster).await? {
             multi_primary::refuse_silent(app, &topology)?;
             if is_down_for_good(app, &topology) {
                 interrupt::make_way_for_start(app, cluster).await?;

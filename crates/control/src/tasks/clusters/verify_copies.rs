@@ -118,7 +118,7 @@ async fn raise_alerts(
              data with {refresh} or delete it, and acknowledge this alert"
         );
         let sentence = Message::new(sentence, [refresh]);
-        alerts::hold(tx, now, &AlertCondition::for_node(copy, &node, KIND, sentence)).await?;
+        alerts::raise(tx, now, &AlertCondition::for_node(copy, &node, KIND, sentence)).await?;
     }
     let Some(node) = store::nodes::get(tx, &verification.source_node).await.optional()? else {
         return Ok(());
@@ -130,5 +130,5 @@ async fn raise_alerts(
          disk and the memory of the host, and acknowledge this alert",
         node.name, source.name
     );
-    alerts::hold(tx, now, &AlertCondition::for_node(&source, &node, KIND, sentence)).await
+    alerts::raise(tx, now, &AlertCondition::for_node(&source, &node, KIND, sentence)).await
 }

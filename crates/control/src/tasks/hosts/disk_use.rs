@@ -187,7 +187,7 @@ pub async fn clear_alerts(app: &App) -> Result<()> {
     });
     for alert in old {
         let mut tx = app.store.begin_write().await?;
-        alerts::over(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
+        alerts::clear(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
         store::commit(tx).await?;
     }
     Ok(())

@@ -172,7 +172,7 @@ async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>)
             delivery.error = None;
             row.delivered_at = Some(now);
             row.failing = None;
-            alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
+            alerts::clear(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
         }
         Err(e) => {
             let (since, failures) =
@@ -201,7 +201,7 @@ async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>)
             delivery.error = Some(e.message.clone());
             row.failing = Some(FailureStreak { since, failures, error: e.message, next_at });
             if failures >= delivery::TROUBLE || delivery.status == DeliveryStatus::Dead {
-                alerts::hold(&mut tx, now, &unwell(&row)).await?;
+                alerts::raise(&mut tx, now, &unwell(&row)).await?;
             }
         }
     }

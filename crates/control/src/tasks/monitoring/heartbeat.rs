@@ -40,14 +40,14 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
         Ok(_) => {
             row.delivered_at = Some(now);
             row.failing = None;
-            alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
+            alerts::clear(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
         }
         Err(e) => {
             let (since, failures) =
                 row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
             row.failing = Some(FailureStreak { since, failures, error: e.message, next_at: now });
             if failures >= delivery::TROUBLE {
-                alerts::hold(&mut tx, now, &deliver::unwell(&row)).await?;
+                alerts::raise(&mut tx, now, &deliver::unwell(&row)).await?;
             }
         }
     }

@@ -424,7 +424,7 @@ async fn send_members_and_route(
 
 async fn back_up(app: &App, cluster: &Cluster, was_planned: bool) -> Result<()> {
     let description = if was_planned { "after the promotion" } else { "after a failover" };
-    let storage = copies::first_places(app, &cluster.id)
+    let storage = copies::preferred_storages(app, &cluster.id)
         .await?
         .into_iter()
         .take(1)

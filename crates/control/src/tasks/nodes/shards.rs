@@ -63,7 +63,7 @@ pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
             alert.condition.cluster.as_ref().is_none_or(|cluster| cache.get(cluster).is_none());
         if is_deleted || alert.acknowledged_at.is_some() {
             let mut tx = app.store.begin_write().await?;
-            alerts::over(&mut tx, app.now(), AlertKind::KeysInDoubt, &alert.condition.object)
+            alerts::clear(&mut tx, app.now(), AlertKind::KeysInDoubt, &alert.condition.object)
                 .await?;
             store::commit(tx).await?;
         }

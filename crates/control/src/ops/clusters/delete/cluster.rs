@@ -103,7 +103,7 @@ impl Operation for DeleteCluster {
             )),
             Db::Mark => {
                 if !s.keep_backups {
-                    backups::all_unread(tx, &s.cluster).await?;
+                    backups::require_none_in_use(tx, &s.cluster).await?;
                 }
                 s.nodes = store::nodes::of_cluster(tx, &s.cluster)
                     .await?

@@ -95,7 +95,7 @@ pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
 async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> Result<BackupId> {
     let days = cx.app.options.final_backup_days;
     let description = "final backup before the cluster was deleted".to_string();
-    let storages = copies::all_places(&cx.app, cluster).await?;
+    let storages = copies::usual_storage_ids(&cx.app, cluster).await?;
     let row = cx.app.cluster(cluster).await?;
     let optional = cluster_storages::offsite(&mut *cx.app.store.read().await?, &row).await?;
     let new = child_backup::Child {

@@ -97,7 +97,7 @@ async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(over) {
         return Err(not_in_bin(cluster.name.as_str()));
     }
-    backups::all_unread(tx, &s.cluster).await?;
+    backups::require_none_in_use(tx, &s.cluster).await?;
     s.bin = cluster.bin.take();
     store::clusters::update(tx, &cluster).await
 }

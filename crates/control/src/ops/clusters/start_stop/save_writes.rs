@@ -95,7 +95,7 @@ pub(super) async fn from_stopped(
         return Ok(());
     }
     cold::check(app, topology, false).await?;
-    let places = copies::first_places(app, &cluster.id).await?;
+    let places = copies::preferred_storages(app, &cluster.id).await?;
     let new = child_backup::Child {
         kind: BackupKind::Scheduled,
         description: DESCRIPTION.into(),

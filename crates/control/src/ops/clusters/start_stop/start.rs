@@ -123,7 +123,7 @@ async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a N
     }
     let is_served = topology.nodes.iter().any(|node| multi_primary::serves(app, node));
     let needs_all =
-        cluster.is_multi_primary() && !is_served && !multi_primary::vote(app, cluster).await?;
+        cluster.is_multi_primary() && !is_served && !multi_primary::needs_quorum(app, cluster).await?;
     Ok(topology.primary_first().filter(|_| needs_all).collect())
 }
 

@@ -118,7 +118,7 @@ impl Operation for StartEmpty {
 
 async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
-    placement::place_anew(&cx.app, &topology, |_| true).await?;
+    placement::place_hostless(&cx.app, &topology, |_| true).await?;
     probe::probe_cluster(&cx.app, &topology).await?;
     for plan in topology::load(&cx.app, cluster).await?.plans()? {
         call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;

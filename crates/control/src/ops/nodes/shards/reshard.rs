@@ -262,7 +262,7 @@ async fn add_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
     }
     let mut joins = vec![];
     for node in topology.replicas().filter(|node| s.is_new(&node.id)) {
-        joins.push(call_agent(cx, hosts::joining(&cx.app, &topology, node).await?));
+        joins.push(call_agent(cx, hosts::join_request(&cx.app, &topology, node).await?));
     }
     try_join_all(joins).await.map(drop)
 }
@@ -307,7 +307,7 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
         Some(earlier) => format!("{earlier}. {report}"),
         None => report,
     };
-    alerts::hold(
+    alerts::raise(
         &mut tx,
         app.now(),
         &AlertCondition::for_cluster(cluster, AlertKind::KeysInDoubt, sentence),
@@ -397,7 +397,7 @@ async fn remove(
 
 async fn forget(tx: &mut Tx, cluster: &ClusterId, nodes: Vec<NodeId>) -> Result<()> {
     for node in &nodes {
-        store::restores::forget_aside(tx, node).await?;
+        store::restores::forget_replaced_data(tx, node).await?;
         addresses::forget_node(tx, cluster, node).await?;
     }
     Ok(())

@@ -88,7 +88,7 @@ async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::takes_backups);
     for row in rows {
-        let status = self_backup::standing(app, &row).await?;
+        let status = self_backup::load_status(app, &row).await?;
         if status.last.is_none_or(|last| last.repository.is_none()) {
             return Ok(Some(row.name.to_string()));
         }

@@ -402,7 +402,7 @@ async fn align_group(
     };
     let is_group_consistent = members.iter().all(is_consistent);
     // A schedule shows that the group is meant to come back from its backups, and bounds their age.
-    let is_scheduled = store::schedules::of(conn, group.id.as_str())
+    let is_scheduled = store::schedules::of_owner(conn, group.id.as_str())
         .await?
         .iter()
         .any(|schedule| schedule.enabled);

@@ -195,7 +195,7 @@ async fn choose_stage(
                 "the backup that was made first is not good",
             ));
         }
-        return Ok((WindowStage::Backup(copies::all_places(app, &cluster.id).await?), to));
+        return Ok((WindowStage::Backup(copies::usual_storage_ids(app, &cluster.id).await?), to));
     }
     let subject = Some(subject(cluster));
     let submit = match release {
