@@ -175,7 +175,7 @@ async fn fill(app: &App, scale: &Scale) -> Result<()> {
     for n in 0..scale.clusters {
         let cluster = cluster(app, &storage, n)?;
         let mut schedule = schedule(app, &cluster, &storage, &timing)?;
-        plan::backups::schedule::afresh(&mut schedule, app.now(), rules())?;
+        plan::backups::schedule::reset_due_times(&mut schedule, app.now(), rules())?;
         let mut tx = app.store.begin_write().await?;
         store::clusters::insert(&mut tx, &cluster).await?;
         store::schedules::insert(&mut tx, &schedule).await?;

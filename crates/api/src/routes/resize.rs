@@ -20,15 +20,15 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::{resize::Resize, start_stop::restart::RestartCluster},
-    plan::clusters::resize::{SizeWish, in_words},
+    plan::clusters::resize::{SizeRequest, in_words},
     requests::clusters::resize::{self, PlannedResize},
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
 
 pub(crate) fn wish(
     dto::NodeSize { plan, cpus, memory_bytes, storage_bytes }: dto::NodeSize,
-) -> SizeWish {
-    SizeWish { plan, cpus, memory_bytes, storage_bytes }
+) -> SizeRequest {
+    SizeRequest { plan, cpus, memory_bytes, storage_bytes }
 }
 
 async fn planned(s: &ApiState, cluster: &Cluster, size: dto::NodeSize) -> Result<PlannedResize> {

@@ -265,7 +265,7 @@ async fn previewed(s: &ApiState, owner: ScheduleOwner, q: &Query, b: dto::SetSch
         sentence: schedule.timing.to_string(),
         on_the_wall: next_runs
             .iter()
-            .map(|t| schedule::on_the_wall(&schedule.timing, *t))
+            .map(|t| schedule::format_local_time(&schedule.timing, *t))
             .collect::<Result<_>>()?,
         time_zone: schedule.timing.time_zone,
         next_runs,

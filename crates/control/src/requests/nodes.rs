@@ -59,9 +59,9 @@ pub async fn resync(
 /// The nodes that are rebuilt if none is named. A rewind leaves the other replicas alone while
 /// there are fenced nodes.
 fn rebuilt_by_default(topology: &Topology, rewinds: bool) -> Vec<mainstay_model::NodeId> {
-    let only_fenced = rewinds && topology.beside_primary().any(Node::is_fenced);
+    let only_fenced = rewinds && topology.non_primaries().any(Node::is_fenced);
     topology
-        .beside_primary()
+        .non_primaries()
         .filter(|node| !only_fenced || node.is_fenced())
         .map(|node| node.id.clone())
         .collect()
@@ -92,7 +92,7 @@ pub async fn plan_rebuild(
     rewinds: bool,
 ) -> Result<(resync::State, Option<mainstay_model::NodeId>)> {
     let topology = shards::load(app, &cluster.id).await?;
-    if topology.beside_primary().next().is_none() {
+    if topology.non_primaries().next().is_none() {
         return Err(Error::conflict(
             ErrorCode::NoReplica,
             format!("cluster {} has no replica to rebuild", cluster.name),

@@ -206,7 +206,7 @@ pub(crate) async fn compared_with(
     last_good: Option<Backup>,
     restores: &[Restore],
 ) -> Result<Option<Backup>> {
-    if let Some(last) = suspicious::measure(last_good, restores) {
+    if let Some(last) = suspicious::baseline(last_good, restores) {
         return Ok(Some(last));
     }
     let Some(restore) = suspicious::source(restores) else { return Ok(None) };

@@ -5,7 +5,7 @@ use crate::{
     upgrades::{GONE, OLD, set_version},
 };
 use mainstay_control::{
-    plan::clusters::resize::SizeWish,
+    plan::clusters::resize::SizeRequest,
     requests::clusters::{
         self,
         maintenance_window::{self, WindowChange},
@@ -152,7 +152,7 @@ async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled() {
     let s = stand().await;
-    let wish = SizeWish {
+    let wish = SizeRequest {
         plan: None,
         cpus: Some(1),
         memory_bytes: Some(512 << 20),

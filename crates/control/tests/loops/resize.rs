@@ -4,7 +4,7 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App, ops,
-    plan::clusters::resize::SizeWish,
+    plan::clusters::resize::SizeRequest,
     requests::clusters::{self, resize},
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
@@ -31,7 +31,7 @@ impl Story for Resize {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
-        let wish = SizeWish {
+        let wish = SizeRequest {
             plan: None,
             cpus: Some(1),
             memory_bytes: Some(MEMORY_BYTES),

@@ -1,6 +1,6 @@
 //! The schedule planner: table tests for clock changes in real time zones, and property tests.
 use mainstay_control::plan::backups::schedule::{
-    self, Rules, ScheduleDecision, afresh, decide, jitter, slots, upcoming,
+    self, Rules, ScheduleDecision, reset_due_times, decide, jitter, slots, upcoming,
 };
 use mainstay_model::{
     ClusterId, ClusterName, Name, ProjectId, ScheduleId, StorageId, Time,
@@ -43,7 +43,7 @@ pub fn schedule(timing: Timing, now: Time) -> Schedule {
         created_at: now,
         waiting_actions: vec![],
     };
-    afresh(&mut schedule, now, PROMPT).unwrap();
+    reset_due_times(&mut schedule, now, PROMPT).unwrap();
     schedule
 }
 

@@ -334,7 +334,7 @@ async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
     let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
     let survey = call_agent(cx, CheckMigration { plan, source }).await?;
-    migration::may_start(&migration::judged(survey.checks, s.trusts_source))?;
+    migration::may_start(&migration::apply_source_trust(survey.checks, s.trusts_source))?;
     s.before = survey.source_state;
     Ok(())
 }

@@ -87,7 +87,7 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
         // If a member of a group failed only because of the others, the notification is about the
         // group, which may try again.
         back_up::BackUp::KIND
-            if ended.parent.is_some() && plan::monitoring::notices::met_nobody(end) =>
+            if ended.parent.is_some() && plan::monitoring::notices::failed_because_of_group(end) =>
         {
             None
         }

@@ -332,7 +332,7 @@ async fn apply_request(
     // Always checked, as a time zone may have been removed from the database.
     schedule::zone(&schedule.timing.time_zone)?;
     if is_new || schedule.timing != before {
-        schedule::afresh(&mut schedule, app.now(), rules(app))?;
+        schedule::reset_due_times(&mut schedule, app.now(), rules(app))?;
     }
     Ok((schedule, is_new))
 }
@@ -412,7 +412,7 @@ pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Resul
     project_of(&mut tx, &schedule.owner).await?;
     if schedule.enabled != enabled {
         schedule.enabled = enabled;
-        schedule::afresh(&mut schedule, app.now(), rules(app))?;
+        schedule::reset_due_times(&mut schedule, app.now(), rules(app))?;
         store::schedules::update(&mut tx, &schedule).await?;
     }
     store::commit(tx).await?;

@@ -105,7 +105,7 @@ pub async fn check(
     };
     let verb = CheckMigration { plan: topology.primary_plan()?, source };
     let survey = app.agent.call(&verb).await?;
-    let mut checks = migration::judged(survey.checks, request.trusts_source);
+    let mut checks = migration::apply_source_trust(survey.checks, request.trusts_source);
     checks.extend(warnings.unwrap_or_default());
     let method = verb
         .source

@@ -5,7 +5,7 @@ use crate::{
     ops::clusters::{configure, resize},
     plan::{
         self,
-        clusters::{resize::SizeWish, sizes},
+        clusters::{resize::SizeRequest, sizes},
     },
     requests::{clusters::settings, submit::submit},
     services::{
@@ -37,7 +37,7 @@ pub struct PlannedResize {
     state: resize::State,
 }
 
-pub async fn choose(app: &App, cluster: &Cluster, request: &SizeWish) -> Result<SizePlan> {
+pub async fn choose(app: &App, cluster: &Cluster, request: &SizeRequest) -> Result<SizePlan> {
     running(cluster)?;
     request.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
 }
@@ -230,7 +230,7 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
 pub async fn of_new_node(
     app: &App,
     cluster: &Cluster,
-    request: &SizeWish,
+    request: &SizeRequest,
 ) -> Result<Option<NodeSize>> {
     if request.is_empty() {
         return Ok(None);

@@ -458,7 +458,7 @@ async fn plan_new(
     plan.warn_all(source.emptied());
     plan.warn_all(restore::other_build(&source.backup.engine_version, &version));
     let origin = app.cluster(&source.backup.cluster).await.optional()?;
-    restore::add_heritage(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
+    restore::add_inherited_settings(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes
             .push("the database users get new passwords, and deleted ones are disabled".into());

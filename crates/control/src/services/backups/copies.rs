@@ -63,7 +63,7 @@ pub async fn in_two_regions(
             })
         })
         .collect::<Result<_>>()?;
-    let (first, second) = regions::two(&regions)?;
+    let (first, second) = regions::choose_pair(&regions)?;
     Ok(if named.is_empty() { vec![first.into(), second.into()] } else { named.to_vec() })
 }
 

@@ -59,7 +59,7 @@ pub async fn all(app: &App) -> Result<()> {
     };
     let is_decided =
         |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
-    alerts::settle_where(app, is_decided, &overdue::one_matter_each(conditions, is_open)).await
+    alerts::settle_where(app, is_decided, &overdue::merge_storage_conditions(conditions, is_open)).await
 }
 
 fn watched_storage(row: StorageRow) -> WatchedStorage {

@@ -200,7 +200,7 @@ async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>)
             );
             delivery.error = Some(e.message.clone());
             row.failing = Some(FailureStreak { since, failures, error: e.message, next_at });
-            if failures >= delivery::TROUBLE || delivery.status == DeliveryStatus::Dead {
+            if failures >= delivery::ALERT_AFTER_FAILURES || delivery.status == DeliveryStatus::Dead {
                 alerts::raise(&mut tx, now, &unwell(&row)).await?;
             }
         }

@@ -46,7 +46,7 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
             let (since, failures) =
                 row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
             row.failing = Some(FailureStreak { since, failures, error: e.message, next_at: now });
-            if failures >= delivery::TROUBLE {
+            if failures >= delivery::ALERT_AFTER_FAILURES {
                 alerts::raise(&mut tx, now, &deliver::unwell(&row)).await?;
             }
         }

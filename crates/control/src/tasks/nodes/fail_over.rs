@@ -151,10 +151,10 @@ async fn check_cluster(
         FailoverDecision::Promote(node) => promote(app, &topology, node, facts.outage.cause())
             .await
             .map(|()| PrimaryAlert::AsBefore),
-        FailoverDecision::Tell(_) if is_failing_over(app, cluster).await? => {
+        FailoverDecision::NeedsUser(_) if is_failing_over(app, cluster).await? => {
             Ok(PrimaryAlert::AsBefore)
         }
-        FailoverDecision::Tell(sentence) => Ok(PrimaryAlert::Lost(sentence)),
+        FailoverDecision::NeedsUser(sentence) => Ok(PrimaryAlert::Lost(sentence)),
     }
 }
 
