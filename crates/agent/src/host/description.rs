@@ -9,7 +9,7 @@ use mainstay_drivers::{
     engine::{Capabilities, Engine, NodePlan, TargetCluster},
     install::Distribution,
 };
-use mainstay_model::{
+use mainstay_model::{ActionKind, Message, 
     ClusterName, Error, ErrorCode, Result, Secret,
     build::{EngineBuild, VersionRequirement},
     engine::EngineEntry,
@@ -138,7 +138,12 @@ impl Agent {
             parameters: engine.parameters(newest.map_or("", String::as_str)),
             builds,
             versions: installed.into_iter().map(|installed| installed.version).collect(),
-            backup_note_actions: vec![],
+            backup_note_actions: engine
+                .capabilities()
+                .backups
+                .and_then(|backups| backups.caveat())
+                .map(|note| Message::quoting(note, &[ActionKind::OptionStopNodes.action()]).actions)
+                .unwrap_or_default(),
         }
     }
 
