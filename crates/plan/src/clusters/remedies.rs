@@ -1,80 +1,22 @@
 //! Derives the next steps for an unhealthy cluster from what is observed. These are candidates: the
 //! dry run of each request decides whether it is offered, so no precondition is repeated here.
 
+mod facts;
 mod operation;
 mod outage;
 #[cfg(test)]
 mod tests;
 mod unhealthy_node;
 
-use crate::nodes::{candidate::LastKnown, safe_to_destroy::Coverage};
+pub use facts::{RemedyFacts, NodeFacts, SilentHost, Holder, RestorePoint};
+
 use mainstay_model::{
-    Action, ActionKind, BackupId, Message, OperationId, RestoreId, Time,
-    cluster::{Cluster, ClusterStatus, DesiredState},
-    node::{Node, NodeObservation},
+     ActionKind,  Message,   
+    cluster::{  DesiredState},
+    node::{ NodeObservation},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
-use mainstay_operations::AllowedActions;
-
-pub struct RemedyFacts<'a> {
-    /// The cluster, with the primaries of its shards as they were observed.
-    pub cluster: &'a Cluster,
-    pub status: ClusterStatus,
-    pub status_reason: Option<&'a str>,
-    pub nodes: Vec<NodeFacts<'a>>,
-    pub votes: bool,
-    pub holder: Option<Holder>,
-    /// The restore points, newest first. They are only needed if [`RemedyFacts::has_outage`].
-    pub restore_points: Vec<RestorePoint>,
-    /// The restore that has closed the cluster.
-    pub abandoned_restore: Option<RestoreId>,
-    /// For how many seconds a node may be unhealthy before Mainstay is expected to have repaired
-    /// it.
-    pub settle_seconds: f64,
-    pub now: Time,
-}
-
-pub struct NodeFacts<'a> {
-    pub node: &'a Node,
-    pub seen: NodeObservation,
-    pub coverage: Coverage,
-    pub silent_host: Option<SilentHost>,
-    pub unhealthy_since: Option<Time>,
-    pub last_position: Option<LastKnown>,
-}
-
-pub struct SilentHost {
-    pub name: String,
-    pub has_other_clusters: bool,
-}
-
-/// The operation that has the cluster's lock.
-pub struct Holder {
-    pub id: OperationId,
-    pub kind: String,
-    pub is_stuck: bool,
-    pub is_rolling_back: bool,
-    /// Whether it keeps a start of the cluster waiting, unlike a backup.
-    pub is_exclusive: bool,
-    /// Whether it replaces or deletes the cluster's data, which clients may have written to since
-    /// it was requested.
-    pub replaces_data: bool,
-    /// Whether all that it does is to start or restart nodes.
-    pub only_starts: bool,
-    pub choices: AllowedActions,
-    /// By this time the operation has either made progress or stalled.
-    pub deadline: Time,
-}
-
-pub struct RestorePoint {
-    pub backup: BackupId,
-    /// The end of the WAL to replay.
-    pub until: Option<Time>,
-    /// The restored cluster has the writes up to this time.
-    pub as_of: Time,
-    /// Whether a restore or an upgrade has replaced this data since.
-    pub is_replaced: bool,
-}
+use facts::{remedy, with_unknown_loss};
 
 /// Returns the candidate remedies. Remedies that lose no data come first, and a gentler step comes
 /// before a harsher one.
@@ -215,154 +157,3 @@ fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
     remedies
 }
 
-impl RemedyFacts<'_> {
-    fn needs_repair(&self) -> bool {
-        let is_stuck = self.holder.as_ref().is_some_and(|holder| holder.is_stuck);
-        let is_healthy = matches!(
-            self.status,
-            ClusterStatus::Running | ClusterStatus::Stopped | ClusterStatus::Deleted
-        );
-        is_stuck || !is_healthy && !self.cluster.setup.attached
-    }
-
-    /// Whether some or all of the data cannot be written.
-    pub fn has_outage(&self) -> bool {
-        match self.cluster.is_multi_primary() {
-            true => !self.nodes.iter().any(|node| node.seen.is_serving()),
-            false => self.failed_primaries().next().is_some(),
-        }
-    }
-
-    fn failed_primaries(&self) -> impl Iterator<Item = &NodeFacts<'_>> {
-        self.nodes
-            .iter()
-            .filter(|node| self.cluster.is_sole_primary(&node.node.id) && !node.accepts_writes())
-    }
-
-    fn start(&self, reason: &str) -> Remedy {
-        let name = &self.cluster.name;
-        remedy(
-            RemedyAction::Start,
-            None,
-            format!("Start {name}"),
-            reason,
-            Some(ActionKind::StartCluster.on(name)),
-        )
-    }
-
-    fn restart(&self, node: &NodeFacts, reason: &str) -> Remedy {
-        let name = &node.node.name;
-        let command = ActionKind::RestartNode.on(&self.cluster.name).target(name);
-        remedy(
-            RemedyAction::RestartNode,
-            Some(name),
-            format!("Restart {name}"),
-            reason,
-            Some(command),
-        )
-    }
-
-    /// Returns the remedy that promotes the node, with an unknown loss of data.
-    fn promote(&self, node: &NodeFacts, reason: &str) -> Remedy {
-        let name = &node.node.name;
-        let command = ActionKind::PromoteNodeWithDataLoss.on(&self.cluster.name).target(name);
-        with_unknown_loss(remedy(
-            RemedyAction::Promote,
-            Some(name),
-            format!("Promote {name}"),
-            reason,
-            Some(command),
-        ))
-    }
-
-    fn remove(&self, node: &NodeFacts, reason: &str) -> Remedy {
-        let name = &node.node.name;
-        let kind = if node.is_covered() {
-            ActionKind::RemoveNode
-        } else {
-            ActionKind::RemoveNodeWithDataLoss
-        };
-        let command = kind.on(&self.cluster.name).target(name);
-        node.with_loss_if_uncovered(remedy(
-            RemedyAction::RemoveNode,
-            Some(name),
-            format!("Remove {name}"),
-            reason,
-            Some(command),
-        ))
-    }
-
-    /// Returns the advice to wait, or `None` once the node has been unhealthy for `seconds`.
-    fn wait(&self, node: &NodeFacts, seconds: f64, reason: &str) -> Option<Remedy> {
-        let until = node.unhealthy_since?.plus_seconds(seconds.ceil() as i64);
-        let title = format!("Wait for {}", node.node.name);
-        (until > self.now).then(|| Remedy {
-            until: Some(until),
-            ..remedy(RemedyAction::Wait, Some(&node.node.name), title, reason, None)
-        })
-    }
-}
-
-impl NodeFacts<'_> {
-    fn is_covered(&self) -> bool {
-        self.coverage.risk(&self.node.name).is_none()
-    }
-
-    fn with_loss_if_uncovered(&self, remedy: Remedy) -> Remedy {
-        if self.is_covered() { remedy } else { with_unknown_loss(remedy) }
-    }
-
-    fn accepts_writes(&self) -> bool {
-        self.seen.is_serving() && self.seen.role != Some(mainstay_model::node::NodeRole::Replica)
-    }
-
-    fn is_healthy(&self) -> bool {
-        self.seen.is_serving() && self.seen.link_up != Some(false) && self.node.phase.is_none()
-    }
-
-    /// Describes the node's state. It has no details that change from probe to probe, because a
-    /// repair uses this text to recognise what it has tried.
-    fn condition(&self) -> String {
-        use mainstay_model::node::EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
-        let state = match self.seen.state {
-            _ if self.silent_host.is_some() => "is on a host that does not answer",
-            _ if self.seen.needs_data() => "has no data",
-            _ if self.seen.is_held_back() => "has less data than a replica, so it is not started",
-            Ready => "is read-only",
-            Stopped => "is stopped",
-            Crashed => "has crashed",
-            Starting => "is starting",
-            Unknown => "does not answer",
-        };
-        format!("{} {state}", self.node.name)
-    }
-}
-
-/// Builds a remedy that loses no data.
-fn remedy(
-    action: RemedyAction,
-    target: Option<&str>,
-    title: String,
-    reason: &str,
-    command: Option<Action>,
-) -> Remedy {
-    Remedy {
-        action: action.into(),
-        target: target.map(Into::into),
-        until: None,
-        title,
-        reason: reason.into(),
-        loss: RemedyLoss::None.into(),
-        loses_after: None,
-        command: command.as_ref().map(|action| action.command.clone()),
-        actions: Vec::from_iter(command),
-    }
-}
-
-fn with_unknown_loss(remedy: Remedy) -> Remedy {
-    Remedy { loss: RemedyLoss::Unknown.into(), loses_after: None, ..remedy }
-}
-
-fn with_loss_after(time: Time, remedy: Remedy) -> Remedy {
-    Remedy { loss: RemedyLoss::After.into(), loses_after: Some(time), ..remedy }
-}

@@ -17,7 +17,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_drivers::disk_limits::CleanupLevel;
-use mainstay_model::{
+use mainstay_model::{ActionKind, Message, 
     ErrorCode, HostId, NodeId, Result,
     alert::{AlertCondition, AlertKind},
     disk::DiskUseKind,
@@ -167,7 +167,7 @@ async fn raise_alert(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanu
     let object = format!("{}/{}", reclaimed.node, reclaimed.kind.as_str());
     let condition = AlertCondition {
         object,
-        ..AlertCondition::for_cluster(cluster, AlertKind::SpaceReclaimed, sentence)
+        ..AlertCondition::for_cluster(cluster, AlertKind::SpaceReclaimed, Message::quoting(sentence, &[ActionKind::ShowPitr.on(&cluster.name), ActionKind::Resync.on(&cluster.name)]))
     };
     if let Err(e) = alerts::settle(app, &[], std::slice::from_ref(&condition)).await {
         tracing::warn!(

@@ -8,6 +8,7 @@
 mod databases;
 mod definition;
 mod fragments;
+mod notes;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -17,9 +18,10 @@ use super::pipe::{Filter, find_bytes};
 use crate::{dialect::Vendor, split::Splitter};
 use databases::{Databases, StatementAction};
 use fragments::DumpFragment;
+use notes::Notes;
 use statement::{Statement, line_ends, tokens};
 use std::{
-    collections::BTreeSet,
+    
     fs::File,
     io::{self, Write},
     ops::Range,
@@ -69,22 +71,6 @@ pub(super) struct DumpFilter {
     pub notes: Vec<String>,
 }
 
-/// Collects distinct notes, each with the line where it first applied.
-#[derive(Default)]
-struct Notes {
-    /// The line on which the current statement begins.
-    line: u64,
-    seen: BTreeSet<String>,
-    all: Vec<(String, u64)>,
-}
-
-impl Notes {
-    fn add(&mut self, note: &str) {
-        if self.seen.insert(note.into()) {
-            self.all.push((note.into(), self.line));
-        }
-    }
-}
 
 impl DumpFilter {
     /// Returns a filter for the output of the dump tool that is reading a source.

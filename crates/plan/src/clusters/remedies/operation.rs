@@ -1,6 +1,6 @@
 //! Remedies that are decisions about the operation that has the cluster's lock.
 
-use super::{Holder, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
+use super::facts::{Holder, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
 use mainstay_model::{
     Action, ActionKind,
     remedy::{Remedy, RemedyAction},

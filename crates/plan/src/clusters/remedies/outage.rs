@@ -1,6 +1,6 @@
 //! Remedies for a cluster, or a shard, that accepts no writes.
 
-use super::{NodeFacts, RemedyFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss};
+use super::facts::{NodeFacts, RemedyFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss};
 use crate::nodes::candidate;
 use mainstay_model::{
     Action, ActionKind,

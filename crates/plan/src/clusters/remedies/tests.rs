@@ -1,4 +1,12 @@
 use super::*;
+use crate::nodes::{ safe_to_destroy::Coverage};
+use mainstay_model::{
+      BackupId,  OperationId,  
+    cluster::{Cluster, ClusterStatus, },
+    node::{Node, },
+    
+};
+use mainstay_operations::AllowedActions;
 use crate::monitoring::health::tests::{at, cluster, node};
 use EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
 use mainstay_model::{

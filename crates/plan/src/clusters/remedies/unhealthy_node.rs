@@ -1,6 +1,6 @@
 //! Remedies for one node of a cluster that serves clients.
 
-use super::{NodeFacts, RemedyFacts, remedy};
+use super::facts::{NodeFacts, RemedyFacts, remedy};
 use crate::nodes::better_copy;
 use mainstay_model::{
     ActionKind,

@@ -3,7 +3,7 @@
 //! left out.
 
 use super::{
-    Notes,
+    notes::Notes,
     definition::{databases_of_sequences, qualifiers},
     statement::Statement,
 };
