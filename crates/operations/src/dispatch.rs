@@ -6,16 +6,17 @@
 use crate::{
     faults::{FaultPoint, FaultTiming},
     journal::{self, DbErrorClass, RunnableOperation, classify_error},
-    operation::DynOperation,
     progress::RunProgress,
     record::OperationRecord,
+    registry::DynOperation,
     run::{OperationRun, StepRef, stuck_message},
     runner::{
-        CommitError, LocalRun, MAX_WRITE_ATTEMPTS, OperationRunner, RunBackoff, RunStop,
+        CommitError, LocalRun, MAX_WRITE_ATTEMPTS, RunBackoff, RunStop, RunnerCore,
         conflict_backoff,
     },
     view::ExecutionStatus,
 };
+use futures::future::BoxFuture;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use std::{
     sync::Arc,
@@ -24,13 +25,13 @@ use std::{
 use tokio::{task::JoinHandle, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-impl<W: Send + Sync + 'static> OperationRunner<W> {
+impl RunnerCore {
     /// Starts the runner's task, which takes over unfinished operations and runs new ones until
     /// `shutdown`. Steps that do not end within `shutdown_grace` are then dropped, and the next
     /// runner resumes their operations.
-    pub async fn start(&self, shutdown: CancellationToken) -> JoinHandle<()> {
+    pub fn start(&self, shutdown: CancellationToken) -> BoxFuture<'_, JoinHandle<()>> {
         let runner = self.clone();
-        self.inner.tasks.spawn(async move {
+        let task = self.inner.tasks.spawn(async move {
             let dead = runner.inner.dead.clone();
             tokio::select! {
                 biased;
@@ -38,7 +39,8 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
                 () = runner.dispatch(shutdown) => {}
             }
             runner.inner.tasks.close();
-        })
+        });
+        Box::pin(std::future::ready(task))
     }
 
     async fn dispatch(&self, shutdown: CancellationToken) {
@@ -344,10 +346,10 @@ fn adoption_point(record: &OperationRecord) -> FaultPoint {
 
 /// The operation's code, if its kind, version, steps and state match the record. Otherwise an
 /// error, as a guess could do harm.
-pub(crate) fn require_compatible<W>(
+pub(crate) fn require_compatible(
     record: &OperationRecord,
-    entry: Option<Arc<dyn DynOperation<W>>>,
-) -> Result<Arc<dyn DynOperation<W>>> {
+    entry: Option<Arc<dyn DynOperation>>,
+) -> Result<Arc<dyn DynOperation>> {
     let unfit = |why: String| {
         let mend =
             "start the Mainstay version that started it and let it finish there, or abandon it";

@@ -9,29 +9,34 @@ use crate::{
     record::OperationRecord,
     view::{ExecutionStatus, StepStatus},
 };
-use mainstay_model::{Error, Result, Time};
+use futures::future::BoxFuture;
+use mainstay_model::{Error, OperationId, Result, Time};
 
 impl Journal {
     /// Ends all unfinished operations as failed with `why`, and returns their number. No runner may
     /// be running.
-    pub async fn fail_unfinished(&self, why: &Error, now: Time) -> Result<u64> {
-        let mut tx = self.begin().await?;
-        let text = "SELECT id FROM operations WHERE finished_at IS NULL ORDER BY id";
-        let ids: Vec<String> =
-            sqlx::query_scalar(text).fetch_all(&mut *tx).await.map_err(store_error)?;
-        for id in ids.iter().filter_map(|id| mainstay_model::OperationId::parse(id)) {
-            let Some(mut record) = journal::load(&mut tx, &id).await.map_err(store_error)? else {
-                continue;
-            };
-            let generation = record.generation;
-            end(&mut record, why, now);
-            // Higher than any generation that was used before.
-            record.generation =
-                journal::next_generation(&mut tx, now).await.map_err(store_error)?;
-            journal::save(&mut tx, generation, &record).await.map_err(store_error)?;
-        }
-        tx.commit().await.map_err(store_error)?;
-        Ok(ids.len() as u64)
+    pub fn fail_unfinished<'a>(&'a self, why: &'a Error, now: Time) -> BoxFuture<'a, Result<u64>> {
+        Box::pin(async move {
+            let mut tx = self.begin().await?;
+            let text = "SELECT id FROM operations WHERE finished_at IS NULL ORDER BY id";
+            let ids: Vec<String> =
+                sqlx::query_scalar(text).fetch_all(&mut *tx).await.map_err(store_error)?;
+            for id in &ids {
+                let Some(id) = OperationId::parse(id) else { continue };
+                let Some(mut record) = journal::load(&mut tx, &id).await.map_err(store_error)?
+                else {
+                    continue;
+                };
+                let generation = record.generation;
+                end(&mut record, why, now);
+                // Higher than any generation that was used before.
+                record.generation =
+                    journal::next_generation(&mut tx, now).await.map_err(store_error)?;
+                journal::save(&mut tx, generation, &record).await.map_err(store_error)?;
+            }
+            tx.commit().await.map_err(store_error)?;
+            Ok(ids.len() as u64)
+        })
     }
 }
 

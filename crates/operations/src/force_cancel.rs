@@ -7,42 +7,45 @@ use crate::{
     operation::{OperationOutcome, Tx},
     record::OperationRecord,
     run::stuck_hint,
-    runner::OperationRunner,
+    runner::RunnerCore,
     step::{ended_operation, run_with_timeout},
     user_actions::{load_record, require_cancellable, with_descendants},
     view::{ExecutionStatus, OperationView, StepStatus},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
 
-impl<W: Send + Sync + 'static> OperationRunner<W> {
+impl RunnerCore {
     /// Interrupts the running step of the operation and of its children, and leaves them stuck. It
     /// changes nothing if the operation is stuck already.
-    pub async fn force_cancel(
-        &self,
-        id: &OperationId,
-        requested_by: &str,
-    ) -> Result<OperationView> {
-        let why = Error::failed(ErrorCode::Interrupted, format!("interrupted by {requested_by}"));
-        let me = self.clone();
-        let wanted = id.clone();
-        let interrupted = self
-            .write(move |tx| {
-                let me = me.clone();
-                let id = wanted.clone();
-                let why = why.clone();
-                async move { me.interrupt_in(tx, &id, &why).await }.boxed()
-            })
-            .await?;
-        for part in &interrupted {
-            self.inner.local.lock().get(part).inspect(|run| run.stop.cancel());
-            self.publish(part);
-        }
-        if let Some((listener, world)) = self.inner.registry.listener().zip(self.app()) {
-            listener.on_interrupted(&interrupted, &world).await;
-        }
-        tracing::warn!(operation = %id, requested_by, "operation was interrupted");
-        self.notify_changed(id).await
+    pub fn force_cancel<'a>(
+        &'a self,
+        id: &'a OperationId,
+        requested_by: &'a str,
+    ) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            let why =
+                Error::failed(ErrorCode::Interrupted, format!("interrupted by {requested_by}"));
+            let me = self.clone();
+            let wanted = id.clone();
+            let interrupted = self
+                .write(move |tx| {
+                    let me = me.clone();
+                    let id = wanted.clone();
+                    let why = why.clone();
+                    async move { me.interrupt_in(tx, &id, &why).await }.boxed()
+                })
+                .await?;
+            for part in &interrupted {
+                self.inner.local.lock().get(part).inspect(|run| run.stop.cancel());
+                self.publish(part);
+            }
+            if let Some((listener, world)) = self.inner.registry.listener().zip(self.app()) {
+                listener.on_interrupted(&interrupted, &world).await;
+            }
+            tracing::warn!(operation = %id, requested_by, "operation was interrupted");
+            self.notify_changed(id).await
+        })
     }
 
     /// Returns the operations that were not stuck before.

@@ -3,7 +3,7 @@
 use crate::{
     operation::RunnerHandle,
     progress::RunProgress,
-    runner::OperationRunner,
+    runner::RunnerCore,
     view::{ExecutionStatus, OperationView},
 };
 use async_trait::async_trait;
@@ -13,8 +13,8 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// A running step's link to its runner, behind its `StepContext`.
-pub(crate) struct StepHandle<W> {
-    pub runner: OperationRunner<W>,
+pub(crate) struct StepHandle {
+    pub runner: RunnerCore,
     /// The ID of the operation that the step belongs to.
     pub operation: OperationId,
     /// The operation's live progress, to which the step reports.
@@ -28,7 +28,7 @@ pub(crate) struct StepHandle<W> {
 }
 
 #[async_trait]
-impl<W: Send + Sync + 'static> RunnerHandle for StepHandle<W> {
+impl RunnerHandle for StepHandle {
     fn set_details(&self, facts: serde_json::Value) {
         self.progress.set_details(facts);
     }
@@ -89,11 +89,11 @@ impl<W: Send + Sync + 'static> RunnerHandle for StepHandle<W> {
     }
 }
 
-impl<W: Send + Sync + 'static> StepHandle<W> {
+impl StepHandle {
     /// Waits for a child, and reports its progress as the parent's. The child has its own timeout,
     /// so the parent does not stall.
     async fn follow(&self, child: &OperationId) -> Result<serde_json::Value> {
-        let mut views = Box::pin(self.runner.watch(child));
+        let mut views = self.runner.watch(child);
         let mut asked = false;
         loop {
             tokio::select! {

@@ -6,6 +6,7 @@
 
 use crate::{lock::LockMode, record::OperationRecord, schema, view::OperationFilter};
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use mainstay_model::{Error, ErrorCode, ErrorKind, OperationId, Result, Time};
 use sqlx::{Any, AnyConnection, Row, Transaction};
 use std::sync::Arc;
@@ -132,9 +133,11 @@ pub struct Journal {
 
 impl Journal {
     /// Creates or migrates the tables. An error, without any change, if a newer version wrote them.
-    pub async fn open(db: Arc<dyn JournalDatabase>) -> Result<Journal> {
-        schema::migrate(&*db).await?;
-        Ok(Journal { db })
+    pub fn open(db: Arc<dyn JournalDatabase>) -> BoxFuture<'static, Result<Journal>> {
+        Box::pin(async move {
+            schema::migrate(&*db).await?;
+            Ok(Journal { db })
+        })
     }
 
     pub(crate) async fn begin(&self) -> Result<Transaction<'static, Any>> {

@@ -22,6 +22,7 @@ mod lock;
 mod next_action;
 mod progress;
 mod record;
+mod registry;
 mod run;
 mod runner;
 mod schema;
@@ -39,11 +40,12 @@ pub use journal::{Journal, JournalDatabase};
 pub use lock::{LockMode, OperationSubject};
 pub use operation::{
     DbStep, EffectStep, EndedOperation, Operation, OperationListener, OperationOutcome,
-    OperationRegistry, ReleasedSlot, Step, StepContext, StepKind, Tx, Undo, UndoDbStep,
-    UndoEffectStep, UnfinishedOperation,
+    ReleasedSlot, Step, StepContext, StepKind, Tx, Undo, UndoDbStep, UndoEffectStep,
+    UnfinishedOperation,
 };
+pub use registry::OperationRegistry;
 pub use run::stuck_hint;
-pub use runner::{OperationRunner, RetryPolicy, RunnerOptions};
+pub use runner::{OperationRunner, RetryPolicy, RunnerCore, RunnerOptions};
 pub use step_table::{ChainedSteps, StepEnum, StepTable};
 pub use submit::Submission;
 pub use user_actions::AllowedActions;

@@ -9,7 +9,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_model::{Action, Error, OperationId, Result};
 use serde::{Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// The transaction in which a `db` step runs. It is the journal's own, so the step's writes and the
 /// record that it ran commit together.
@@ -376,8 +376,15 @@ pub struct StepContext<W> {
 
 impl<W> Clone for StepContext<W> {
     fn clone(&self) -> Self {
+        self.with_app(self.app.clone())
+    }
+}
+
+impl<W> StepContext<W> {
+    /// Returns the context of the same step with other shared services.
+    pub(crate) fn with_app<A>(&self, app: Arc<A>) -> StepContext<A> {
         StepContext {
-            app: self.app.clone(),
+            app,
             operation: self.operation.clone(),
             generation: self.generation,
             requested_by: self.requested_by.clone(),
@@ -385,9 +392,6 @@ impl<W> Clone for StepContext<W> {
             extent: self.extent.clone(),
         }
     }
-}
-
-impl<W> StepContext<W> {
     /// Reports the step's progress: the fraction done (0 to 1, if known) and a message. This is
     /// also the heartbeat that keeps the step from counting as stalled. Cheap to call often.
     pub fn progress(&self, fraction: Option<f64>, message: &str) {
@@ -472,168 +476,4 @@ pub(crate) trait RunnerHandle: Send + Sync {
         state: serde_json::Value,
     ) -> Result<serde_json::Value>;
     async fn lock_exclusive(&self) -> Result<()>;
-}
-
-/// All operations, by kind. The fault tests enumerate it, so none is left untested.
-pub struct OperationRegistry<W> {
-    entries: BTreeMap<&'static str, Arc<dyn DynOperation<W>>>,
-    listener: Option<Arc<dyn OperationListener<W>>>,
-}
-
-impl<W: Send + Sync + 'static> Default for OperationRegistry<W> {
-    fn default() -> Self {
-        OperationRegistry { entries: BTreeMap::new(), listener: None }
-    }
-}
-
-impl<W: Send + Sync + 'static> OperationRegistry<W> {
-    /// Registers the operation under its kind.
-    pub fn with<O: Operation<AppState = W>>(mut self, operation: O) -> Self {
-        self.entries.insert(O::KIND, Arc::new(Typed(operation)));
-        self
-    }
-    /// Sets the listener, replacing any earlier one.
-    pub fn with_listener(mut self, listener: impl OperationListener<W>) -> Self {
-        self.listener = Some(Arc::new(listener));
-        self
-    }
-    /// The names of all registered kinds of operation.
-    pub fn kinds(&self) -> impl Iterator<Item = &'static str> + '_ {
-        self.entries.keys().copied()
-    }
-    /// The `Operation::VERSION` of this kind. `None` if the kind is not registered.
-    pub fn version(&self, kind: &str) -> Option<i64> {
-        self.entries.get(kind).map(|o| o.version())
-    }
-    /// The steps of an operation of this kind. `None` if the kind is not registered.
-    pub fn steps(&self, kind: &str) -> Option<&'static [Step]> {
-        self.entries.get(kind).map(|o| o.steps())
-    }
-    pub(crate) fn get(&self, kind: &str) -> Option<Arc<dyn DynOperation<W>>> {
-        self.entries.get(kind).cloned()
-    }
-    pub(crate) fn listener(&self) -> Option<Arc<dyn OperationListener<W>>> {
-        self.listener.clone()
-    }
-}
-
-/// An `Operation` with its types erased and its state as JSON, so that one registry can hold all
-/// kinds.
-#[async_trait]
-pub(crate) trait DynOperation<W>: Send + Sync {
-    fn version(&self) -> i64;
-    fn steps(&self) -> &'static [Step];
-    async fn effect(
-        &self,
-        step: &str,
-        undo: bool,
-        cx: &StepContext<W>,
-        state: &mut serde_json::Value,
-    ) -> Result<()>;
-    async fn db(
-        &self,
-        step: &str,
-        undo: bool,
-        cx: &StepContext<W>,
-        tx: &mut Tx,
-        state: &mut serde_json::Value,
-    ) -> Result<()>;
-    async fn finished(
-        &self,
-        end: OperationOutcome<'_>,
-        cx: &StepContext<W>,
-        tx: &mut Tx,
-        state: &mut serde_json::Value,
-    ) -> Result<()>;
-    fn skipped_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
-    fn is_preemptible(&self) -> bool;
-    async fn check(&self, app: &W, state: &serde_json::Value) -> Result<()>;
-    fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value>;
-}
-
-struct Typed<O>(O);
-
-/// The step names in the journal were checked against the operation's table at adoption, so an
-/// unknown one is a bug.
-fn parse<S: StepEnum>(step: &str) -> Result<S> {
-    S::parse(step)
-        .ok_or_else(|| Error::internal(format!("the operation has no code for its step {step}")))
-}
-
-fn read<S: DeserializeOwned>(state: &serde_json::Value) -> Result<S> {
-    serde_json::from_value(state.clone())
-        .map_err(|e| Error::internal(format!("operation state does not read: {e}")))
-}
-
-fn write<S: Serialize>(state: &S) -> Result<serde_json::Value> {
-    serde_json::to_value(state)
-        .map_err(|e| Error::internal(format!("operation state does not write: {e}")))
-}
-
-#[async_trait]
-impl<O: Operation> DynOperation<O::AppState> for Typed<O> {
-    fn version(&self) -> i64 {
-        O::VERSION
-    }
-    fn steps(&self) -> &'static [Step] {
-        O::STEPS
-    }
-    async fn effect(
-        &self,
-        step: &str,
-        undo: bool,
-        cx: &StepContext<O::AppState>,
-        state: &mut serde_json::Value,
-    ) -> Result<()> {
-        let mut typed = read::<O::State>(state)?;
-        let result = if undo {
-            self.0.undo(parse(step)?, cx, &mut typed).await
-        } else {
-            self.0.effect(parse(step)?, cx, &mut typed).await
-        };
-        *state = write(&typed)?;
-        result
-    }
-    async fn db(
-        &self,
-        step: &str,
-        undo: bool,
-        cx: &StepContext<O::AppState>,
-        tx: &mut Tx,
-        state: &mut serde_json::Value,
-    ) -> Result<()> {
-        let mut typed = read::<O::State>(state)?;
-        let result = if undo {
-            self.0.undo_db(parse(step)?, cx, tx, &mut typed).await
-        } else {
-            self.0.db(parse(step)?, cx, tx, &mut typed).await
-        };
-        *state = write(&typed)?;
-        result
-    }
-    async fn finished(
-        &self,
-        end: OperationOutcome<'_>,
-        cx: &StepContext<O::AppState>,
-        tx: &mut Tx,
-        state: &mut serde_json::Value,
-    ) -> Result<()> {
-        let mut typed = read::<O::State>(state)?;
-        self.0.finished(end, cx, tx, &mut typed).await?;
-        *state = write(&typed)?;
-        Ok(())
-    }
-    fn skipped_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>> {
-        Ok(self.0.skipped_steps(&read::<O::State>(state)?))
-    }
-    fn is_preemptible(&self) -> bool {
-        O::PREEMPTIBLE
-    }
-    async fn check(&self, world: &O::AppState, state: &serde_json::Value) -> Result<()> {
-        self.0.check(world, &read::<O::State>(state)?).await
-    }
-    fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value> {
-        let typed = read::<O::State>(state)?;
-        write(&self.0.output(&typed))
-    }
 }

@@ -9,10 +9,11 @@ use crate::{
     faults::{FaultAction, FaultPoint, FaultTiming},
     handle::child_stuck_error,
     next_action::{NextAction, next_action},
-    operation::{DynOperation, OperationOutcome, Step, StepKind},
+    operation::{OperationOutcome, Step, StepKind},
     progress::RunProgress,
     record::{OperationRecord, RollbackCause},
-    runner::{OperationRunner, RunStop},
+    registry::{AnyApp, DynOperation},
+    runner::{RunStop, RunnerCore},
     step::run_with_timeout,
     view::{ExecutionStatus, StepStatus},
 };
@@ -22,12 +23,12 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// One runner's work on one operation, until that ends, is stuck or is released.
-pub(crate) struct OperationRun<W> {
-    pub runner: OperationRunner<W>,
+pub(crate) struct OperationRun {
+    pub runner: RunnerCore,
     /// The operation's code from the registry.
-    pub entry: Arc<dyn DynOperation<W>>,
+    pub entry: Arc<dyn DynOperation>,
     /// The shared services that the steps get as `cx.app`.
-    pub app: Arc<W>,
+    pub app: Arc<AnyApp>,
     /// The operation's row in the journal, as last committed.
     pub record: OperationRecord,
     /// The operation's live progress, in memory.
@@ -74,7 +75,7 @@ pub(crate) struct StepRef {
 
 pub(crate) const FINISH: StepRef = StepRef { step: FaultPoint::FINISH, undo: false };
 
-impl<W: Send + Sync + 'static> OperationRun<W> {
+impl OperationRun {
     /// Runs steps or undos until the operation ends, is stuck or is released.
     pub async fn drive(mut self) -> Result<(), RunStop> {
         if self.record.cancelled_by.is_some() && !self.record.past_no_return {
@@ -352,7 +353,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         for child in self.runner.inner.journal.active_children(&self.record.id).await? {
             // A child that can no longer be cancelled is waited for too.
             let _ = self.runner.cancel(&child.id, "its parent").await;
-            let mut views = Box::pin(self.runner.watch(&child.id));
+            let mut views = self.runner.watch(&child.id);
             loop {
                 let view = tokio::select! {
                     view = views.next() => view,
@@ -375,7 +376,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         &self,
         at: usize,
         undo: bool,
-    ) -> impl Fn(&mut OperationRecord) + Send + Sync + use<W> {
+    ) -> impl Fn(&mut OperationRecord) + Send + Sync + use<> {
         let now = self.runner.now();
         let step = self.steps()[at];
         move |r: &mut OperationRecord| {

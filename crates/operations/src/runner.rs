@@ -4,15 +4,19 @@ use crate::{
     clock::Clock,
     faults::{FaultAction, FaultInjector, FaultPoint, FaultTiming, NoFaults},
     journal::{self, DbErrorClass, Journal, classify_error, store_error},
-    operation::{DynOperation, OperationRegistry, Step},
+    operation::Step,
     progress::RunProgress,
+    registry::{AnyApp, DynOperation, DynRegistry, OperationRegistry},
     view::{OperationFilter, OperationPage, OperationView},
 };
+use futures::future::BoxFuture;
 use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
 use parking_lot::{Mutex, RwLock};
 use sqlx::{Any, Transaction};
 use std::{
     collections::HashMap,
+    marker::PhantomData,
+    ops::Deref,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -160,16 +164,18 @@ pub(crate) struct RunBackoff {
     pub until: Instant,
 }
 
-/// The state that all clones of an `OperationRunner` share.
-pub(crate) struct RunnerInner<W> {
+type WeakApp = Weak<dyn std::any::Any + Send + Sync>;
+
+/// The state that all clones of a runner share.
+pub(crate) struct RunnerInner {
     pub journal: Journal,
-    pub registry: OperationRegistry<W>,
+    pub registry: DynRegistry,
     pub clock: Arc<dyn Clock>,
     pub options: RunnerOptions,
     /// This runner's unique ID, stored as the owner of its operations.
     pub runner_id: String,
     /// The shared services that steps get. Weak, because they own the runner.
-    pub app: RwLock<Weak<W>>,
+    pub app: RwLock<Option<WeakApp>>,
     /// Broadcasts the ID of each operation whose status or progress has changed.
     pub changes: broadcast::Sender<OperationId>,
     /// Wakes the loop that looks for operations to run.
@@ -191,14 +197,23 @@ pub(crate) struct RunnerInner<W> {
 }
 
 /// Runs the operations of one journal. `W` holds the services that their steps use. Clones share
-/// the same runner.
+/// the same runner. Its other methods are those of [`RunnerCore`].
 pub struct OperationRunner<W> {
-    pub(crate) inner: Arc<RunnerInner<W>>,
+    core: RunnerCore,
+    app_type: PhantomData<fn(W)>,
 }
 
 impl<W> Clone for OperationRunner<W> {
     fn clone(&self) -> Self {
-        OperationRunner { inner: self.inner.clone() }
+        OperationRunner { core: self.core.clone(), app_type: PhantomData }
+    }
+}
+
+impl<W> Deref for OperationRunner<W> {
+    type Target = RunnerCore;
+
+    fn deref(&self) -> &RunnerCore {
+        &self.core
     }
 }
 
@@ -210,13 +225,41 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         clock: Arc<dyn Clock>,
         options: RunnerOptions,
     ) -> Result<Self> {
+        let core = RunnerCore::new(journal, registry.erased, clock, options);
+        Ok(OperationRunner { core, app_type: PhantomData })
+    }
+
+    /// Sets the shared services that steps get as `cx.app`. The reference is weak because the
+    /// services own the runner.
+    pub fn set_app(&self, app: Weak<W>) {
+        let app: WeakApp = app;
+        *self.core.inner.app.write() = Some(app);
+    }
+}
+
+/// The part of an [`OperationRunner`] that does not depend on the type of its services.
+///
+/// Its methods return boxed futures, because an `async fn` would be compiled again in each crate
+/// that awaits it.
+#[derive(Clone)]
+pub struct RunnerCore {
+    pub(crate) inner: Arc<RunnerInner>,
+}
+
+impl RunnerCore {
+    fn new(
+        journal: Journal,
+        registry: DynRegistry,
+        clock: Arc<dyn Clock>,
+        options: RunnerOptions,
+    ) -> Self {
         let inner = RunnerInner {
             journal,
             registry,
             clock,
             options,
             runner_id: uuid::Uuid::now_v7().to_string(),
-            app: RwLock::new(Weak::new()),
+            app: RwLock::new(None),
             changes: broadcast::channel(1024).0,
             wakeup: Notify::new(),
             local: Mutex::default(),
@@ -227,22 +270,18 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
             recovered: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
-        Ok(OperationRunner { inner: Arc::new(inner) })
+        RunnerCore { inner: Arc::new(inner) }
     }
 
-    /// Sets the shared services that steps get as `cx.app`. The reference is weak because the
-    /// services own the runner.
-    pub fn set_app(&self, app: Weak<W>) {
-        *self.inner.app.write() = app;
-    }
-
-    pub(crate) fn app(&self) -> Option<Arc<W>> {
-        self.inner.app.read().upgrade()
+    /// The shared services. `None` before `set_app`, and after they were dropped.
+    pub(crate) fn app(&self) -> Option<Arc<AnyApp>> {
+        let app = self.inner.app.read().as_ref()?.upgrade()?;
+        Some(Arc::new(AnyApp(app)))
     }
 
     /// The highest generation (fencing token) that was assigned so far, according to the database.
-    pub async fn last_generation(&self) -> Result<i64> {
-        self.inner.journal.last_generation().await
+    pub fn last_generation(&self) -> BoxFuture<'_, Result<i64>> {
+        Box::pin(self.inner.journal.last_generation())
     }
 
     /// The steps of an operation of this kind. `None` if the kind is not registered.
@@ -256,52 +295,74 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
     }
 
     /// Makes the runner look for work now. Call it after committing a
-    /// [`OperationRunner::submit_in`].
+    /// [`RunnerCore::submit_in`].
     pub fn wake(&self) {
         self.inner.wakeup.notify_one();
     }
 
     /// The operation's current status and progress. A `NotFound` error if it does not exist.
-    pub async fn get(&self, id: &OperationId) -> Result<OperationView> {
-        let record = self.inner.journal.get(id).await?;
-        record
-            .map(|r| self.with_live_progress(r.view()))
-            .ok_or_else(|| Error::not_found("operation", id.as_str()))
+    pub fn get<'a>(&'a self, id: &'a OperationId) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            let record = self.inner.journal.get(id).await?;
+            record
+                .map(|r| self.with_live_progress(r.view()))
+                .ok_or_else(|| Error::not_found("operation", id.as_str()))
+        })
     }
 
     /// Lists one page of the operations that match the filter, newest first. `cursor` is the
     /// previous page's `next`.
-    pub async fn list(
-        &self,
+    pub fn list<'a>(
+        &'a self,
         filter: OperationFilter,
-        cursor: Option<&str>,
+        cursor: Option<&'a str>,
         limit: usize,
-    ) -> Result<OperationPage<OperationView>> {
-        let parse = |c: &str| {
-            OperationId::parse(c)
-                .ok_or_else(|| Error::malformed("the cursor does not belong to this list"))
-        };
-        let before = cursor.map(parse).transpose()?;
-        let limit = limit.clamp(1, 1000);
-        let mut records = self.inner.journal.list(&filter, before.as_ref(), limit + 1).await?;
-        let more = records.len() > limit;
-        records.truncate(limit);
-        let next = records.last().filter(|_| more).map(|r| r.id.to_string());
-        Ok(OperationPage {
-            items: records.iter().map(|r| self.with_live_progress(r.view())).collect(),
-            next,
+    ) -> BoxFuture<'a, Result<OperationPage<OperationView>>> {
+        Box::pin(async move {
+            let parse = |c: &str| {
+                OperationId::parse(c)
+                    .ok_or_else(|| Error::malformed("the cursor does not belong to this list"))
+            };
+            let before = cursor.map(parse).transpose()?;
+            let limit = limit.clamp(1, 1000);
+            let mut records = self.inner.journal.list(&filter, before.as_ref(), limit + 1).await?;
+            let more = records.len() > limit;
+            records.truncate(limit);
+            let next = records.last().filter(|_| more).map(|r| r.id.to_string());
+            Ok(OperationPage {
+                items: records.iter().map(|r| self.with_live_progress(r.view())).collect(),
+                next,
+            })
         })
     }
 
     /// The active operation that holds `key`'s lock: the exclusive one, else the oldest that shares
     /// it.
-    pub async fn lock_holder(&self, key: &str) -> Result<Option<OperationView>> {
-        Ok(self.inner.journal.lock_holder(key).await?.map(|r| self.with_live_progress(r.view())))
+    pub fn lock_holder<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<OperationView>>> {
+        Box::pin(async move {
+            Ok(self
+                .inner
+                .journal
+                .lock_holder(key)
+                .await?
+                .map(|r| self.with_live_progress(r.view())))
+        })
     }
 
     /// The active operation that prevents taking `lock` on `key`, if any.
-    pub async fn blocker(&self, key: &str, lock: crate::LockMode) -> Result<Option<OperationView>> {
-        Ok(self.inner.journal.blocker(key, lock).await?.map(|r| self.with_live_progress(r.view())))
+    pub fn blocker<'a>(
+        &'a self,
+        key: &'a str,
+        lock: crate::LockMode,
+    ) -> BoxFuture<'a, Result<Option<OperationView>>> {
+        Box::pin(async move {
+            Ok(self
+                .inner
+                .journal
+                .blocker(key, lock)
+                .await?
+                .map(|r| self.with_live_progress(r.view())))
+        })
     }
 
     /// Whether the operation holds a lock of its own while it is active.
@@ -378,7 +439,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         Time(self.now().micros().saturating_add(self.inner.options.lease.as_micros() as i64))
     }
 
-    pub(crate) fn entry(&self, kind: &str) -> Option<Arc<dyn DynOperation<W>>> {
+    pub(crate) fn entry(&self, kind: &str) -> Option<Arc<dyn DynOperation>> {
         self.inner.registry.get(kind)
     }
 
@@ -457,9 +518,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
     /// retried in a new transaction.
     pub(crate) async fn write<T>(
         &self,
-        write: impl for<'a> Fn(&'a mut crate::Tx) -> futures::future::BoxFuture<'a, Result<T>>
-        + Send
-        + Sync,
+        write: impl for<'a> Fn(&'a mut crate::Tx) -> BoxFuture<'a, Result<T>> + Send + Sync,
     ) -> Result<T> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
             if self.inner.dead.is_cancelled() {

@@ -6,6 +6,7 @@ use crate::{
     journal::{self, DbErrorClass, classify_error},
     operation::{EndedOperation, OperationOutcome, Step, StepContext, StepKind, Tx},
     record::OperationRecord,
+    registry::AnyApp,
     run::{AttemptResult, OperationRun, StepRef, TxWork, update_percent_and_lease},
     runner::{CommitError, MAX_WRITE_ATTEMPTS, RunStop, conflict_backoff},
     step_effects::StepEffects,
@@ -33,7 +34,7 @@ enum Dropped {
     Lost,
 }
 
-impl<W: Send + Sync + 'static> OperationRun<W> {
+impl OperationRun {
     /// Runs a step or its undo, with retries up to the limit. While a rollback is still possible,
     /// only transient errors are retried; otherwise all are. A stalled step is never retried.
     pub async fn run_with_retries(
@@ -201,7 +202,7 @@ impl<W: Send + Sync + 'static> OperationRun<W> {
         }
     }
 
-    fn cx(&self, may_cancel: bool, may_have_children: bool) -> StepContext<W> {
+    fn cx(&self, may_cancel: bool, may_have_children: bool) -> StepContext<AnyApp> {
         let cancel = if may_cancel { self.cancel.clone() } else { CancellationToken::new() };
         StepContext {
             app: self.app.clone(),

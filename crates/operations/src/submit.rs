@@ -6,10 +6,10 @@ use crate::{
     lock::{LockMode, OperationSubject, locked_error},
     operation::Tx,
     record::{OperationRecord, pending_steps},
-    runner::{CommitError, MAX_WRITE_ATTEMPTS, OperationRunner, RunStop, conflict_backoff},
+    runner::{CommitError, MAX_WRITE_ATTEMPTS, RunStop, RunnerCore, conflict_backoff},
     view::{ExecutionStatus, StepStatus},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use mainstay_model::{Error, OperationId, Result, Time};
 use serde_json::Value;
 
@@ -29,46 +29,54 @@ pub struct Submission {
     pub requested_by: String,
 }
 
-impl<W: Send + Sync + 'static> OperationRunner<W> {
+impl RunnerCore {
     /// Stores the operation and takes its lock. It starts as soon as `max_parallel` allows.
-    pub async fn submit(&self, submit: Submission) -> Result<OperationId> {
-        let me = self.clone();
-        let id = self
-            .write(move |tx| {
-                let me = me.clone();
-                let submit = submit.clone();
-                async move { me.submit_in(tx, submit).await }.boxed()
-            })
-            .await?;
-        self.publish(&id);
-        self.wake();
-        Ok(id)
+    pub fn submit(&self, submit: Submission) -> BoxFuture<'_, Result<OperationId>> {
+        Box::pin(async move {
+            let me = self.clone();
+            let id = self
+                .write(move |tx| {
+                    let me = me.clone();
+                    let submit = submit.clone();
+                    async move { me.submit_in(tx, submit).await }.boxed()
+                })
+                .await?;
+            self.publish(&id);
+            self.wake();
+            Ok(id)
+        })
     }
 
     /// Like `submit`, but in the caller's transaction, so that a row and the operation for it are
-    /// created atomically. Call [`OperationRunner::wake`] after the commit.
-    pub async fn submit_in(&self, tx: &mut Tx, submit: Submission) -> Result<OperationId> {
-        let record = self.new_record(
-            submit.kind,
-            submit.state,
-            submit.subject,
-            submit.lock,
-            submit.requested_by,
-        )?;
-        let key = record.cluster_key.clone().filter(|_| record.lock != LockMode::None);
-        if let Some(key) = &key
-            && let Some(holder) =
-                journal::blocker(tx, key, record.lock, None).await.map_err(store_error)?
-        {
-            self.preempt(tx, &holder, &record).await?;
-        }
-        match journal::insert(tx, &record).await {
-            Ok(()) => Ok(record.id),
-            Err(e) if classify_error(&e) == DbErrorClass::Constraint => {
-                Err(self.lost_race_error(key, e).await)
+    /// created atomically. Call [`RunnerCore::wake`] after the commit.
+    pub fn submit_in<'a>(
+        &'a self,
+        tx: &'a mut Tx,
+        submit: Submission,
+    ) -> BoxFuture<'a, Result<OperationId>> {
+        Box::pin(async move {
+            let record = self.new_record(
+                submit.kind,
+                submit.state,
+                submit.subject,
+                submit.lock,
+                submit.requested_by,
+            )?;
+            let key = record.cluster_key.clone().filter(|_| record.lock != LockMode::None);
+            if let Some(key) = &key
+                && let Some(holder) =
+                    journal::blocker(tx, key, record.lock, None).await.map_err(store_error)?
+            {
+                self.preempt(tx, &holder, &record).await?;
             }
-            Err(e) => Err(self.write_error(e)),
-        }
+            match journal::insert(tx, &record).await {
+                Ok(()) => Ok(record.id),
+                Err(e) if classify_error(&e) == DbErrorClass::Constraint => {
+                    Err(self.lost_race_error(key, e).await)
+                }
+                Err(e) => Err(self.write_error(e)),
+            }
+        })
     }
 
     /// Takes the exclusive lock for a running operation that was submitted without one. Returns the
@@ -105,17 +113,21 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
 
     /// Checks the preconditions of a request without submitting it: an error if the operation could
     /// not finish now. See [`Operation::check`](crate::Operation::check).
-    pub async fn check(&self, submit: &Submission) -> Result<()> {
-        match self.entry(submit.kind).zip(self.app()) {
-            Some((entry, world)) => entry.check(&world, &submit.state).await,
-            None => Ok(()),
-        }
+    pub fn check<'a>(&'a self, submit: &'a Submission) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match self.entry(submit.kind).zip(self.app()) {
+                Some((entry, world)) => entry.check(&world, &submit.state).await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// Whether the operation is stuck and would be abandoned for another one that wants its lock.
-    pub async fn can_preempt(&self, id: &OperationId) -> Result<bool> {
-        Ok(self.get(id).await?.status == ExecutionStatus::Stuck
-            && self.allowed_actions(id).await?.is_preemptible)
+    pub fn can_preempt<'a>(&'a self, id: &'a OperationId) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            Ok(self.get(id).await?.status == ExecutionStatus::Stuck
+                && self.allowed_actions(id).await?.is_preemptible)
+        })
     }
 
     /// Abandons a stuck operation that holds the lock, if it allows that.

@@ -10,8 +10,9 @@ use crate::{
     operation::{OperationOutcome, Step, StepContext, UnfinishedOperation},
     progress::RunProgress,
     record::{OperationRecord, RollbackCause},
+    registry::AnyApp,
     run::stuck_hint,
-    runner::OperationRunner,
+    runner::RunnerCore,
     step::run_with_timeout,
     step_effects::StepEffects,
     view::{ExecutionStatus, OperationView, StepStatus},
@@ -43,13 +44,18 @@ pub struct AllowedActions {
     pub is_diverged: bool,
 }
 
-impl<W: Send + Sync + 'static> OperationRunner<W> {
+impl RunnerCore {
     /// Whether the operation can be cancelled, retried or abandoned now.
-    pub async fn allowed_actions(&self, id: &OperationId) -> Result<AllowedActions> {
-        let mut connection =
-            self.inner.journal.pool().acquire().await.map_err(journal::store_error)?;
-        let record = load_record(&mut connection, id).await?;
-        self.allowed_actions_in(&mut connection, &record).await
+    pub fn allowed_actions<'a>(
+        &'a self,
+        id: &'a OperationId,
+    ) -> BoxFuture<'a, Result<AllowedActions>> {
+        Box::pin(async move {
+            let mut connection =
+                self.inner.journal.pool().acquire().await.map_err(journal::store_error)?;
+            let record = load_record(&mut connection, id).await?;
+            self.allowed_actions_in(&mut connection, &record).await
+        })
     }
 
     pub(crate) async fn allowed_actions_in(
@@ -78,34 +84,46 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
     }
 
     /// Requests a rollback, without waiting for it. Repeating the request changes nothing.
-    pub async fn cancel(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
-        let wanted = id.clone();
-        let by = requested_by.to_string();
-        self.write(move |tx| {
-            let id = wanted.clone();
-            let by = by.clone();
-            async move {
-                require_cancellable(&load_record(tx, &id).await?)?;
-                journal::set_cancelled(tx, &id, &by).await.map_err(journal::store_error)
+    pub fn cancel<'a>(
+        &'a self,
+        id: &'a OperationId,
+        requested_by: &'a str,
+    ) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            let wanted = id.clone();
+            let by = requested_by.to_string();
+            self.write(move |tx| {
+                let id = wanted.clone();
+                let by = by.clone();
+                async move {
+                    require_cancellable(&load_record(tx, &id).await?)?;
+                    journal::set_cancelled(tx, &id, &by).await.map_err(journal::store_error)
+                }
+                .boxed()
+            })
+            .await?;
+            if let Some(run) = self.inner.local.lock().get(id) {
+                run.cancel.cancel();
             }
-            .boxed()
+            tracing::info!(operation = %id, requested_by, "operation is to be cancelled");
+            self.notify_changed(id).await
         })
-        .await?;
-        if let Some(run) = self.inner.local.lock().get(id) {
-            run.cancel.cancel();
-        }
-        tracing::info!(operation = %id, requested_by, "operation is to be cancelled");
-        self.notify_changed(id).await
     }
 
     /// Runs the stuck step or undo again, and retries the stuck children too.
-    pub async fn retry(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
-        let by = requested_by.to_string();
-        self.resolve_stuck(id, move |me, tx, record| {
-            let by = by.clone();
-            async move { me.retry_in(tx, record, &by).await }.boxed()
+    pub fn retry<'a>(
+        &'a self,
+        id: &'a OperationId,
+        requested_by: &'a str,
+    ) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            let by = requested_by.to_string();
+            self.resolve_stuck(id, move |me, tx, record| {
+                let by = by.clone();
+                async move { me.retry_in(tx, record, &by).await }.boxed()
+            })
+            .await
         })
-        .await
     }
 
     fn retry_in<'a>(
@@ -128,13 +146,19 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
     }
 
     /// Continues as if the stuck step or undo had succeeded: the user has done it by hand.
-    pub async fn skip(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
-        let by = requested_by.to_string();
-        self.resolve_stuck(id, move |me, tx, record| {
-            let by = by.clone();
-            async move { me.skip_in(tx, record, &by).await }.boxed()
+    pub fn skip<'a>(
+        &'a self,
+        id: &'a OperationId,
+        requested_by: &'a str,
+    ) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            let by = requested_by.to_string();
+            self.resolve_stuck(id, move |me, tx, record| {
+                let by = by.clone();
+                async move { me.skip_in(tx, record, &by).await }.boxed()
+            })
+            .await
         })
-        .await
     }
 
     async fn skip_in(&self, tx: &mut crate::Tx, mut r: OperationRecord, by: &str) -> Result<()> {
@@ -159,16 +183,22 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
 
     /// Gives up a stuck operation and its stuck children. It ends as failed and releases its lock,
     /// and no step is undone.
-    pub async fn abandon(&self, id: &OperationId, requested_by: &str) -> Result<OperationView> {
-        let by = requested_by.to_string();
-        let view = self
-            .resolve_stuck(id, move |me, tx, record| {
-                let by = by.clone();
-                async move { me.abandon_in(tx, &record.id, &by).await }.boxed()
-            })
-            .await?;
-        tracing::warn!(operation = %id, requested_by, "operation was abandoned");
-        Ok(view)
+    pub fn abandon<'a>(
+        &'a self,
+        id: &'a OperationId,
+        requested_by: &'a str,
+    ) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            let by = requested_by.to_string();
+            let view = self
+                .resolve_stuck(id, move |me, tx, record| {
+                    let by = by.clone();
+                    async move { me.abandon_in(tx, &record.id, &by).await }.boxed()
+                })
+                .await?;
+            tracing::warn!(operation = %id, requested_by, "operation was abandoned");
+            Ok(view)
+        })
     }
 
     /// Does what a user chose for a stuck operation. Its parent continues too.
@@ -176,7 +206,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         &self,
         id: &OperationId,
         choice: impl for<'a> Fn(
-            &'a OperationRunner<W>,
+            &'a RunnerCore,
             &'a mut crate::Tx,
             OperationRecord,
         ) -> BoxFuture<'a, Result<()>>
@@ -330,7 +360,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         })
     }
 
-    fn require_app(&self) -> Result<Arc<W>> {
+    fn require_app(&self) -> Result<Arc<AnyApp>> {
         self.app().ok_or_else(|| {
             Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again")
         })
@@ -342,7 +372,7 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         &self,
         record: &OperationRecord,
         plan: &[Step],
-    ) -> Result<StepContext<W>> {
+    ) -> Result<StepContext<AnyApp>> {
         Ok(StepContext {
             app: self.require_app()?,
             extent: StepEffects::new(record, plan),

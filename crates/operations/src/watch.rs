@@ -5,10 +5,14 @@
 //! later.
 
 use crate::{
-    runner::OperationRunner,
+    runner::RunnerCore,
     view::{ExecutionStatus, OperationView},
 };
-use futures::{Stream, StreamExt, stream};
+use futures::{
+    StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use mainstay_model::{Error, ErrorKind, OperationId, Result};
 use std::time::Duration;
 use tokio::{
@@ -22,18 +26,18 @@ use tokio::{
 /// The minimum time between two reads, so that frequent progress reports do not cause a read each.
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
 
-struct Watch<W> {
-    runner: OperationRunner<W>,
+struct Watch {
+    runner: RunnerCore,
     id: OperationId,
     changes: broadcast::Receiver<OperationId>,
     last: Option<OperationView>,
     read_at: Option<Instant>,
 }
 
-impl<W: Send + Sync + 'static> OperationRunner<W> {
+impl RunnerCore {
     /// Streams the current view, then a new one after each change, until the operation ends. A
     /// stuck operation has not ended. The stream is empty if there is no such operation.
-    pub fn watch(&self, id: &OperationId) -> impl Stream<Item = OperationView> + Send + use<W> {
+    pub fn watch(&self, id: &OperationId) -> BoxStream<'static, OperationView> {
         let start = Watch {
             runner: self.clone(),
             id: id.clone(),
@@ -45,22 +49,25 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
             start,
             |mut watch| async move { watch.next().await.map(|view| (view, watch)) },
         )
+        .boxed()
     }
 
     /// Waits until the operation has ended or is stuck.
-    pub async fn wait(&self, id: &OperationId) -> Result<OperationView> {
-        self.get(id).await?;
-        let mut views = Box::pin(self.watch(id));
-        while let Some(view) = views.next().await {
-            if view.status.is_final() || view.status == ExecutionStatus::Stuck {
-                return Ok(view);
+    pub fn wait<'a>(&'a self, id: &'a OperationId) -> BoxFuture<'a, Result<OperationView>> {
+        Box::pin(async move {
+            self.get(id).await?;
+            let mut views = self.watch(id);
+            while let Some(view) = views.next().await {
+                if view.status.is_final() || view.status == ExecutionStatus::Stuck {
+                    return Ok(view);
+                }
             }
-        }
-        Err(Error::not_found("operation", id.as_str()))
+            Err(Error::not_found("operation", id.as_str()))
+        })
     }
 }
 
-impl<W: Send + Sync + 'static> Watch<W> {
+impl Watch {
     async fn next(&mut self) -> Option<OperationView> {
         if self.last.as_ref().is_some_and(|last| last.status.is_final()) {
             return None;
