@@ -79,37 +79,9 @@ pub fn pluralize<N: Display + PartialEq + From<u8>>(n: N, noun: &str) -> String 
     }
 }
 
-/// The display name of an operation of this kind.
-pub fn operation_title(kind: &str) -> String {
-    match kind {
-        "add_node_on_machine" => "add node".into(),
-        "back_up" => "backup".into(),
-        "back_up_group" => "group backup".into(),
-        "back_up_with_stop" => "backup with a stop".into(),
-        "configure" => "apply settings".into(),
-        "copy_latest" => "copy cluster".into(),
-        "create_cluster_on_machines" => "create cluster".into(),
-        "delete_cluster_and_machines" => "delete cluster".into(),
-        "drill" => "restore test".into(),
-        "expire_backups" => "delete expired backups".into(),
-        "extract" => "restore of one table".into(),
-        "migrate" => "migration".into(),
-        "open_backup" => "browse backup".into(),
-        "purge_cluster" => "delete cluster permanently".into(),
-        "refresh_latest" => "refresh copy".into(),
-        "rekey_storage" => "start new repositories".into(),
-        "remove_node_and_machine" => "remove node".into(),
-        "restore_delta" => "delta restore".into(),
-        "restore_new" => "restore to a new cluster".into(),
-        "set_database" => "create or delete database".into(),
-        "set_db_user" => "change database user".into(),
-        "set_extra_endpoint" => "change extra endpoint".into(),
-        "set_log" => "change point-in-time recovery".into(),
-        "set_tls" => "change TLS requirement".into(),
-        "undelete_storage" => "undelete backups".into(),
-        "verify" => "verify backup".into(),
-        _ => kind.replace('_', " "),
-    }
+/// Spells the kind of an operation with spaces, for an operation that has no better name.
+pub fn kind_in_words(kind: &str) -> String {
+    kind.replace('_', " ")
 }
 
 /// Replaces every RFC 3339 time in `text` that ends with `Z` by what `shown` returns for it.

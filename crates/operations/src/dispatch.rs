@@ -8,7 +8,7 @@ use crate::{
     journal::{self, DbErrorClass, RunnableOperation, classify_error},
     progress::RunProgress,
     record::OperationRecord,
-    registry::DynOperation,
+    registry::{DynOperation, DynRegistry},
     run::{OperationRun, StepRef, stuck_message},
     runner::{
         CommitError, LocalRun, MAX_WRITE_ATTEMPTS, RunBackoff, RunStop, RunnerCore,
@@ -129,7 +129,7 @@ impl RunnerCore {
         }
         self.publish(id);
         self.skip_added_steps(&mut record);
-        let entry = match require_compatible(&record, self.entry(&record.kind)) {
+        let entry = match require_compatible(self.registry(), &record) {
             Ok(entry) => entry,
             Err(e) => return self.mark_unreadable(&mut record, e).await,
         };
@@ -347,39 +347,41 @@ fn adoption_point(record: &OperationRecord) -> FaultPoint {
 /// The operation's code, if its kind, version, steps and state match the record. Otherwise an
 /// error, as a guess could do harm.
 pub(crate) fn require_compatible(
+    registry: &DynRegistry,
     record: &OperationRecord,
-    entry: Option<Arc<dyn DynOperation>>,
 ) -> Result<Arc<dyn DynOperation>> {
-    let unfit = |why: String| {
-        let mend =
+    let incompatible = |why: String| {
+        let advice =
             "start the Mainstay version that started it and let it finish there, or abandon it";
-        Error::failed(ErrorCode::UnknownOperation, format!("{why}; {mend}"))
+        Error::failed(ErrorCode::UnknownOperation, format!("{why}; {advice}"))
     };
-    let Some(entry) = entry else {
-        return Err(unfit(format!(
+    let Some(entry) = registry.get(&record.kind) else {
+        return Err(incompatible(format!(
             "this Mainstay version does not know the operation {}",
             record.kind
         )));
     };
+    let name = registry.name(&record.kind);
     if entry.version() != record.version {
-        let kind = &record.kind;
-        let began = record.version;
-        let knows = entry.version();
-        return Err(unfit(format!(
-            "{kind} was started with version {began} of this operation, but this Mainstay supports version {knows}"
+        return Err(incompatible(format!(
+            "{name} was started with version {} of this operation, but this Mainstay supports \
+             version {}",
+            record.version,
+            entry.version()
         )));
     }
-    let known = entry.steps().iter().map(|s| s.name);
-    if !known.eq(record.steps.iter().map(|s| s.name.as_str())) {
-        let stranger = record.steps.iter().find(|s| entry.steps().iter().all(|k| k.name != s.name));
-        let which = stranger.map_or("steps that this Mainstay version does not know".into(), |s| {
-            format!("a step {} that this Mainstay version does not know", s.name)
-        });
-        return Err(unfit(format!("{} was started with {which}", record.kind)));
+    let declared_names = entry.steps().iter().map(|s| s.name);
+    if !declared_names.eq(record.steps.iter().map(|s| s.name.as_str())) {
+        let unknown_step =
+            record.steps.iter().find(|s| entry.steps().iter().all(|known| known.name != s.name));
+        let steps = unknown_step.map_or("steps".into(), |step| format!("a step {}", step.name));
+        return Err(incompatible(format!(
+            "{name} was started with {steps} that this Mainstay version does not know"
+        )));
     }
     match entry.output(&record.state) {
         Ok(_) => Ok(entry),
-        Err(e) => Err(unfit(format!("the saved state of {} is not readable", record.kind))
+        Err(e) => Err(incompatible(format!("the saved state of {name} is not readable"))
             .with_internal_detail(e.internal_detail.unwrap_or(e.message))),
     }
 }

@@ -57,7 +57,7 @@ impl RunnerCore {
     ) -> Result<Vec<OperationId>> {
         let record = load_record(tx, id).await?;
         if record.status.is_final() {
-            require_cancellable(&record)?;
+            require_cancellable(self.registry(), &record)?;
         }
         let mut interrupted = vec![];
         for part in with_descendants(tx, record)
@@ -82,7 +82,7 @@ impl RunnerCore {
         record.generation =
             journal::next_generation(tx, self.now()).await.map_err(journal::store_error)?;
         self.skip_added_steps(&mut record);
-        if let Ok(entry) = require_compatible(&record, self.entry(&record.kind)) {
+        if let Ok(entry) = require_compatible(self.registry(), &record) {
             let cx = self.hook_context(&record, entry.steps())?;
             run_with_timeout(
                 self.options().stall_timeout,

@@ -8,7 +8,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use futures::StreamExt;
-use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_title};
+use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +78,7 @@ impl RunnerHandle for StepHandle {
         while let Some(other) = self.runner.try_lock_exclusive(&self.operation).await? {
             self.progress(
                 None,
-                &format!("waiting for {} ({})", operation_title(&other.kind), other.id),
+                &format!("waiting for {}", self.runner.registry().name_with_id(&other)),
             );
             tokio::select! {
                 () = tokio::time::sleep(self.runner.options().poll_interval) => {}
@@ -123,25 +123,21 @@ impl StepHandle {
             return Ok(view.output);
         }
         self.progress.set_child_failed();
-        Err(child_failed_error(&view.kind, &view.id, view.error.clone()))
+        Err(child_failed_error(&view.name(), &view.id, view.error.clone()))
     }
 }
 
 /// The parent's error for a child that did not succeed. A child without an error was cancelled.
-pub(crate) fn child_failed_error(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
-    let cancelled = || {
-        Error::conflict(
-            ErrorCode::ChildCancelled,
-            format!("{} ({id}) was cancelled", operation_title(kind)),
-        )
-    };
-    error.map_or_else(cancelled, |e| e.context(format!("{} failed", operation_title(kind))))
+pub(crate) fn child_failed_error(name: &str, id: &OperationId, error: Option<Error>) -> Error {
+    let cancelled =
+        || Error::conflict(ErrorCode::ChildCancelled, format!("{name} ({id}) was cancelled"));
+    error.map_or_else(cancelled, |e| e.context(format!("{name} failed")))
 }
 
 /// The child's progress message, as its parent shows it.
 pub(crate) fn child_message(child: &OperationView) -> String {
-    let title = operation_title(&child.kind);
-    if child.sentence.is_empty() { title } else { format!("{title}: {}", child.sentence) }
+    let name = child.name();
+    if child.sentence.is_empty() { name } else { format!("{name}: {}", child.sentence) }
 }
 
 /// The error code of an operation that is stuck because a child is.
@@ -149,7 +145,7 @@ pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
 pub(crate) fn child_stuck_error(child: &OperationView) -> Error {
     let outcome = child.outcome_phrase();
-    Error::failed(CHILD_STUCK, format!("{} ({}) {outcome}", operation_title(&child.kind), child.id))
+    Error::failed(CHILD_STUCK, format!("{} ({}) {outcome}", child.name(), child.id))
         .with_actions(outcome.actions)
         .with_operation(child.id.as_str())
 }

@@ -33,6 +33,7 @@ mod submit;
 mod user_actions;
 mod view;
 mod watch;
+mod wording;
 
 pub use clock::{Clock, SystemClock};
 pub use faults::{FaultAction, FaultInjector, FaultPoint, FaultTiming, NoFaults};
@@ -52,3 +53,4 @@ pub use user_actions::AllowedActions;
 pub use view::{
     ExecutionStatus, OperationFilter, OperationPage, OperationView, StepStatus, StepView,
 };
+pub use wording::Wording;

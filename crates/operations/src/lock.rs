@@ -10,8 +10,10 @@
 //! with a later retry. Backups continue. With [`crate::Operation::PREEMPTIBLE`], it is abandoned
 //! for the next operation that needs its lock, such as a repair.
 
-use crate::{record::OperationRecord, run::stuck_hint, view::ExecutionStatus};
-use mainstay_model::{ActionKind, ClusterId, Error, ErrorCode, Message, text::operation_title};
+use crate::{
+    record::OperationRecord, registry::DynRegistry, run::stuck_hint, view::ExecutionStatus,
+};
+use mainstay_model::{ActionKind, ClusterId, Error, ErrorCode, Message};
 
 /// The project that an operation belongs to, and the cluster that it may lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +58,7 @@ impl LockMode {
 
 /// The error for a request that finds the cluster locked. It names the holder, its status, and what
 /// the user can do.
-pub(crate) fn locked_error(holder: &OperationRecord) -> Error {
+pub(crate) fn locked_error(registry: &DynRegistry, holder: &OperationRecord) -> Error {
     let name = holder.cluster.as_deref().filter(|name| !name.is_empty());
     let is_cluster = holder.cluster_key.as_deref().and_then(ClusterId::parse).is_some();
     let noun = if is_cluster { "cluster " } else { "" };
@@ -75,11 +77,8 @@ pub(crate) fn locked_error(holder: &OperationRecord) -> Error {
         _ if holder.past_no_return => ("is running", interrupt),
         _ => ("is running", cancel),
     };
-    let message = format!(
-        "{cluster} is locked by {} ({}), which {state}; {mend}",
-        operation_title(&holder.kind),
-        holder.id
-    );
+    let message =
+        format!("{cluster} is locked by {}, which {state}; {mend}", registry.name_with_id(holder));
     Error::conflict(ErrorCode::OperationInProgress, message)
         .with_actions(mend.actions)
         .with_operation(holder.id.as_str())

@@ -5,6 +5,7 @@ use crate::{
     lock::LockMode,
     step_effects::StepEffects,
     step_table::{StepEnum, StepTable},
+    wording::Wording,
 };
 use async_trait::async_trait;
 use mainstay_model::{Action, Error, OperationId, Result};
@@ -125,6 +126,8 @@ pub trait Operation: Send + Sync + 'static {
 
     /// The operation's name in the journal and the registry.
     const KIND: &'static str;
+    /// The words with which users read about the operation.
+    const WORDING: Wording;
     /// The version of the operation's steps. Increase it when they change their meaning. An
     /// unfinished operation of another version becomes stuck instead of continuing.
     const VERSION: i64 = 1;

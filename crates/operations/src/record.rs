@@ -5,6 +5,7 @@ use crate::{
     lock::LockMode,
     operation::Step,
     view::{ExecutionStatus, OperationView, StepStatus, StepView},
+    wording::Wording,
 };
 use mainstay_model::{Error, OperationId, Time};
 use serde::de::DeserializeOwned;
@@ -134,13 +135,14 @@ impl OperationRecord {
         named.filter(|_| self.status != ExecutionStatus::Succeeded).map(|s| s.name.clone())
     }
     /// The view for callers. Errors lose their internal details, which are only for the log.
-    pub fn view(&self) -> OperationView {
+    pub fn view(&self, wording: Option<&'static Wording>) -> OperationView {
         let outside = |e: &Error| Error { internal_detail: None, ..e.clone() };
         let mut steps = self.steps.clone();
         steps.iter_mut().for_each(|s| s.error = s.error.as_ref().map(outside));
         OperationView {
             id: self.id.clone(),
             kind: self.kind.clone(),
+            wording,
             project: self.project.clone(),
             cluster: self.cluster.clone(),
             cluster_key: self.cluster_key.clone(),

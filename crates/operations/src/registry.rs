@@ -13,6 +13,7 @@ use crate::{
         StepContext, Tx, UndoDbStep, UndoEffectStep, UnfinishedOperation,
     },
     step_table::StepEnum,
+    wording::Wording,
 };
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -38,6 +39,7 @@ impl<W: Send + Sync + 'static> OperationRegistry<W> {
         let registered = Registered::<W> {
             version: O::VERSION,
             steps: O::STEPS,
+            wording: &O::WORDING,
             is_preemptible: O::PREEMPTIBLE,
             loader: Box::new(operation),
         };
@@ -81,6 +83,10 @@ impl DynRegistry {
 
     pub fn steps(&self, kind: &str) -> Option<&'static [Step]> {
         self.entries.get(kind).map(|entry| entry.steps())
+    }
+
+    pub fn wording(&self, kind: &str) -> Option<&'static Wording> {
+        self.entries.get(kind).map(|entry| entry.wording())
     }
 
     pub fn listener(&self) -> Option<Arc<dyn OperationListener<AnyApp>>> {
@@ -135,6 +141,7 @@ impl<W: Send + Sync + 'static> OperationListener<AnyApp> for ErasedListener<W> {
 pub(crate) trait DynOperation: Send + Sync {
     fn version(&self) -> i64;
     fn steps(&self) -> &'static [Step];
+    fn wording(&self) -> &'static Wording;
     fn is_preemptible(&self) -> bool;
     fn skipped_steps(&self, state: &Value) -> Result<Vec<&'static str>>;
     fn output(&self, state: &Value) -> Result<Value>;
@@ -167,6 +174,7 @@ pub(crate) trait DynOperation: Send + Sync {
 struct Registered<W> {
     version: i64,
     steps: &'static [Step],
+    wording: &'static Wording,
     is_preemptible: bool,
     loader: Box<dyn StateLoader<W>>,
 }
@@ -185,6 +193,10 @@ impl<W: Send + Sync + 'static> DynOperation for Registered<W> {
 
     fn steps(&self) -> &'static [Step] {
         self.steps
+    }
+
+    fn wording(&self) -> &'static Wording {
+        self.wording
     }
 
     fn is_preemptible(&self) -> bool {

@@ -6,6 +6,7 @@ use crate::{
     journal::{self, DbErrorClass, Journal, classify_error, store_error},
     operation::Step,
     progress::RunProgress,
+    record::OperationRecord,
     registry::{AnyApp, DynOperation, DynRegistry, OperationRegistry},
     view::{OperationFilter, OperationPage, OperationView},
 };
@@ -304,9 +305,7 @@ impl RunnerCore {
     pub fn get<'a>(&'a self, id: &'a OperationId) -> BoxFuture<'a, Result<OperationView>> {
         Box::pin(async move {
             let record = self.inner.journal.get(id).await?;
-            record
-                .map(|r| self.with_live_progress(r.view()))
-                .ok_or_else(|| Error::not_found("operation", id.as_str()))
+            record.map(|r| self.view(&r)).ok_or_else(|| Error::not_found("operation", id.as_str()))
         })
     }
 
@@ -329,24 +328,16 @@ impl RunnerCore {
             let more = records.len() > limit;
             records.truncate(limit);
             let next = records.last().filter(|_| more).map(|r| r.id.to_string());
-            Ok(OperationPage {
-                items: records.iter().map(|r| self.with_live_progress(r.view())).collect(),
-                next,
-            })
+            Ok(OperationPage { items: records.iter().map(|r| self.view(r)).collect(), next })
         })
     }
 
     /// The active operation that holds `key`'s lock: the exclusive one, else the oldest that shares
     /// it.
     pub fn lock_holder<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<OperationView>>> {
-        Box::pin(async move {
-            Ok(self
-                .inner
-                .journal
-                .lock_holder(key)
-                .await?
-                .map(|r| self.with_live_progress(r.view())))
-        })
+        Box::pin(
+            async move { Ok(self.inner.journal.lock_holder(key).await?.map(|r| self.view(&r))) },
+        )
     }
 
     /// The active operation that prevents taking `lock` on `key`, if any.
@@ -355,14 +346,9 @@ impl RunnerCore {
         key: &'a str,
         lock: crate::LockMode,
     ) -> BoxFuture<'a, Result<Option<OperationView>>> {
-        Box::pin(async move {
-            Ok(self
-                .inner
-                .journal
-                .blocker(key, lock)
-                .await?
-                .map(|r| self.with_live_progress(r.view())))
-        })
+        Box::pin(
+            async move { Ok(self.inner.journal.blocker(key, lock).await?.map(|r| self.view(&r))) },
+        )
     }
 
     /// Whether the operation holds a lock of its own while it is active.
@@ -371,8 +357,9 @@ impl RunnerCore {
         Ok(self.inner.journal.get(id).await?.is_some_and(|r| r.lock != crate::LockMode::None))
     }
 
-    /// Adds the running step's latest progress from memory to the view.
-    fn with_live_progress(&self, mut view: OperationView) -> OperationView {
+    /// The record's view, with the running step's latest progress from memory.
+    fn view(&self, record: &OperationRecord) -> OperationView {
+        let mut view = record.view(self.registry().wording(&record.kind));
         let seen = self
             .inner
             .local
@@ -437,6 +424,10 @@ impl RunnerCore {
 
     pub(crate) fn lease_until(&self) -> Time {
         Time(self.now().micros().saturating_add(self.inner.options.lease.as_micros() as i64))
+    }
+
+    pub(crate) fn registry(&self) -> &DynRegistry {
+        &self.inner.registry
     }
 
     pub(crate) fn entry(&self, kind: &str) -> Option<Arc<dyn DynOperation>> {

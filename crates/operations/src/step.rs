@@ -298,7 +298,7 @@ impl OperationRun {
             && let Some(child) =
                 journal::load(tx, &child).await?.filter(|c| c.status != ExecutionStatus::Stuck)
         {
-            resume_parent(next, &child);
+            resume_parent(self.runner.registry(), next, &child);
         }
         update_percent_and_lease(next, self.runner.lease_until());
         journal::save(tx, self.record.generation, next).await

@@ -140,12 +140,12 @@ impl RunnerCore {
         if holder.status != ExecutionStatus::Stuck
             || !self.allowed_actions_in(tx, holder).await?.is_preemptible
         {
-            return Err(locked_error(holder));
+            return Err(locked_error(self.registry(), holder));
         }
         self.abandon_in(
             tx,
             &holder.id,
-            &format!("{}, for {} ({})", next.requested_by, next.kind, next.id),
+            &format!("{}, for {}", next.requested_by, self.registry().name_with_id(next)),
         )
         .await
     }
@@ -155,7 +155,7 @@ impl RunnerCore {
     async fn lost_race_error(&self, key: Option<String>, e: sqlx::Error) -> Error {
         let Some(key) = key else { return store_error(e) };
         match self.inner.journal.lock_holder(&key).await {
-            Ok(Some(holder)) => locked_error(&holder),
+            Ok(Some(holder)) => locked_error(self.registry(), &holder),
             _ => Error::unavailable(journal::BUSY, "another operation started first; try again")
                 .with_internal_detail(e),
         }

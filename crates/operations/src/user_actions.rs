@@ -10,7 +10,7 @@ use crate::{
     operation::{OperationOutcome, Step, StepContext, UnfinishedOperation},
     progress::RunProgress,
     record::{OperationRecord, RollbackCause},
-    registry::AnyApp,
+    registry::{AnyApp, DynRegistry},
     run::stuck_hint,
     runner::RunnerCore,
     step::run_with_timeout,
@@ -18,9 +18,7 @@ use crate::{
     view::{ExecutionStatus, OperationView, StepStatus},
 };
 use futures::{FutureExt, future::BoxFuture};
-use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message, OperationId, Result, text::operation_title,
-};
+use mainstay_model::{ActionKind, Error, ErrorCode, Message, OperationId, Result};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -66,16 +64,15 @@ impl RunnerCore {
         let mut family = with_descendants(tx, record.clone()).await?;
         family.iter_mut().for_each(|part| self.skip_added_steps(part));
         let record = family.first().unwrap_or(record);
-        let entry =
-            |record: &OperationRecord| require_compatible(record, self.entry(&record.kind)).ok();
+        let entry = |record: &OperationRecord| require_compatible(self.registry(), record).ok();
         let is_diverged = family.iter().any(|part| {
             entry(part).is_some_and(|entry| StepEffects::new(part, entry.steps()).is_diverged)
         });
         Ok(AllowedActions {
-            may_cancel: require_cancellable(record).is_ok(),
+            may_cancel: require_cancellable(self.registry(), record).is_ok(),
             may_retry: record.status == ExecutionStatus::Stuck
                 && entry(record).is_some()
-                && require_lock(tx, record).await.is_ok(),
+                && require_lock(self.registry(), tx, record).await.is_ok(),
             may_abandon: family.iter().all(|part| part.status == ExecutionStatus::Stuck),
             is_preemptible: !is_diverged
                 && entry(record).is_some_and(|entry| entry.is_preemptible()),
@@ -90,13 +87,16 @@ impl RunnerCore {
         requested_by: &'a str,
     ) -> BoxFuture<'a, Result<OperationView>> {
         Box::pin(async move {
+            let me = self.clone();
             let wanted = id.clone();
             let by = requested_by.to_string();
             self.write(move |tx| {
+                let me = me.clone();
                 let id = wanted.clone();
                 let by = by.clone();
                 async move {
-                    require_cancellable(&load_record(tx, &id).await?)?;
+                    let record = load_record(tx, &id).await?;
+                    require_cancellable(me.registry(), &record)?;
                     journal::set_cancelled(tx, &id, &by).await.map_err(journal::store_error)
                 }
                 .boxed()
@@ -134,11 +134,11 @@ impl RunnerCore {
     ) -> BoxFuture<'a, Result<()>> {
         async move {
             for child in stuck_children(tx, &record.id).await? {
-                inherit_rollback(&mut record, &child);
+                inherit_rollback(self.registry(), &mut record, &child);
                 self.retry_in(tx, child, by).await?;
             }
             self.skip_added_steps(&mut record);
-            require_compatible(&record, self.entry(&record.kind))?;
+            require_compatible(self.registry(), &record)?;
             resume(&mut record, format!("retried by {by}"));
             self.save_record(tx, record.generation, &record).await
         }
@@ -164,13 +164,16 @@ impl RunnerCore {
     async fn skip_in(&self, tx: &mut crate::Tx, mut r: OperationRecord, by: &str) -> Result<()> {
         self.abandon_children(tx, &r.id, by).await?;
         self.skip_added_steps(&mut r);
-        let entry = require_compatible(&r, self.entry(&r.kind))?;
+        let entry = require_compatible(self.registry(), &r)?;
         let at =
             if r.rollback_cause.is_some() { next_undo(&r, entry.steps()) } else { next_step(&r) };
         let nothing = || {
             Error::conflict(
                 ErrorCode::NothingToSkip,
-                format!("{} ({}) has no steps left to skip; retry or abandon it", r.kind, r.id),
+                format!(
+                    "{} has no steps left to skip; retry or abandon it",
+                    self.registry().name_with_id(&r)
+                ),
             )
         };
         let at = at.ok_or_else(nothing)?;
@@ -222,12 +225,13 @@ impl RunnerCore {
             let id = wanted.clone();
             let choice = choice.clone();
             async move {
-                let record = require_stuck(load_record(tx, &id).await?)?;
+                let record = load_record(tx, &id).await?;
+                let record = require_stuck(me.registry(), record)?;
                 let parent = record.parent.clone();
                 choice(&me, tx, record).await?;
                 let now = load_record(tx, &id).await?;
                 if now.status.is_active() {
-                    require_lock(tx, &now).await?;
+                    require_lock(me.registry(), tx, &now).await?;
                 }
                 match parent {
                     Some(parent) => me.resume_ancestors(tx, &parent, &now).await,
@@ -256,7 +260,7 @@ impl RunnerCore {
             if r.stuck_child().is_none() {
                 return Ok(());
             }
-            resume_parent(&mut r, child);
+            resume_parent(self.registry(), &mut r, child);
             self.save_record(tx, r.generation, &r).await?;
             match r.parent.clone().filter(|_| r.status != ExecutionStatus::Stuck) {
                 Some(above) => self.resume_ancestors(tx, &above, &r).await,
@@ -270,9 +274,8 @@ impl RunnerCore {
         for child in journal::children(tx, id).await.map_err(journal::store_error)? {
             if child.status != ExecutionStatus::Stuck {
                 let why = format!(
-                    "its sub-operation {} ({}) is still running; wait for it, or cancel it",
-                    operation_title(&child.kind),
-                    child.id
+                    "its sub-operation {} is still running; wait for it, or cancel it",
+                    self.registry().name_with_id(&child)
                 );
                 return Err(
                     Error::conflict(ErrorCode::ChildActive, why).with_operation(child.id.as_str())
@@ -291,13 +294,13 @@ impl RunnerCore {
     ) -> BoxFuture<'a, Result<()>> {
         async move {
             self.abandon_children(tx, id, by).await?;
-            let mut record = require_stuck(load_record(tx, id).await?)?;
+            let mut record = require_stuck(self.registry(), load_record(tx, id).await?)?;
             let generation = record.generation;
             record.generation =
                 journal::next_generation(tx, self.now()).await.map_err(journal::store_error)?;
             self.skip_added_steps(&mut record);
             // An operation that cannot be read has nothing to record, but must release its lock.
-            if let Ok(entry) = require_compatible(&record, self.entry(&record.kind)) {
+            if let Ok(entry) = require_compatible(self.registry(), &record) {
                 let cx = self.hook_context(&record, entry.steps())?;
                 run_with_timeout(
                     self.options().stall_timeout,
@@ -424,7 +427,11 @@ async fn stuck_children(tx: &mut crate::Tx, id: &OperationId) -> Result<Vec<Oper
 
 /// An error if another operation blocks this one's exclusive lock. Operations with a shared lock
 /// may have started while it was stuck, and must end first.
-async fn require_lock(tx: &mut crate::Tx, record: &OperationRecord) -> Result<()> {
+async fn require_lock(
+    registry: &DynRegistry,
+    tx: &mut crate::Tx,
+    record: &OperationRecord,
+) -> Result<()> {
     let mut top = record.clone();
     while let Some(above) = &top.parent {
         top = load_record(tx, above).await?;
@@ -435,15 +442,19 @@ async fn require_lock(tx: &mut crate::Tx, record: &OperationRecord) -> Result<()
     let other = journal::blocker(tx, key, LockMode::Exclusive, Some(&top.id))
         .await
         .map_err(journal::store_error)?;
-    other.map_or(Ok(()), |other| Err(locked_error(&other)))
+    other.map_or(Ok(()), |other| Err(locked_error(registry, &other)))
 }
 
 /// Updates a parent that is stuck, or about to be, because of a child that is no longer stuck.
-pub(crate) fn resume_parent(r: &mut OperationRecord, child: &OperationRecord) {
+pub(crate) fn resume_parent(
+    registry: &DynRegistry,
+    r: &mut OperationRecord,
+    child: &OperationRecord,
+) {
     if r.rollback_cause.is_none() && child.error.as_ref().is_some_and(|e| e.code == ABANDONED) {
         let why = Error::failed(
             ErrorCode::ChildAbandoned,
-            format!("{} ({}) was abandoned", child.kind, child.id),
+            format!("{} was abandoned", registry.name_with_id(child)),
         );
         if r.past_no_return {
             r.sentence = format!("stuck: {why}; {}", stuck_hint(&r.id));
@@ -452,18 +463,19 @@ pub(crate) fn resume_parent(r: &mut OperationRecord, child: &OperationRecord) {
         }
         (r.rollback_cause, r.error) = (Some(RollbackCause::Failed), Some(why));
     }
-    inherit_rollback(r, child);
-    resume(r, format!("continuing: {} ({}) is no longer stuck", child.kind, child.id));
+    inherit_rollback(registry, r, child);
+    resume(r, format!("continuing: {} is no longer stuck", registry.name_with_id(child)));
 }
 
 /// Makes the parent roll back if its child does, whether or not the child has ended before the
 /// parent reads it. A parent past its point of no return tries again instead.
-fn inherit_rollback(parent: &mut OperationRecord, child: &OperationRecord) {
+fn inherit_rollback(registry: &DynRegistry, parent: &mut OperationRecord, child: &OperationRecord) {
     let goes_forward =
         parent.rollback_cause.is_none() && parent.cancelled_by.is_none() && !parent.past_no_return;
     if child.rollback_cause.is_some() && goes_forward {
         parent.rollback_cause = Some(RollbackCause::Failed);
-        parent.error = Some(child_failed_error(&child.kind, &child.id, child.error.clone()));
+        let name = registry.name(&child.kind);
+        parent.error = Some(child_failed_error(&name, &child.id, child.error.clone()));
     }
 }
 
@@ -478,22 +490,21 @@ fn resume(r: &mut OperationRecord, sentence: String) {
     r.release();
 }
 
-fn require_stuck(r: OperationRecord) -> Result<OperationRecord> {
+fn require_stuck(registry: &DynRegistry, r: OperationRecord) -> Result<OperationRecord> {
     if r.status == ExecutionStatus::Stuck {
         return Ok(r);
     }
     let why = format!(
-        "{} ({}) is {}, and only a stuck operation can be retried, skipped or abandoned",
-        r.kind,
-        r.id,
+        "{} is {}, and only a stuck operation can be retried, skipped or abandoned",
+        registry.name_with_id(&r),
         r.status.as_str()
     );
     Err(Error::conflict(ErrorCode::NotStuck, why))
 }
 
 /// An error with the reason unless the operation can be cancelled now.
-pub(crate) fn require_cancellable(r: &OperationRecord) -> Result<()> {
-    let name = format!("{} ({})", r.kind, r.id);
+pub(crate) fn require_cancellable(registry: &DynRegistry, r: &OperationRecord) -> Result<()> {
+    let name = registry.name_with_id(r);
     let refuse = |code, why: String| Err(Error::conflict(code, why));
     let refuse_with = |code, why: String, hint| Err(Error::conflict(code, why).with_hint(hint));
     let force = ActionKind::InterruptOperation.target(&r.id);

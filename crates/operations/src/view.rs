@@ -1,5 +1,6 @@
 //! The read-only view of an operation, for callers.
 
+use crate::wording::Wording;
 use mainstay_model::{Error, OperationId, Time};
 use serde::{Deserialize, Serialize};
 
@@ -98,6 +99,9 @@ pub struct OperationView {
     pub id: OperationId,
     /// The operation's kind, such as `back_up`.
     pub kind: String,
+    /// The words for this kind. `None` if this version does not know the kind.
+    #[serde(skip)]
+    pub wording: Option<&'static Wording>,
     /// The ID of the project that the operation belongs to, if any.
     pub project: Option<String>,
     /// The name of the cluster or group that the operation works on, if it has a subject.

@@ -5,9 +5,11 @@ import { earlier, now, respond, stage, withItem, type Changes } from './response
 // These made-up states contradict those in staged.ts. A tab caches responses, so they need their own.
 
 const copyStep = { name: 'copy', title: 'Copy the data', started_at: earlier };
+const migration = (cluster: string) => ({ name: 'migration', title: 'Migrate database', doing: `Migrating a database into ${cluster}`, done: `Migrated a database into ${cluster}` });
 const copying: Operation = {
   id: 'op_copying',
   kind: 'migrate',
+  wording: migration('kept'),
   cluster: 'kept',
   status: 'running',
   percent: 40,
@@ -19,7 +21,7 @@ const copying: Operation = {
   created_at: earlier,
 };
 const copied: Operation = { ...copying, percent: 100, steps: [{ ...copyStep, status: 'done', finished_at: now }] };
-const waiting: Operation = { ...copied, id: 'op_waiting', cluster: 'staging', cutover: { is_offered: true } };
+const waiting: Operation = { ...copied, id: 'op_waiting', wording: migration('staging'), cluster: 'staging', cutover: { is_offered: true } };
 const output = { tables: 12, rows: 3400, paused_seconds: 1, to_allow_writes: 'ALTER DATABASE shop RESET default_transaction_read_only;' };
 const done: Operation = { ...copied, id: 'op_done', status: 'succeeded', finished_at: now, output };
 

@@ -10,7 +10,8 @@ import { each } from './stops';
 
 const offer: MachinePlan = { name: 'cx22', architecture: 'x86_64', cpus: 2, memory_bytes: 2 ** 32, storage_bytes: 40e9, price: { currency: 'EUR', includes_vat: true, per_hour: 0.0076, per_month: 4.75 } };
 const session = { id: '42', node: 'kept-1', user: 'app', database: 'kept', state: 'active', seconds: 90, query: 'SELECT pg_sleep(600)', blocked_by: [] };
-const operation = { id: 'op_stuck', kind: 'resize', cluster: 'kept', status: 'stuck', percent: 0, sentence: '', steps: [], requested_by: 'user:ada@example.org', created_at: now, failure: 'could not resize kept: the disk is full; free some space' };
+const wording = { name: 'resize', title: 'Resize', doing: 'Resizing kept', done: 'Resized kept' };
+const operation = { id: 'op_stuck', kind: 'resize', wording, cluster: 'kept', status: 'stuck', percent: 0, sentence: '', steps: [], requested_by: 'user:ada@example.org', created_at: now, failure: 'could not resize kept: the disk is full; free some space' };
 const promotion: Remedy = { action: 'promote', target: 'kept-2', title: 'Promote kept-2', reason: 'the primary kept-1 has crashed', loss: 'after', loses_after: earlier, command: 'mainstay node promote kept kept-2 --allow-data-loss' };
 
 const REPLACED: Record<string, object> = {

@@ -9,11 +9,12 @@ const op = (id: string, status: Operation['status'], ended?: string): Operation 
 const none = new Set<string>();
 
 it('says what was done, also of what it does not know', () => {
-  expect(doneText({ kind: 'back_up', cluster: 'shop' } as Operation)).toBe('Backed up shop.');
-  expect(doingText({ kind: 'back_up', cluster: 'shop' } as Operation)).toBe('Backing up shop');
-  const deleted = { kind: 'delete_cluster', cluster: 'shop', output: { kept_machines: ['a'] } } as unknown as Operation;
+  const backUp = { kind: 'back_up', cluster: 'shop', wording: { name: 'backup', title: 'Back up', doing: 'Backing up shop', done: 'Backed up shop' } } as Operation;
+  expect(doneText(backUp)).toBe('Backed up shop.');
+  expect(doingText(backUp)).toBe('Backing up shop');
+  const deleted = { kind: 'delete_cluster', cluster: 'shop', wording: { done: 'Deleted shop' }, output: { kept_machines: ['a'] } } as unknown as Operation;
   expect(doneText(deleted)).toBe('Deleted shop. 1 rented machine stays and still costs money; see Hosts.');
-  expect(doneText({ kind: 'rekey_storage' } as Operation)).toBe('Change encryption key: succeeded.');
+  expect(doneText({ kind: 'rekey_storage', wording: { name: 'start new repositories', title: 'Change encryption key' } } as Operation)).toBe('Change encryption key: succeeded.');
   expect(doneText({ kind: 'a_new_one', cluster: 'shop' } as Operation)).toBe('A new one, shop: succeeded.');
 });
 

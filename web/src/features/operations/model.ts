@@ -4,7 +4,7 @@ import { active } from '~/shared/ui/OperationBar';
 
 /** What is done to what: "Add node, orders-db". */
 export function title(o: Operation): string {
-  return o.cluster && o.kind !== 'upgrade_hosts' ? `${kindTitle(o.kind)}, ${o.cluster}` : kindTitle(o.kind);
+  return o.cluster && o.kind !== 'upgrade_hosts' ? `${kindTitle(o)}, ${o.cluster}` : kindTitle(o);
 }
 
 export type Part = 'running' | 'decision' | 'ended' | 'all';

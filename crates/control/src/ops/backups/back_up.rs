@@ -46,7 +46,7 @@ use mainstay_model::{
     node::{EngineState, WalPosition},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     CancelCalls, CaptureBackup, CopySnapshot, GroupBarrier, IncrementalBase, LagLimits,
     WaitForPosition,
@@ -126,6 +126,9 @@ impl Operation for BackUp {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up";
+    const WORDING: Wording = Wording::new("Back up", "could not back up {}")
+        .named("backup")
+        .progress("Backing up {}", "Backed up {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

@@ -21,7 +21,9 @@ use mainstay_model::{
     group::{GroupBackup, GroupBackupStatus, MemberBackup},
     output,
 };
-use mainstay_operations::{ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{
+    ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, Wording, steps,
+};
 use mainstay_rpc::verbs::GroupBarrier;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -99,6 +101,8 @@ impl Operation for BackUpGroup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up_group";
+    const WORDING: Wording =
+        Wording::new("Back up group", "could not back up the group {}").named("group backup");
 
     async fn effect(
         &self,

@@ -21,7 +21,7 @@ use crate::{
 };
 use futures::future::try_join_all;
 use mainstay_model::{Result, cluster::ClusterStatus, output};
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{CopyStoppedData, RemoveStoppedCopy};
 use serde::Serialize;
 
@@ -50,6 +50,9 @@ impl Operation for BackUpWithStop {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up_with_stop";
+    const WORDING: Wording = Wording::new("Back up with a stop", "could not back up {}")
+        .named("backup with a stop")
+        .progress("Backing up {}", "Backed up {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -22,7 +22,7 @@ use mainstay_model::{
     backup::{Backup, BackupStatus, StoredCopy},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     CancelCalls, CopySnapshot, DeleteOutcome, DeleteSnapshots, VerifySnapshot,
 };
@@ -70,6 +70,8 @@ impl Operation for CopyBackup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "copy_backup";
+    const WORDING: Wording = Wording::new("Copy backup", "could not copy a backup of {}")
+        .progress("Copying a backup of {}", "Copied a backup of {}");
 
     async fn effect(
         &self,

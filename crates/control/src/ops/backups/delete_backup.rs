@@ -14,7 +14,7 @@ use mainstay_model::{
     backup::{BackupStatus, PendingDeletion},
     output,
 };
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,8 @@ impl Operation for DeleteBackup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "delete_backup";
+    const WORDING: Wording = Wording::new("Delete backup", "could not delete a backup of {}")
+        .progress("Deleting a backup of {}", "Deleted a backup of {}");
 
     async fn effect(
         &self,

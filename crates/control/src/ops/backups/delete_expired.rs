@@ -19,7 +19,7 @@ use mainstay_model::{
     backup::{BackupStatus, PendingDeletion, StoredCopy},
     output,
 };
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +68,9 @@ impl Operation for ExpireBackups {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "expire_backups";
+    const WORDING: Wording =
+        Wording::new("Remove expired backups", "could not delete the expired backups of {}")
+            .named("delete expired backups");
 
     async fn effect(
         &self,

@@ -25,7 +25,7 @@ use mainstay_model::{
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
     shard::ShardMetadata,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions as Asked, StageRestore};
 use mainstay_store as store;
 use mainstay_store::Paging;
@@ -60,6 +60,11 @@ impl Operation for Drill {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "drill";
+    // A check that could not run says nothing about the backup.
+    const WORDING: Wording = Wording::new("Restore test", "a backup of {} was not checked")
+        .on_damage("a backup of {} failed its restore test")
+        .named("restore test")
+        .progress("Testing a restore of {}", "Tested a restore of {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

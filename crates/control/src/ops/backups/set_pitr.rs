@@ -15,7 +15,7 @@ use mainstay_model::{
     output,
     wal::{PitrConfig, WalArchiveState},
 };
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,10 @@ impl Operation for SetPitr {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_log";
+    const WORDING: Wording =
+        Wording::new("Change PITR", "could not change point-in-time recovery for {}")
+            .named("change point-in-time recovery")
+            .progress("Changing PITR of {}", "Changed PITR of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

@@ -21,7 +21,7 @@ use mainstay_model::{
     output,
     scrub::ScrubRecord,
 };
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::VerifySnapshot;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,11 @@ impl Operation for Verify {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "verify";
+    // A check that could not run says nothing about the backup.
+    const WORDING: Wording = Wording::new("Verify backup", "a backup of {} was not checked")
+        .on_damage("a backup of {} failed its verification")
+        .named("verify backup")
+        .progress("Verifying a backup of {}", "Verified a backup of {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

@@ -9,7 +9,7 @@ use crate::{
     services::{clusters::topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::BootstrapNode;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,8 @@ impl Operation for AttachCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "attach_cluster";
+    const WORDING: Wording = Wording::new("Attach cluster", "could not attach {}")
+        .progress("Attaching {}", "Attached {}");
 
     async fn effect(
         &self,

@@ -19,7 +19,7 @@ use mainstay_model::{
     engine::RefusedSettings,
     output,
 };
-use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::ConfigureNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -74,6 +74,9 @@ impl Operation for Configure {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "configure";
+    const WORDING: Wording = Wording::new("Apply settings", "could not apply the settings of {}")
+        .named("apply settings")
+        .progress("Applying the settings of {}", "Applied the settings of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

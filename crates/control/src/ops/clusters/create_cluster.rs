@@ -20,7 +20,7 @@ use crate::{
     },
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{BootstrapNode, PrepareNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,8 @@ impl Operation for CreateCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "create_cluster";
+    const WORDING: Wording =
+        Wording::new("Create cluster", "could not create {}").progress("Creating {}", "Created {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

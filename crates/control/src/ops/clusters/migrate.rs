@@ -26,7 +26,7 @@ use mainstay_model::{
     migration::{CutoverState, MigrationNouns, SourceEffect, cutover_failed_message},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase,
     CutOverSource, DetachSource, DrainSource, DropDump, EmptyDatabase, FollowSource, GetSourceLag,
@@ -150,6 +150,9 @@ impl Operation for Migrate {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "migrate";
+    const WORDING: Wording = Wording::new("Migrate database", "could not migrate data into {}")
+        .named("migration")
+        .progress("Migrating a database into {}", "Migrated a database into {}");
 
     fn needs_step(&self, step: Steps, s: &State) -> bool {
         match step {

@@ -11,7 +11,7 @@ use mainstay_model::{
     cluster::{Cluster, SocketAddress},
     output,
 };
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -59,6 +59,8 @@ impl Operation for MoveEndpoint {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_endpoint";
+    const WORDING: Wording = Wording::new("Move endpoint", "could not move the endpoint of {}")
+        .progress("Moving the endpoint of {}", "Moved the endpoint of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

@@ -7,7 +7,7 @@ use crate::{
     services::{clusters::topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{Operation, StepContext, steps};
+use mainstay_operations::{Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,8 @@ impl Operation for Reindex {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reindex";
+    const WORDING: Wording = Wording::new("Rebuild indexes", "could not rebuild the indexes of {}")
+        .progress("Rebuilding the indexes of {}", "Rebuilt the indexes of {}");
 
     async fn effect(
         &self,

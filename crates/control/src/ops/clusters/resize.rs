@@ -20,7 +20,7 @@ use mainstay_model::{
     output,
     size_plan::SizePlan,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::LimitNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,8 @@ impl Operation for Resize {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resize";
+    const WORDING: Wording =
+        Wording::new("Resize", "could not resize {}").progress("Resizing {}", "Resized {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::{
     services::clusters::topology,
 };
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ impl Operation for Rotate {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rotate_credentials";
+    const WORDING: Wording =
+        Wording::new("Rotate credentials", "could not change the password of {}")
+            .progress("Rotating the credentials of {}", "Rotated the credentials of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

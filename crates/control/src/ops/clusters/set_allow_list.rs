@@ -6,7 +6,7 @@ use crate::{
     ops::clusters::endpoint_setting::{apply, record},
 };
 use mainstay_model::{AllowEntry, ClusterId, Result, output};
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use serde::{Deserialize, Serialize};
 use std::mem::replace;
 
@@ -29,6 +29,9 @@ impl Operation for SetAllowList {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_allow_list";
+    const WORDING: Wording =
+        Wording::new("Apply allow-list", "could not change the allow-list of {}")
+            .progress("Applying the allow-list of {}", "Applied the allow-list of {}");
     /// Nobody who is to be locked out stays in until a backup has ended.
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;

@@ -7,7 +7,7 @@ use mainstay_model::{
     error::sanitize,
     output,
 };
-use mainstay_operations::{Operation, StepContext, steps};
+use mainstay_operations::{Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,10 @@ impl Operation for SetDatabase {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_database";
+    const WORDING: Wording =
+        Wording::new("Create or delete database", "could not change the databases of {}")
+            .named("create or delete database")
+            .progress("Changing the databases of {}", "Changed the databases of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

@@ -20,7 +20,7 @@ use mainstay_model::{
     error::sanitize,
     output,
 };
-use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{ApplyUser, DisconnectUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,10 @@ impl Operation for SetDbUser {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_db_user";
+    const WORDING: Wording =
+        Wording::new("Change database user", "could not change the database users of {}")
+            .named("change database user")
+            .progress("Changing a user of {}", "Changed a user of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

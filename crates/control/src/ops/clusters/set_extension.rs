@@ -8,7 +8,7 @@ use mainstay_model::{
     engine::{Extension, PRELOAD_SETTING},
     output,
 };
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{ListExtensions, ListExtensionsIn, SetExtension as Set, SetExtensionIn};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -44,6 +44,8 @@ impl Operation for SetExtension {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_extension";
+    const WORDING: Wording = Wording::new("Set extension", "could not change the extensions of {}")
+        .progress("Changing an extension of {}", "Changed an extension of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

@@ -9,7 +9,7 @@ use crate::{
     services::{clusters::gateways, hosts::tunnels},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,6 +34,10 @@ impl Operation for SetExtraEndpoint {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_extra_endpoint";
+    const WORDING: Wording =
+        Wording::new("Change extra endpoint", "could not change the extra endpoint of {}")
+            .named("change extra endpoint")
+            .progress("Changing the extra endpoint of {}", "Changed the extra endpoint of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

@@ -12,7 +12,7 @@ use mainstay_model::{
     ClusterId, Result, output,
     pooling::{PoolMode, Pooling},
 };
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,6 +37,12 @@ impl Operation for SetPooling {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_pooling";
+    const WORDING: Wording =
+        Wording::new("Change connection pooling", "could not change connection pooling for {}")
+            .progress(
+                "Changing the connection pooling of {}",
+                "Changed the connection pooling of {}",
+            );
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

@@ -6,7 +6,7 @@ use crate::{
     services::clusters::{gateways, routes, topology},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,10 @@ impl Operation for SetTls {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_tls";
+    const WORDING: Wording =
+        Wording::new("Change TLS requirement", "could not change the TLS requirement of {}")
+            .named("change TLS requirement")
+            .progress("Changing the TLS requirement of {}", "Changed the TLS requirement of {}");
     /// Clients that were locked out by mistake do not wait until a backup has ended.
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;

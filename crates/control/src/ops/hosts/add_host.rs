@@ -15,7 +15,7 @@ use mainstay_model::{
     ActionKind, Error, ErrorCode, HostId, MachineId, Message, OptionalExtension, Result, Secret,
     fleet::SshLogin, output, provider::Machine,
 };
-use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -78,6 +78,8 @@ impl Operation for AddHost {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "add_host";
+    const WORDING: Wording = Wording::new("Add host", "could not add the host")
+        .progress("Adding the host {}", "Added the host {}");
     const LOCK: LockMode = LockMode::None;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use crate::{App, ops::hosts::machine};
 use mainstay_model::{MachineId, Result};
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -22,6 +22,8 @@ impl Operation for DestroyMachine {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "destroy_machine";
+    const WORDING: Wording = Wording::new("Destroy machine", "could not destroy the machine")
+        .progress("Destroying the machine {}", "Destroyed the machine {}");
     const LOCK: LockMode = LockMode::None;
 
     async fn effect(

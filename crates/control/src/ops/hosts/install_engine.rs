@@ -2,7 +2,7 @@
 
 use crate::{App, app::call_agent_on, services::hosts::found_builds};
 use mainstay_model::{HostId, Result, output};
-use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::InstallBuild;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,7 @@ impl Operation for InstallEngine {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "install_engine";
+    const WORDING: Wording = Wording::new("Install engine", "could not install the engine");
     const LOCK: LockMode = LockMode::None;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

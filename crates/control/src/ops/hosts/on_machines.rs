@@ -20,7 +20,7 @@ use futures::future::join_all;
 use mainstay_model::{ActionKind, ErrorCode, Message, NodeId, Result, node::Node};
 use mainstay_operations::{
     ChainedSteps, DbStep, EffectStep, Operation, OperationOutcome, StepContext, Tx, UndoDbStep,
-    UndoEffectStep, steps,
+    UndoEffectStep, Wording, steps,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -43,14 +43,26 @@ pub struct OnMachines<O>(pub O);
 
 pub trait PlacesNodes: Operation<AppState = App> {
     const KIND_ON_MACHINES: &'static str;
+    const WORDING_ON_MACHINES: Wording;
 }
 
 impl PlacesNodes for CreateCluster {
     const KIND_ON_MACHINES: &'static str = "create_cluster_on_machines";
+    const WORDING_ON_MACHINES: Wording =
+        Wording::new("Create cluster on new machines", "could not create {}")
+            .named("create cluster")
+            .progress("Creating {}", "Created {}");
 }
 
 impl PlacesNodes for AddNode {
     const KIND_ON_MACHINES: &'static str = "add_node_on_machine";
+    const WORDING_ON_MACHINES: Wording =
+        Wording::new("Add node on a new machine", "could not add a node to {}")
+            .named("add node")
+            .progress(
+                "Adding a node on a new machine to {}",
+                "Added a node on a new machine to {}",
+            );
 }
 
 impl<O: PlacesNodes> Operation for OnMachines<O> {
@@ -58,6 +70,7 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
     type State = State<O::State>;
     type Steps = ChainedSteps<Steps, O::Steps>;
     const KIND: &'static str = O::KIND_ON_MACHINES;
+    const WORDING: Wording = O::WORDING_ON_MACHINES;
     const VERSION: i64 = O::VERSION;
 
     async fn effect(

@@ -3,7 +3,7 @@
 
 use crate::{App, app::call_agent_on};
 use mainstay_model::{HostId, Result, output};
-use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::RemoveBuild;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,7 @@ impl Operation for RemoveEngine {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_engine";
+    const WORDING: Wording = Wording::new("Remove engine", "could not remove the engine");
     const LOCK: LockMode = LockMode::None;
 
     async fn effect(

@@ -8,7 +8,7 @@ use crate::{
     services::hosts::{self, builds, found_builds},
 };
 use mainstay_model::{Error, ErrorCode, Result, build_search::BuildSearch, output};
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::{
     Verb,
     verbs::{RemoveBuild, SearchBuilds, min_protocol},
@@ -38,6 +38,8 @@ impl Operation for UpdateEngines {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "update_engines";
+    const WORDING: Wording =
+        Wording::new("Check for engine updates", "could not update the engines");
     const LOCK: LockMode = LockMode::None;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

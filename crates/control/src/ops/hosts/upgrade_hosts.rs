@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::ssh::{MachineInspection, RemoteMachine};
 use mainstay_model::{ActionKind, Error, ErrorCode, HostId, Result, fleet::Host};
-use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Wording, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -27,6 +27,8 @@ impl Operation for UpgradeHosts {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_hosts";
+    const WORDING: Wording = Wording::new("Upgrade hosts", "could not upgrade the hosts")
+        .progress("Upgrading {}", "Upgraded {}");
     const LOCK: LockMode = LockMode::Exclusive;
 
     async fn effect(

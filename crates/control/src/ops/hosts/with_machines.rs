@@ -22,7 +22,7 @@ use futures::future::join_all;
 use mainstay_model::{ErrorCode, Result, provider::Machine};
 use mainstay_operations::{
     ChainedSteps, DbStep, EffectStep, LockMode, Operation, OperationOutcome, StepContext, Tx,
-    UndoDbStep, UndoEffectStep, steps,
+    UndoDbStep, UndoEffectStep, Wording, steps,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -61,16 +61,29 @@ pub struct WithMachines<O>(pub O);
 /// An operation that removes nodes, and has a point of no return.
 pub trait RemovesNodes: Operation<AppState = App> {
     const KIND_WITH_MACHINES: &'static str;
+    const WORDING_WITH_MACHINES: Wording;
     const VOTES: Votes;
 }
 
 impl RemovesNodes for DeleteCluster {
     const KIND_WITH_MACHINES: &'static str = "delete_cluster_and_machines";
+    const WORDING_WITH_MACHINES: Wording = Wording::new(
+        "Delete cluster and its machines",
+        "could not finish deleting {} and its machines",
+    )
+    .named("delete cluster")
+    .progress("Deleting {}", "Deleted {}");
     const VOTES: Votes = Votes::Kept;
 }
 
 impl RemovesNodes for RemoveNode {
     const KIND_WITH_MACHINES: &'static str = "remove_node_and_machine";
+    const WORDING_WITH_MACHINES: Wording = Wording::new(
+        "Remove node and its machine",
+        "could not finish removing a node of {} and its machine",
+    )
+    .named("remove node")
+    .progress("Removing a node from {}", "Removed a node from {}");
     const VOTES: Votes = Votes::MayGo;
 }
 
@@ -89,6 +102,7 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
     type State = State<O::State>;
     type Steps = ChainedSteps<O::Steps, Steps>;
     const KIND: &'static str = O::KIND_WITH_MACHINES;
+    const WORDING: Wording = O::WORDING_WITH_MACHINES;
     const VERSION: i64 = O::VERSION;
     const LOCK: LockMode = O::LOCK;
     const PREEMPTIBLE: bool = O::PREEMPTIBLE;

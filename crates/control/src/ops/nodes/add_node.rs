@@ -22,7 +22,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::PrepareNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -64,6 +64,8 @@ impl Operation for AddNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "add_node";
+    const WORDING: Wording = Wording::new("Add node", "could not add a node to {}")
+        .progress("Adding a node to {}", "Added a node to {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

@@ -24,7 +24,7 @@ use crate::{
 };
 use mainstay_drivers::engine::ClusterPeer;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::ClusterMode, output};
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +69,8 @@ impl Operation for MoveNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_node";
+    const WORDING: Wording = Wording::new("Move node", "could not move a node of {}")
+        .progress("Moving a node of {}", "Moved a node of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -32,7 +32,7 @@ use mainstay_model::{
     output,
     route::MovedSessions,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     PrepareStop, PromoteReplica as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitForPosition,
 };
@@ -113,6 +113,8 @@ impl Operation for Promote {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote";
+    const WORDING: Wording = Wording::new("Promote", "could not promote a replica of {}")
+        .progress("Promoting a replica of {}", "Promoted a replica of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -18,7 +18,7 @@ use mainstay_model::{
     cluster::{Cluster, DesiredState},
     output,
 };
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,8 @@ impl Operation for RemoveNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_node";
+    const WORDING: Wording = Wording::new("Remove node", "could not remove a node of {}")
+        .progress("Removing a node from {}", "Removed a node from {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::{
     ops::{nodes::resync_node, submit::child},
 };
 use mainstay_model::{ClusterId, Error, NodeId, Result, output};
-use mainstay_operations::{Operation, StepContext, steps};
+use mainstay_operations::{Operation, StepContext, Wording, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ impl Operation for Resync {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resync";
+    const WORDING: Wording = Wording::new("Resync", "could not rebuild a replica of {}")
+        .progress("Resyncing {}", "Resynced {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

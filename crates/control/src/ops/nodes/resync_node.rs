@@ -30,7 +30,7 @@ use mainstay_model::{
     node::{Node, NodeObservation, NodeStatus, UnverifiedData},
     output::{NodeRebuilt, RebuildMethod, RebuildResult},
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{AllowRewind, ReclaimNode, StartNode, StartRewound, StopNode, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -107,6 +107,8 @@ impl Operation for ResyncNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resync_node";
+    const WORDING: Wording = Wording::new("Resync node", "could not rebuild a replica of {}")
+        .progress("Resyncing a node of {}", "Resynced a node of {}");
     const VERSION: i64 = 2;
     const PREEMPTIBLE: bool = true;
 

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     partial::RestoreSubset,
 };
 use mainstay_model::{open_enum::OpenObject, BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
-use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::{ApplyExtractAction, CopyExtract, PrepareNode, StageRestore};
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +59,10 @@ impl Operation for Extract {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "extract";
+    const WORDING: Wording =
+        Wording::new("Restore one table", "could not restore the chosen data into {}")
+            .named("restore of one table")
+            .progress("Restoring a table to {}", "Restored a table to {}");
     /// As for a backup: a failover does not wait for it.
     const LOCK: LockMode = LockMode::Shared;
 

@@ -13,7 +13,7 @@ use crate::{
 use mainstay_model::{BackupId, Error, ErrorCode, OperationId, Result};
 use mainstay_operations::{
     ChainedSteps, DbStep, EffectStep, ExecutionStatus, Operation, OperationOutcome, OperationView,
-    StepContext, Tx, UndoDbStep, UndoEffectStep, steps,
+    StepContext, Tx, UndoDbStep, UndoEffectStep, Wording, steps,
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -40,12 +40,17 @@ pub type RefreshLatest = WithFreshBackup<RestoreInPlace>;
 /// An operation that restores a backup.
 pub trait RestoresBackup: Operation<AppState = App> {
     const KIND_WITH_BACKUP: &'static str;
+    const WORDING_WITH_BACKUP: Wording;
 
     fn backup(state: &Self::State) -> &BackupId;
 }
 
 impl RestoresBackup for RestoreNew {
     const KIND_WITH_BACKUP: &'static str = "copy_latest";
+    const WORDING_WITH_BACKUP: Wording =
+        Wording::new("Create copy", "could not create the copy {}")
+            .named("copy cluster")
+            .progress("Creating the copy {}", "Created the copy {}");
 
     fn backup(state: &Self::State) -> &BackupId {
         &state.backup
@@ -54,6 +59,10 @@ impl RestoresBackup for RestoreNew {
 
 impl RestoresBackup for RestoreInPlace {
     const KIND_WITH_BACKUP: &'static str = "refresh_latest";
+    const WORDING_WITH_BACKUP: Wording =
+        Wording::new("Refresh copy", "could not refresh the copy {}")
+            .named("refresh copy")
+            .progress("Refreshing {}", "Refreshed {}");
 
     fn backup(state: &Self::State) -> &BackupId {
         &state.backup
@@ -65,6 +74,7 @@ impl<O: RestoresBackup> Operation for WithFreshBackup<O> {
     type State = State<O::State>;
     type Steps = ChainedSteps<Steps, O::Steps>;
     const KIND: &'static str = O::KIND_WITH_BACKUP;
+    const WORDING: Wording = O::WORDING_WITH_BACKUP;
     const VERSION: i64 = O::VERSION;
     const PREEMPTIBLE: bool = O::PREEMPTIBLE;
 

@@ -15,7 +15,7 @@ use mainstay_drivers::{engine::NodePlan, partial::RestoreSubset};
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output,
 };
-use mainstay_operations::{LockMode, Operation, StepContext, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::{OpenStagedData, PrepareNode, StageRestore};
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,9 @@ impl Operation for OpenBackup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "open_backup";
+    const WORDING: Wording = Wording::new("Browse backup", "could not open a backup of {}")
+        .named("browse backup")
+        .progress("Browsing a backup of {}", "Closed a backup of {}");
     const LOCK: LockMode = LockMode::None;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

@@ -31,7 +31,9 @@ use mainstay_model::{
     output,
     restore::Restore,
 };
-use mainstay_operations::{ChainedSteps, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{
+    ChainedSteps, Operation, OperationOutcome, StepContext, Tx, Wording, steps,
+};
 use mainstay_rpc::verbs::AdoptRepository;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -66,6 +68,8 @@ impl Operation for RecoverCluster {
     type State = State;
     type Steps = ChainedSteps<Steps, restore_new::Steps>;
     const KIND: &'static str = "recover_cluster";
+    const WORDING: Wording = Wording::new("Recover cluster", "could not recover {}")
+        .progress("Recovering {}", "Recovered {}");
     const VERSION: i64 = 2;
 
     async fn effect(

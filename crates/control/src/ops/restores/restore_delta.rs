@@ -36,7 +36,7 @@ use mainstay_model::{
     output,
     restore::{Restore, RestoreStatus},
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     CheckDelta, OVERWRITE_LABEL, RefuseClients, StartNode, SwapData, VerifySnapshot,
 };
@@ -93,6 +93,9 @@ impl Operation for DeltaRestore {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_delta";
+    const WORDING: Wording = Wording::new("Delta restore", "could not restore {}")
+        .named("delta restore")
+        .progress("Restoring {}", "Restored {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

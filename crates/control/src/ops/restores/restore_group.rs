@@ -14,7 +14,9 @@ use futures::future::try_join_all;
 use mainstay_model::{
     Error, ErrorCode, GroupBackupId, Message, OperationId, RestoreId, Result, output,
 };
-use mainstay_operations::{ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{
+    ExecutionStatus, Operation, OperationOutcome, StepContext, Tx, Wording, steps,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -50,6 +52,7 @@ impl Operation for RestoreGroup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_group";
+    const WORDING: Wording = Wording::new("Restore group", "could not restore the group {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

@@ -45,7 +45,7 @@ use mainstay_model::{
     restore::{DeltaBytes, Restore},
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{OVERWRITE_LABEL, ReclaimNode, StageRestore, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -168,6 +168,8 @@ impl Operation for RestoreInPlace {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_in_place";
+    const WORDING: Wording = Wording::new("Restore in place", "could not restore {}")
+        .progress("Restoring {}", "Restored {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

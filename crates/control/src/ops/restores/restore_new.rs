@@ -32,7 +32,7 @@ use mainstay_model::{
     restore::{DeltaBytes, Restore, RestoreStatus},
     shard::HashSlots,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{MaskStagedData, StageRestore, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -98,6 +98,10 @@ impl Operation for RestoreNew {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_new";
+    const WORDING: Wording =
+        Wording::new("Restore to new cluster", "could not create {} from a backup")
+            .named("restore to a new cluster")
+            .progress("Restoring to the new cluster {}", "Restored to the new cluster {}");
     const VERSION: i64 = 2;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {

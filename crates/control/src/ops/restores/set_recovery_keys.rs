@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{RepositoryKeys, RepositoryRef};
 use mainstay_model::{Error, ErrorKind, ProjectId, Result, backup::Backup, output};
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::EnsureKeys;
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,8 @@ impl Operation for SetRecoveryKeys {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_recovery_keys";
+    const WORDING: Wording =
+        Wording::new("Change recovery keys", "could not change the recovery keys");
 
     async fn effect(
         &self,

@@ -14,7 +14,7 @@ use crate::{
     services::clusters::routes,
 };
 use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster, output};
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,9 @@ impl Operation for UndeleteCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undelete_cluster";
+    const WORDING: Wording =
+        Wording::new("Restore cluster", "could not restore {} from the recycle bin")
+            .progress("Restoring {}", "Restored {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         let create = &mut s.restore.create;

@@ -26,7 +26,7 @@ use mainstay_model::{
     ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output,
     restore::RestoreStatus,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -80,6 +80,8 @@ impl Operation for UndoRestore {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_restore";
+    const WORDING: Wording = Wording::new("Undo restore", "could not undo the restore of {}")
+        .progress("Undoing the restore of {}", "Undid the restore of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -14,7 +14,7 @@ use crate::{
 use mainstay_model::{
     Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::ScheduleOwner,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
 use mainstay_store::{Paging, backups::BackupFilter, storages::StorageRow};
@@ -41,6 +41,9 @@ impl Operation for RekeyStorage {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rekey_storage";
+    const WORDING: Wording =
+        Wording::new("Change encryption key", "could not change the encryption key of the storage")
+            .named("start new repositories");
 
     async fn effect(
         &self,

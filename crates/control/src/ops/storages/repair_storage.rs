@@ -34,7 +34,7 @@ use mainstay_model::{
     wal::WalPart,
 };
 use mainstay_operations::{
-    ExecutionStatus, Operation, OperationFilter, OperationView, StepContext, steps,
+    ExecutionStatus, Operation, OperationFilter, OperationView, StepContext, Wording, steps,
 };
 use mainstay_rpc::verbs::{CopyWalPart, DeleteSnapshots, RepairRepository};
 use mainstay_store as store;
@@ -97,6 +97,7 @@ impl Operation for RepairStorage {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "repair_storage";
+    const WORDING: Wording = Wording::new("Repair storage", "could not repair the storage");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

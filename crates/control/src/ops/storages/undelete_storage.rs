@@ -12,7 +12,7 @@ use crate::{
 };
 use mainstay_drivers::{object_versions::UndeleteReport, storage::ScrubDepth};
 use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, output};
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::UndeleteObjects;
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,9 @@ impl Operation for UndeleteStorage {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undelete_storage";
+    const WORDING: Wording =
+        Wording::new("Undelete backups", "could not get the deleted backups back")
+            .named("undelete backups");
 
     async fn effect(
         &self,

@@ -45,7 +45,7 @@ const nothing: Record<Part, string> = {
 
 const link = (o: Operation) => (
   <Anchor fw={500} renderRoot={(props) => <Link from="/p/$project/operations" to="." search={(before) => ({ ...before, op: o.id })} {...props} />}>
-    {kindTitle(o.kind)}
+    {kindTitle(o)}
   </Anchor>
 );
 
@@ -143,9 +143,10 @@ function Parts({ all, search, change }: FiltersProps) {
 function Filters({ all, search, change }: FiltersProps) {
   const unique = (of: (o: Operation) => string | null | undefined) => [...new Set(all.map(of).filter((v) => v !== null && v !== undefined))].toSorted();
   const options = (values: string[], label: (v: string) => string = (v) => v) => values.map((value) => ({ value, label: label(value) }));
+  const kindLabel = (kind: string) => kindTitle(all.find((o) => o.kind === kind) ?? { kind });
   return (
     <Group gap="sm">
-      <FilterMenu label="Kind" value={search.kind} options={options(unique((o) => o.kind), kindTitle)} onChange={(kind) => change({ kind })} />
+      <FilterMenu label="Kind" value={search.kind} options={options(unique((o) => o.kind), kindLabel)} onChange={(kind) => change({ kind })} />
       <FilterMenu label="Cluster" value={search.cluster} options={options(unique((o) => o.cluster))} onChange={(cluster) => change({ cluster })} />
       <FilterMenu label="Started by" value={search.who} options={options(unique((o) => o.requested_by), actorName)} onChange={(who) => change({ who })} />
     </Group>
@@ -162,7 +163,7 @@ function At({ operation: o }: { operation: Operation }) {
 }
 
 const columns: Column<Operation>[] = [
-  { id: 'what', head: 'Operation', width: 160, text: (o) => kindTitle(o.kind), cell: link },
+  { id: 'what', head: 'Operation', width: 160, text: (o) => kindTitle(o), cell: link },
   { id: 'cluster', head: 'Cluster', name: true, cell: (o) => o.cluster ?? <Unknown why="Not related to a cluster" /> },
   { id: 'status', head: 'Status', sort: (o) => trouble(lookOf('operation', o.status).tone), cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
   { id: 'at', head: 'Progress', width: 240, cell: (o) => <At operation={o} /> },

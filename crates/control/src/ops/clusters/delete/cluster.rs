@@ -34,7 +34,7 @@ use mainstay_model::{
     output,
     wal::WalArchiveState,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +77,8 @@ impl Operation for DeleteCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "delete_cluster";
+    const WORDING: Wording =
+        Wording::new("Delete cluster", "could not delete {}").progress("Deleting {}", "Deleted {}");
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
         let nodes = app.cluster_nodes(&s.cluster).await?;

@@ -18,7 +18,7 @@ use crate::{
 use mainstay_model::{
     ActionKind, ClusterId, Error, ErrorCode, Result, cluster::RecycleBinEntry, output,
 };
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,8 @@ impl Operation for PurgeCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "purge_cluster";
+    const WORDING: Wording = Wording::new("Delete permanently", "could not delete {} permanently")
+        .named("delete cluster permanently");
 
     async fn effect(
         &self,

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::WaitForPosition;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,8 @@ impl Operation for RestartCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_cluster";
+    const WORDING: Wording =
+        Wording::new("Restart", "could not restart {}").progress("Restarting {}", "Restarted {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

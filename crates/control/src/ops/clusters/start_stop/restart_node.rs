@@ -14,7 +14,7 @@ use crate::{
 };
 use mainstay_drivers::multi_primary::StopReason;
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::NodeObservation, output};
-use mainstay_operations::{Operation, StepContext, steps};
+use mainstay_operations::{Operation, StepContext, Wording, steps};
 use mainstay_rpc::{
     Verb,
     verbs::{FollowPrimary, StopNode, SwitchOsUser, min_protocol},
@@ -61,6 +61,8 @@ impl Operation for RestartNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_node";
+    const WORDING: Wording = Wording::new("Restart node", "could not restart a node of {}")
+        .progress("Restarting a node of {}", "Restarted a node of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

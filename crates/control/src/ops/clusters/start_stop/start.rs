@@ -25,7 +25,7 @@ use mainstay_model::{
     node::{EngineState, Node, NodeRole},
     output,
 };
-use mainstay_operations::{LockMode, Operation, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, FenceNode, ReleaseFence, StartNode};
 use mainstay_store as store;
 use serde::Serialize;
@@ -55,6 +55,8 @@ impl Operation for StartCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "start_cluster";
+    const WORDING: Wording =
+        Wording::new("Start", "could not start {}").progress("Starting {}", "Started {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

@@ -26,7 +26,7 @@ use mainstay_model::{
     cluster::{ClusterStatus, DesiredState},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{ReclaimNode, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +55,8 @@ impl Operation for StartEmpty {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "start_empty";
+    const WORDING: Wording = Wording::new("Start empty", "could not start {} without its data")
+        .progress("Starting an empty database in {}", "Started an empty database in {}");
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {

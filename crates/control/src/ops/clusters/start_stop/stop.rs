@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use mainstay_model::{Result, cluster::DesiredState, output};
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use serde::Serialize;
 
 steps! {
@@ -53,6 +53,8 @@ impl Operation for StopCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "stop_cluster";
+    const WORDING: Wording =
+        Wording::new("Stop", "could not stop {}").progress("Stopping {}", "Stopped {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -8,7 +8,7 @@ use crate::{
     services::clusters::{preconditions, topology},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{Operation, StepContext, Tx, steps};
+use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{CheckFeatureLevel, RaiseFeatureLevel};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,9 @@ impl Operation for FinalizeUpgrade {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "finalize_upgrade";
+    const WORDING: Wording =
+        Wording::new("Finalize upgrade", "could not finalize the upgrade of {}")
+            .progress("Finalizing the upgrade of {}", "Finalized the upgrade of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -32,7 +32,7 @@ use mainstay_model::{
     cluster::{ClusterStatus, VersionConfig},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{PlanUpgrade, StageUpgrade, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,8 @@ impl Operation for UpgradeCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_cluster";
+    const WORDING: Wording =
+        Wording::new("Upgrade", "could not upgrade {}").progress("Upgrading {}", "Upgraded {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

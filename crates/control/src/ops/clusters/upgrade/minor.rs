@@ -31,7 +31,7 @@ use mainstay_model::{
     maintenance::RollingUpdate,
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -108,6 +108,8 @@ impl Operation for UpdateCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "update_cluster";
+    const WORDING: Wording =
+        Wording::new("Update", "could not upgrade {}").progress("Updating {}", "Updated {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -18,7 +18,7 @@ use mainstay_model::{
     output,
     schedule::RecurringWindow,
 };
-use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions, StageRestore, StageUpgrade};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,9 @@ impl Operation for RehearseUpgrade {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rehearse_upgrade";
+    const WORDING: Wording =
+        Wording::new("Rehearse upgrade", "could not rehearse the upgrade of {}")
+            .progress("Rehearsing the upgrade of {}", "Rehearsed the upgrade of {}");
     /// Nothing of the cluster is touched, so backups and promotions go on.
     const LOCK: LockMode = LockMode::None;
 

@@ -26,7 +26,7 @@ use mainstay_model::{
     db_user::DbUser,
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +78,8 @@ impl Operation for UndoUpgrade {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_upgrade";
+    const WORDING: Wording = Wording::new("Undo upgrade", "could not undo the upgrade of {}")
+        .progress("Undoing the upgrade of {}", "Undid the upgrade of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -46,7 +46,7 @@ use mainstay_model::{
     node::{EngineState, Node},
     output,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     EnsureAccounts, FenceNode, PromoteReplica as PromoteVerb, ReleaseFence, SalvageWal, StartNode,
 };
@@ -137,6 +137,7 @@ impl Operation for ForcePromote {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "force_promote";
+    const WORDING: Wording = Wording::new("Force promote", "could not promote a replica of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -33,7 +33,7 @@ use mainstay_model::{
     output,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -80,6 +80,8 @@ impl Operation for ConvertToShards {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "convert_to_shards";
+    const WORDING: Wording = Wording::new("Convert to shards", "could not change the shards of {}")
+        .progress("Sharding {}", "Sharded {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Operation, StepContext, steps};
+use mainstay_operations::{Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::TakeOverShard;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,8 @@ impl Operation for PromoteInShard {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote_in_shard";
+    const WORDING: Wording = Wording::new("Promote", "could not promote a replica of {}")
+        .progress("Promoting a replica of {}", "Promoted a replica of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {

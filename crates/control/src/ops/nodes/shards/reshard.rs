@@ -37,7 +37,7 @@ use mainstay_model::{
     output,
     shard::Shard,
 };
-use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, steps};
+use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     BootstrapNode, CloseSlots, EndMove, ListIncomingSlots, MeetNodes, MoveSlots, PrepareNode,
 };
@@ -92,6 +92,8 @@ impl Operation for Reshard {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reshard";
+    const WORDING: Wording = Wording::new("Change shards", "could not change the shards of {}")
+        .progress("Changing the shards of {}", "Changed the shards of {}");
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
