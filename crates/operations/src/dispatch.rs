@@ -32,10 +32,10 @@ impl RunnerCore {
     pub fn start(&self, shutdown: CancellationToken) -> BoxFuture<'_, JoinHandle<()>> {
         let runner = self.clone();
         let task = self.inner.tasks.spawn(async move {
-            let dead = runner.inner.dead.clone();
+            let aborted = runner.inner.aborted.clone();
             tokio::select! {
                 biased;
-                () = dead.cancelled() => {}
+                () = aborted.cancelled() => {}
                 () = runner.dispatch(shutdown) => {}
             }
             runner.inner.tasks.close();
@@ -44,9 +44,9 @@ impl RunnerCore {
     }
 
     async fn dispatch(&self, shutdown: CancellationToken) {
-        let mut beat =
+        let mut heartbeat =
             tokio::time::interval((self.options().lease / 3).max(Duration::from_millis(10)));
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut recovered = !self.options().exclusive;
         loop {
             if let Err(e) = self.start_runnable(&mut recovered).await {
@@ -55,7 +55,7 @@ impl RunnerCore {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
-                _ = beat.tick() => self.renew_leases().await,
+                _ = heartbeat.tick() => self.renew_leases().await,
                 () = self.inner.wakeup.notified() => {}
                 () = tokio::time::sleep(self.options().poll_interval) => {}
             }
@@ -65,14 +65,14 @@ impl RunnerCore {
 
     async fn start_runnable(&self, recovered: &mut bool) -> Result<()> {
         if !*recovered {
-            let left = self.inner.journal.release_leases(&self.inner.runner_id, true).await?;
-            if left > 0 {
-                tracing::info!(operations = left, "adopting operations an earlier runner left");
+            let released = self.inner.journal.release_leases(&self.inner.runner_id, true).await?;
+            if released > 0 {
+                tracing::info!(operations = released, "adopting operations an earlier runner left");
             }
             *recovered = true;
         }
-        for ready in self.inner.journal.list_runnable(&self.inner.runner_id, self.now()).await? {
-            self.try_start(ready);
+        for runnable in self.inner.journal.list_runnable(&self.inner.runner_id, self.now()).await? {
+            self.try_start(runnable);
         }
         self.inner.recovered.cancel();
         Ok(())
@@ -80,15 +80,15 @@ impl RunnerCore {
 
     /// Starts a run if `max_parallel` allows it. Children and cancelled operations are exempt; the
     /// latter only have to end.
-    fn try_start(&self, ready: RunnableOperation) {
+    fn try_start(&self, runnable: RunnableOperation) {
         let mut local = self.inner.local.lock();
         let now = Instant::now();
-        let is_paused = self.inner.paused.lock().get(&ready.id).is_some_and(|p| p.until > now);
+        let is_paused = self.inner.paused.lock().get(&runnable.id).is_some_and(|p| p.until > now);
         let is_full = local.values().filter(|l| !l.is_child && !l.is_waiting).count()
             >= self.options().max_parallel;
-        if local.contains_key(&ready.id)
+        if local.contains_key(&runnable.id)
             || is_paused
-            || is_full && !ready.is_child && !ready.is_cancelled
+            || is_full && !runnable.is_child && !runnable.is_cancelled
         {
             return;
         }
@@ -99,21 +99,21 @@ impl RunnerCore {
             progress: progress.clone(),
             cancel: cancel.clone(),
             stop: stop.clone(),
-            is_child: ready.is_child,
+            is_child: runnable.is_child,
             is_waiting: false,
             is_claimed: false,
         };
-        local.insert(ready.id.clone(), entry);
+        local.insert(runnable.id.clone(), entry);
         let runner = self.clone();
-        let dead = self.inner.dead.clone();
+        let aborted = self.inner.aborted.clone();
         self.inner.tasks.spawn(async move {
             let ended = tokio::select! {
                 biased;
-                () = dead.cancelled() => return,
+                () = aborted.cancelled() => return,
                 () = stop.cancelled() => Err(RunStop::Lost),
-                ended = runner.run(&ready.id, progress, cancel) => ended,
+                ended = runner.run(&runnable.id, progress, cancel) => ended,
             };
-            runner.clean_up_run(&ready.id, ended);
+            runner.clean_up_run(&runnable.id, ended);
         });
     }
 
@@ -164,12 +164,12 @@ impl RunnerCore {
     async fn adopt(&self, id: &OperationId) -> Result<Option<OperationRecord>, RunStop> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut tx = self.inner.journal.begin().await?;
-            let found = journal::load(&mut tx, id).await.map_err(RunStop::from_sql_error)?;
-            let free = |r: &OperationRecord| {
+            let stored = journal::load(&mut tx, id).await.map_err(RunStop::from_sql_error)?;
+            let is_unowned = |r: &OperationRecord| {
                 r.owner.as_ref().is_none_or(|o| *o == self.inner.runner_id)
                     || r.lease_until < self.now()
             };
-            let works = |r: &OperationRecord| {
+            let is_runnable = |r: &OperationRecord| {
                 matches!(
                     r.status,
                     ExecutionStatus::Queued
@@ -177,7 +177,9 @@ impl RunnerCore {
                         | ExecutionStatus::RollingBack
                 )
             };
-            let Some(old) = found.filter(|r| works(r) && free(r)) else { return Ok(None) };
+            let Some(old) = stored.filter(|r| is_runnable(r) && is_unowned(r)) else {
+                return Ok(None);
+            };
             let mut new = old.clone();
             match self.write_adoption(&mut tx, &old, &mut new).await {
                 Ok(true) => {}
@@ -209,7 +211,8 @@ impl RunnerCore {
         new.owner = Some(self.inner.runner_id.clone());
         new.lease_until = self.lease_until();
         if old.status == ExecutionStatus::Queued {
-            (new.status, new.sentence) = (ExecutionStatus::Running, "starts".into());
+            new.status = ExecutionStatus::Running;
+            new.sentence = "starts".into();
         }
         let saved = journal::save(tx, old.generation, new).await?;
         new.cancelled_by = saved.as_ref().and_then(|s| s.cancelled_by.clone());
@@ -282,7 +285,7 @@ impl RunnerCore {
     /// Extends this runner's leases, stops the runs whose operation it has lost, and passes on
     /// cancels from other processes.
     async fn renew_leases(&self) {
-        let mine: Vec<OperationId> = self
+        let claimed: Vec<OperationId> = self
             .inner
             .local
             .lock()
@@ -290,7 +293,7 @@ impl RunnerCore {
             .filter(|(_, l)| l.is_claimed)
             .map(|(id, _)| id.clone())
             .collect();
-        if mine.is_empty() {
+        if claimed.is_empty() {
             return;
         }
         let owned = match self
@@ -305,7 +308,7 @@ impl RunnerCore {
             }
         };
         let local = self.inner.local.lock();
-        for (id, run) in mine.iter().filter_map(|id| Some((id, local.get(id)?))) {
+        for (id, run) in claimed.iter().filter_map(|id| Some((id, local.get(id)?))) {
             match owned.iter().find(|o| o.id == *id) {
                 None => run.stop.cancel(),
                 Some(owned) if owned.is_cancelled => run.cancel.cancel(),
@@ -317,13 +320,13 @@ impl RunnerCore {
     async fn shut_down(&self) {
         self.inner.stopping.cancel();
         self.inner.tasks.close();
-        let idle = || self.inner.local.lock().is_empty();
-        let until = Instant::now() + self.options().shutdown_grace;
-        while !idle() && Instant::now() < until {
+        let is_idle = || self.inner.local.lock().is_empty();
+        let deadline = Instant::now() + self.options().shutdown_grace;
+        while !is_idle() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.inner.local.lock().values().for_each(|l| l.stop.cancel());
-        while !idle() {
+        while !is_idle() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         if let Err(e) = self.inner.journal.release_leases(&self.inner.runner_id, false).await {

@@ -18,9 +18,9 @@ impl Journal {
     pub fn fail_unfinished<'a>(&'a self, why: &'a Error, now: Time) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
             let mut tx = self.begin().await?;
-            let text = "SELECT id FROM operations WHERE finished_at IS NULL ORDER BY id";
+            let sql = "SELECT id FROM operations WHERE finished_at IS NULL ORDER BY id";
             let ids: Vec<String> =
-                sqlx::query_scalar(text).fetch_all(&mut *tx).await.map_err(store_error)?;
+                sqlx::query_scalar(sql).fetch_all(&mut *tx).await.map_err(store_error)?;
             for id in &ids {
                 let Some(id) = OperationId::parse(id) else { continue };
                 let Some(mut record) = journal::load(&mut tx, &id).await.map_err(store_error)?
@@ -28,7 +28,7 @@ impl Journal {
                     continue;
                 };
                 let generation = record.generation;
-                end(&mut record, why, now);
+                mark_failed(&mut record, why, now);
                 // Higher than any generation that was used before.
                 record.generation =
                     journal::next_generation(&mut tx, now).await.map_err(store_error)?;
@@ -40,16 +40,19 @@ impl Journal {
     }
 }
 
-fn end(record: &mut OperationRecord, why: &Error, now: Time) {
+fn mark_failed(record: &mut OperationRecord, why: &Error, now: Time) {
     record.status = ExecutionStatus::Failed;
-    (record.error, record.stuck_error, record.finished_at) = (Some(why.clone()), None, Some(now));
+    record.error = Some(why.clone());
+    record.stuck_error = None;
+    record.finished_at = Some(now);
     for step in record
         .steps
         .iter_mut()
         .filter(|s| matches!(s.status, StepStatus::Running | StepStatus::Undoing))
     {
-        (step.status, step.error, step.finished_at) =
-            (StepStatus::Failed, Some(why.clone()), Some(now));
+        step.status = StepStatus::Failed;
+        step.error = Some(why.clone());
+        step.finished_at = Some(now);
     }
     record.release();
 }

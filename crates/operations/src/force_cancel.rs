@@ -26,22 +26,22 @@ impl RunnerCore {
         Box::pin(async move {
             let why =
                 Error::failed(ErrorCode::Interrupted, format!("interrupted by {requested_by}"));
-            let me = self.clone();
-            let wanted = id.clone();
+            let runner = self.clone();
+            let owned_id = id.clone();
             let interrupted = self
                 .write(move |tx| {
-                    let me = me.clone();
-                    let id = wanted.clone();
+                    let runner = runner.clone();
+                    let id = owned_id.clone();
                     let why = why.clone();
-                    async move { me.interrupt_in(tx, &id, &why).await }.boxed()
+                    async move { runner.interrupt_in(tx, &id, &why).await }.boxed()
                 })
                 .await?;
-            for part in &interrupted {
-                self.inner.local.lock().get(part).inspect(|run| run.stop.cancel());
-                self.publish(part);
+            for operation in &interrupted {
+                self.inner.local.lock().get(operation).inspect(|run| run.stop.cancel());
+                self.publish(operation);
             }
-            if let Some((listener, world)) = self.inner.registry.listener().zip(self.app()) {
-                listener.on_interrupted(&interrupted, &world).await;
+            if let Some((listener, app)) = self.inner.registry.listener().zip(self.app()) {
+                listener.on_interrupted(&interrupted, &app).await;
             }
             tracing::warn!(operation = %id, requested_by, "operation was interrupted");
             self.notify_changed(id).await
@@ -60,13 +60,13 @@ impl RunnerCore {
             require_cancellable(self.registry(), &record)?;
         }
         let mut interrupted = vec![];
-        for part in with_descendants(tx, record)
+        for operation in with_descendants(tx, record)
             .await?
             .into_iter()
-            .filter(|part| part.status != ExecutionStatus::Stuck)
+            .filter(|operation| operation.status != ExecutionStatus::Stuck)
         {
-            interrupted.push(part.id.clone());
-            self.make_stuck(tx, part, why).await?;
+            interrupted.push(operation.id.clone());
+            self.make_stuck(tx, operation, why).await?;
         }
         Ok(interrupted)
     }

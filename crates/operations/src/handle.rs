@@ -29,12 +29,12 @@ pub(crate) struct StepHandle {
 
 #[async_trait]
 impl RunnerHandle for StepHandle {
-    fn set_details(&self, facts: serde_json::Value) {
-        self.progress.set_details(facts);
+    fn set_details(&self, details: serde_json::Value) {
+        self.progress.set_details(details);
     }
 
-    fn progress(&self, part: Option<f64>, sentence: &str) {
-        self.progress.report(part, sentence);
+    fn progress(&self, fraction: Option<f64>, sentence: &str) {
+        self.progress.report(fraction, sentence);
         self.runner.publish(&self.operation);
     }
 
@@ -46,9 +46,9 @@ impl RunnerHandle for StepHandle {
         self.cancel.is_cancelled()
     }
 
-    fn set_waiting(&self, aside: bool) {
+    fn set_waiting(&self, is_waiting: bool) {
         if let Some(local) = self.runner.inner.local.lock().get_mut(&self.operation) {
-            local.is_waiting = aside;
+            local.is_waiting = is_waiting;
         }
         self.runner.wake();
     }
@@ -94,7 +94,7 @@ impl StepHandle {
     /// so the parent does not stall.
     async fn follow(&self, child: &OperationId) -> Result<serde_json::Value> {
         let mut views = self.runner.watch(child);
-        let mut asked = false;
+        let mut is_cancel_sent = false;
         loop {
             tokio::select! {
                 view = views.next() => {
@@ -108,8 +108,8 @@ impl StepHandle {
                     }
                     self.progress(Some(f64::from(view.percent) / 100.0), &child_message(&view));
                 }
-                () = self.cancel.cancelled(), if !asked => {
-                    asked = true;
+                () = self.cancel.cancelled(), if !is_cancel_sent => {
+                    is_cancel_sent = true;
                     // A child past its point of no return refuses, and is waited for.
                     let _ = self.runner.cancel(child, "its parent").await;
                 }

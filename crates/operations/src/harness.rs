@@ -78,13 +78,13 @@ pub struct FaultTestReport {
 
 /// Runs all fault tests.
 pub async fn run_all<S: FaultScenario>(scenario: &S) -> Result<Vec<FaultTestReport>> {
-    let calm = run_baseline(scenario).await?;
+    let baseline = run_baseline(scenario).await?;
     Ok(vec![
-        fail_each_step(scenario, &calm).await?,
-        run_twice(scenario, &calm).await?,
-        crash_everywhere(scenario, &calm).await?,
-        lose_each_reply(scenario, &calm).await?,
-        fail_each_undo(scenario, &calm).await?,
+        fail_each_step(scenario, &baseline).await?,
+        run_twice(scenario, &baseline).await?,
+        crash_everywhere(scenario, &baseline).await?,
+        lose_each_reply(scenario, &baseline).await?,
+        fail_each_undo(scenario, &baseline).await?,
     ])
 }
 
@@ -93,65 +93,64 @@ pub async fn run_all<S: FaultScenario>(scenario: &S) -> Result<Vec<FaultTestRepo
 /// the operation must get stuck, and a retry must succeed.
 pub async fn fail_each_step<S: FaultScenario>(
     scenario: &S,
-    reference: &Baseline,
+    baseline: &Baseline,
 ) -> Result<FaultTestReport> {
     let mut points = 0;
-    for (at, step) in reference.plan.iter().enumerate() {
-        for when in failing_whens(step) {
-            let place = format!("fail_each_step: {} fails {when:?}", step.name);
-            let kind = reference.kind;
+    for (at, step) in baseline.plan.iter().enumerate() {
+        for when in failure_timings(step) {
+            let label = format!("fail_each_step: {} fails {when:?}", step.name);
+            let kind = baseline.kind;
             let name = step.name;
-            let script = FaultScript::new(move |p, _| fails(p, kind, name, false, when));
-            let mut play = ScenarioRun::begin(scenario, script).await?;
-            let view = play.finish(&place).await?;
-            if reference.plan[..=at].iter().any(|s| s.point_of_no_return) {
-                play.assert_stuck_with_lock(&view, &place).await?;
-                play.retry(&place, ExecutionStatus::Succeeded, &reference.after).await?;
+            let script = FaultScript::new(move |p, _| fail_at(p, kind, name, false, when));
+            let mut run = ScenarioRun::begin(scenario, script).await?;
+            let view = run.finish(&label).await?;
+            if baseline.plan[..=at].iter().any(|s| s.point_of_no_return) {
+                run.assert_stuck_with_lock(&view, &label).await?;
+                run.retry(&label, ExecutionStatus::Succeeded, &baseline.after).await?;
             } else {
-                play.assert_ended(&view, &place, ExecutionStatus::Failed, &reference.before)
-                    .await?;
+                run.assert_ended(&view, &label, ExecutionStatus::Failed, &baseline.before).await?;
             }
-            play.shut_down().await;
+            run.shut_down().await;
             points += 1;
         }
     }
-    Ok(reference.report("fail_each_step", points))
+    Ok(baseline.report("fail_each_step", points))
 }
 
 /// Tests idempotence: runs every `effect` step twice in a row, and then every undo. The final state
 /// must be the same as without repetitions.
 pub async fn run_twice<S: FaultScenario>(
     scenario: &S,
-    reference: &Baseline,
+    baseline: &Baseline,
 ) -> Result<FaultTestReport> {
-    let mut play = ScenarioRun::begin(scenario, FaultScript::new(twice)).await?;
-    let view = play.finish("run_twice: forward").await?;
-    play.assert_ended(
+    let mut run = ScenarioRun::begin(scenario, FaultScript::new(lose_first_reply)).await?;
+    let view = run.finish("run_twice: forward").await?;
+    run.assert_ended(
         &view,
         "run_twice: every effect twice",
         ExecutionStatus::Succeeded,
-        &reference.after,
+        &baseline.after,
     )
     .await?;
-    let mut points = play.script.fired();
-    play.shut_down().await;
-    if let Some(deep) = reference.last_undoable() {
-        let script = FaultScript::new(
-            move |p: &FaultPoint, n| if deep.is_at(p) { deep.fail() } else { twice(p, n) },
-        );
-        let mut play = ScenarioRun::begin(scenario, script).await?;
-        let view = play.finish("run_twice: back").await?;
-        play.assert_ended(
+    let mut points = run.script.fired();
+    run.shut_down().await;
+    if let Some(last_undoable) = baseline.last_undoable() {
+        let script = FaultScript::new(move |p: &FaultPoint, n| {
+            if last_undoable.is_at(p) { last_undoable.fail() } else { lose_first_reply(p, n) }
+        });
+        let mut run = ScenarioRun::begin(scenario, script).await?;
+        let view = run.finish("run_twice: back").await?;
+        run.assert_ended(
             &view,
             "run_twice: every effect and every undo twice",
             ExecutionStatus::Failed,
-            &reference.before,
+            &baseline.before,
         )
         .await?;
-        points += play.script.fired();
-        play.shut_down().await;
+        points += run.script.fired();
+        run.shut_down().await;
     }
-    Ok(reference.report("run_twice", points))
+    Ok(baseline.report("run_twice", points))
 }
 
 /// Tests crash recovery: crashes the runner at every fault point, both forward and in the longest
@@ -159,81 +158,80 @@ pub async fn run_twice<S: FaultScenario>(
 /// scenarios of their own, so they are crashed only after commits.
 pub async fn crash_everywhere<S: FaultScenario>(
     scenario: &S,
-    reference: &Baseline,
+    baseline: &Baseline,
 ) -> Result<FaultTestReport> {
-    let counts =
+    let is_selected =
         |p: &PointOccurrence, kind: &str| p.kind == kind || p.when == FaultTiming::AfterCommit;
     let points = injection::inject_at_each(
         scenario,
-        reference,
+        baseline,
         "crash_everywhere",
         &FaultAction::Crash,
-        counts,
+        is_selected,
     )
     .await?;
-    Ok(reference.report("crash_everywhere", points))
+    Ok(baseline.report("crash_everywhere", points))
 }
 
 /// Tests lost replies: lets each `effect` step, undo and commit succeed, but reports it as failed.
 /// The final state must be the same as without the fault.
 pub async fn lose_each_reply<S: FaultScenario>(
     scenario: &S,
-    reference: &Baseline,
+    baseline: &Baseline,
 ) -> Result<FaultTestReport> {
-    let counts = |p: &PointOccurrence, kind: &str| {
+    let is_selected = |p: &PointOccurrence, kind: &str| {
         p.kind == kind
             && matches!(p.when, FaultTiming::AfterEffectBeforeRecord | FaultTiming::AfterCommit)
     };
     let points = injection::inject_at_each(
         scenario,
-        reference,
+        baseline,
         "lost_reply",
         &FaultAction::LoseReply,
-        counts,
+        is_selected,
     )
     .await?;
-    Ok(reference.report("lost_reply", points))
+    Ok(baseline.report("lost_reply", points))
 }
 
 /// Fails each undo in turn. The operation must get stuck and keep its lock, and a retry must
 /// restore the initial state.
 pub async fn fail_each_undo<S: FaultScenario>(
     scenario: &S,
-    reference: &Baseline,
+    baseline: &Baseline,
 ) -> Result<FaultTestReport> {
     let mut points = 0;
-    let Some(deep) = reference.last_undoable() else {
-        return Ok(reference.report("undo_fails", 0));
+    let Some(last_undoable) = baseline.last_undoable() else {
+        return Ok(baseline.report("undo_fails", 0));
     };
-    for step in reference.plan[..=deep.at]
-        .iter()
-        .filter(|s| s.undo == Undo::Required && (s.name != deep.step || s.kind == StepKind::Effect))
-    {
-        let place = format!("undo_fails: undo of {} fails", step.name);
-        let kind = reference.kind;
+    for step in baseline.plan[..=last_undoable.at].iter().filter(|s| {
+        s.undo == Undo::Required && (s.name != last_undoable.step || s.kind == StepKind::Effect)
+    }) {
+        let label = format!("undo_fails: undo of {} fails", step.name);
+        let kind = baseline.kind;
         let name = step.name;
         let script = FaultScript::new(move |p: &FaultPoint, _| {
-            if deep.is_at(p) {
-                deep.fail()
+            if last_undoable.is_at(p) {
+                last_undoable.fail()
             } else {
-                fails(p, kind, name, true, FaultTiming::BeforeStep)
+                fail_at(p, kind, name, true, FaultTiming::BeforeStep)
             }
         });
-        let mut play = ScenarioRun::begin(scenario, script).await?;
-        let view = play.finish(&place).await?;
-        play.assert_stuck_with_lock(&view, &place).await?;
-        play.retry(&place, ExecutionStatus::Failed, &reference.before).await?;
-        play.shut_down().await;
+        let mut run = ScenarioRun::begin(scenario, script).await?;
+        let view = run.finish(&label).await?;
+        run.assert_stuck_with_lock(&view, &label).await?;
+        run.retry(&label, ExecutionStatus::Failed, &baseline.before).await?;
+        run.shut_down().await;
         points += 1;
     }
-    Ok(reference.report("undo_fails", points))
+    Ok(baseline.report("undo_fails", points))
 }
 
 fn failure() -> Error {
     Error::failed(ErrorCode::Injected, "the fault harness let it fail")
 }
 
-fn fails(p: &FaultPoint, kind: &str, step: &str, undo: bool, when: FaultTiming) -> FaultAction {
+fn fail_at(p: &FaultPoint, kind: &str, step: &str, undo: bool, when: FaultTiming) -> FaultAction {
     if p.kind == kind && p.step == step && p.undo == undo && p.when == when {
         FaultAction::Fail(failure())
     } else {
@@ -241,8 +239,8 @@ fn fails(p: &FaultPoint, kind: &str, step: &str, undo: bool, when: FaultTiming) 
     }
 }
 
-/// A step can fail before it did anything and, if its work is not rolled back with it, after.
-fn failing_whens(step: &Step) -> Vec<FaultTiming> {
+/// The moments at which a step can fail: before it runs and, for an effect, after it.
+fn failure_timings(step: &Step) -> Vec<FaultTiming> {
     match step.kind {
         StepKind::Db => vec![FaultTiming::BeforeStep],
         StepKind::Effect => vec![FaultTiming::BeforeStep, FaultTiming::AfterEffectBeforeRecord],
@@ -250,7 +248,7 @@ fn failing_whens(step: &Step) -> Vec<FaultTiming> {
 }
 
 /// Loses the first reply of each effect and each undo.
-fn twice(p: &FaultPoint, times: usize) -> FaultAction {
+fn lose_first_reply(p: &FaultPoint, times: usize) -> FaultAction {
     if p.when == FaultTiming::AfterEffectBeforeRecord && times == 0 {
         FaultAction::LoseReply
     } else {
@@ -299,7 +297,7 @@ impl Baseline {
             kind: self.kind,
             at,
             step: step.name,
-            when: *failing_whens(step).last()?,
+            when: *failure_timings(step).last()?,
         })
     }
 }
@@ -307,15 +305,14 @@ impl Baseline {
 /// Runs the operation without faults.
 pub async fn run_baseline<S: FaultScenario>(scenario: &S) -> Result<Baseline> {
     let kind = scenario.kind();
-    let stage = scenario.set_up().await?;
+    let env = scenario.set_up().await?;
     // The initial state, before the operation is submitted.
-    let before = stage.snapshot().await?;
-    let mut play =
-        ScenarioRun::on(kind, stage, FaultScript::new(|_, _| FaultAction::Proceed)).await?;
-    let view = play.finish("undisturbed").await?;
-    let after = play.stage.snapshot().await?;
-    play.assert_ended(&view, "undisturbed", ExecutionStatus::Succeeded, &after).await?;
-    let plan = play
+    let before = env.snapshot().await?;
+    let mut run = ScenarioRun::on(kind, env, FaultScript::new(|_, _| FaultAction::Proceed)).await?;
+    let view = run.finish("undisturbed").await?;
+    let after = run.env.snapshot().await?;
+    run.assert_ended(&view, "undisturbed", ExecutionStatus::Succeeded, &after).await?;
+    let plan = run
         .booted
         .runner
         .steps(kind)
@@ -323,13 +320,13 @@ pub async fn run_baseline<S: FaultScenario>(scenario: &S) -> Result<Baseline> {
     let needed =
         plan.iter().zip(&view.steps).filter(|(_, seen)| seen.status != StepStatus::Skipped);
     let plan = needed.map(|(step, _)| *step).collect();
-    let points = injection::occurrences(play.script.seen());
-    play.shut_down().await;
+    let points = injection::occurrences(run.script.seen());
+    run.shut_down().await;
     Ok(Baseline { kind, points, plan, before, after })
 }
 
-fn mismatch(kind: &str, place: &str, what: impl std::fmt::Display) -> Error {
-    Error::failed(ErrorCode::Harness, format!("{kind}, {place}: {what}"))
+fn mismatch(kind: &str, label: &str, what: impl std::fmt::Display) -> Error {
+    Error::failed(ErrorCode::Harness, format!("{kind}, {label}: {what}"))
 }
 
 type Rule = Box<dyn Fn(&FaultPoint, usize) -> FaultAction + Send + Sync>;
@@ -371,11 +368,11 @@ impl FaultInjector for FaultScript {
             seen.push(point.clone());
             times
         };
-        let verdict = (*self.rule.lock())(&point, times);
-        if verdict != FaultAction::Proceed {
+        let fault = (*self.rule.lock())(&point, times);
+        if fault != FaultAction::Proceed {
             self.hits.fetch_add(1, Ordering::SeqCst);
         }
-        verdict
+        fault
     }
 }
 
@@ -385,7 +382,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// One run of an operation in one environment, with a new runner after each crash.
 struct ScenarioRun<W> {
     kind: &'static str,
-    stage: Box<dyn ScenarioEnv<W>>,
+    env: Box<dyn ScenarioEnv<W>>,
     script: Arc<FaultScript>,
     booted: BootedRunner<W>,
     shutdown: CancellationToken,
@@ -405,10 +402,10 @@ fn options(script: &Arc<FaultScript>) -> RunnerOptions {
 }
 
 async fn boot<W: Send + Sync + 'static>(
-    stage: &dyn ScenarioEnv<W>,
+    env: &dyn ScenarioEnv<W>,
     script: &Arc<FaultScript>,
 ) -> Result<(BootedRunner<W>, CancellationToken)> {
-    let booted = stage.boot(options(script)).await?;
+    let booted = env.boot(options(script)).await?;
     booted.runner.set_app(Arc::downgrade(&booted.app));
     Ok((booted, CancellationToken::new()))
 }
@@ -423,25 +420,25 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
 
     async fn on(
         kind: &'static str,
-        stage: Box<dyn ScenarioEnv<W>>,
+        env: Box<dyn ScenarioEnv<W>>,
         script: Arc<FaultScript>,
     ) -> Result<ScenarioRun<W>> {
-        let (booted, shutdown) = boot(&*stage, &script).await?;
-        let id = stage.submit(&booted.runner).await?;
+        let (booted, shutdown) = boot(&*env, &script).await?;
+        let id = env.submit(&booted.runner).await?;
         booted.runner.start(shutdown.clone()).await;
-        Ok(ScenarioRun { kind, stage, script, booted, shutdown, id })
+        Ok(ScenarioRun { kind, env, script, booted, shutdown, id })
     }
 
-    fn mismatch(&self, place: &str, what: impl std::fmt::Display) -> Error {
-        mismatch(self.kind, place, what)
+    fn mismatch(&self, label: &str, what: impl std::fmt::Display) -> Error {
+        mismatch(self.kind, label, what)
     }
 
     /// Runs until the operation has ended or is stuck, with a new runner after each crash.
-    async fn finish(&mut self, place: &str) -> Result<OperationView> {
-        match tokio::time::timeout(RUN_TIMEOUT, self.play()).await {
+    async fn finish(&mut self, label: &str) -> Result<OperationView> {
+        match tokio::time::timeout(RUN_TIMEOUT, self.run()).await {
             Ok(view) => view,
             Err(_) => Err(self.mismatch(
-                place,
+                label,
                 format!(
                     "still {:?} after {RUN_TIMEOUT:?}",
                     self.booted.runner.get(&self.id).await?
@@ -450,7 +447,7 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
         }
     }
 
-    async fn play(&mut self) -> Result<OperationView> {
+    async fn run(&mut self) -> Result<OperationView> {
         loop {
             let view = tokio::select! {
                 biased;
@@ -464,7 +461,7 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
                 return Ok(view);
             }
             self.booted.runner.stopped().await;
-            (self.booted, self.shutdown) = boot(&*self.stage, &self.script).await?;
+            (self.booted, self.shutdown) = boot(&*self.env, &self.script).await?;
             self.booted.runner.start(self.shutdown.clone()).await;
         }
     }
@@ -472,26 +469,26 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
     async fn assert_ended(
         &self,
         view: &OperationView,
-        place: &str,
+        label: &str,
         status: ExecutionStatus,
-        world: &str,
+        expected: &str,
     ) -> Result<()> {
         if view.status != status {
             let why = view.error.as_ref().map_or("no error".into(), |e| format!("{}: {e}", e.code));
             return Err(self.mismatch(
-                place,
+                label,
                 format!(
                     "ended as {:?} instead of {status:?} ({why}; {})",
                     view.status, view.sentence
                 ),
             ));
         }
-        let found = self.stage.snapshot().await?;
-        if found != world {
+        let found = self.env.snapshot().await?;
+        if found != expected {
             return Err(self.mismatch(
-                place,
+                label,
                 format!(
-                    "the world is not what it must be\n--- expected\n{world}\n--- found\n{found}"
+                    "the world is not what it must be\n--- expected\n{expected}\n--- found\n{found}"
                 ),
             ));
         }
@@ -499,15 +496,15 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
             && let Some(holder) = self.booted.runner.lock_holder(key).await?
         {
             return Err(self
-                .mismatch(place, format!("{} ({}) still holds the lock", holder.kind, holder.id)));
+                .mismatch(label, format!("{} ({}) still holds the lock", holder.kind, holder.id)));
         }
         Ok(())
     }
 
-    async fn assert_stuck_with_lock(&self, view: &OperationView, place: &str) -> Result<()> {
+    async fn assert_stuck_with_lock(&self, view: &OperationView, label: &str) -> Result<()> {
         if view.status != ExecutionStatus::Stuck || view.error.is_none() {
             return Err(self.mismatch(
-                place,
+                label,
                 format!("is {:?} ({}) instead of stuck with an error", view.status, view.sentence),
             ));
         }
@@ -516,18 +513,18 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
         match self.booted.runner.lock_holder(key).await? {
             Some(holder) if holder.id == self.id => Ok(()),
             other => Err(self.mismatch(
-                place,
+                label,
                 format!("stuck, but the lock is held by {:?}", other.map(|h| h.kind)),
             )),
         }
     }
 
-    /// The fault is fixed and the user chooses retry.
-    async fn retry(&mut self, place: &str, status: ExecutionStatus, world: &str) -> Result<()> {
+    /// Removes the fault, retries the operation, and checks how it ends.
+    async fn retry(&mut self, label: &str, status: ExecutionStatus, expected: &str) -> Result<()> {
         self.script.disable();
         self.booted.runner.retry(&self.id, "harness").await?;
-        let view = self.finish(place).await?;
-        self.assert_ended(&view, &format!("{place}, then retry"), status, world).await
+        let view = self.finish(label).await?;
+        self.assert_ended(&view, &format!("{label}, then retry"), status, expected).await
     }
 
     async fn shut_down(self) {

@@ -38,14 +38,14 @@ pub(crate) enum DbErrorClass {
 }
 
 pub(crate) fn classify_error(e: &sqlx::Error) -> DbErrorClass {
-    let sqlx::Error::Database(d) = e else { return DbErrorClass::UnknownOutcome };
-    let code = d.code().unwrap_or_default();
+    let sqlx::Error::Database(db_error) = e else { return DbErrorClass::UnknownOutcome };
+    let code = db_error.code().unwrap_or_default();
     // SQLSTATEs have five characters, SQLite's extended codes at most four.
     match code.parse::<u32>() {
         Ok(sqlite) if code.len() < 5 => classify_sqlite(sqlite & 0xff),
         _ if matches!(&*code, "40001" | "40P01") => DbErrorClass::Conflict,
         _ if code == "53100" => DbErrorClass::NoSpace,
-        _ if !matches!(d.kind(), sqlx::error::ErrorKind::Other) => DbErrorClass::Constraint,
+        _ if !matches!(db_error.kind(), sqlx::error::ErrorKind::Other) => DbErrorClass::Constraint,
         _ => DbErrorClass::UnknownOutcome,
     }
 }
@@ -101,7 +101,7 @@ macro_rules! columns {
     };
 }
 
-type Sql<T> = std::result::Result<T, sqlx::Error>;
+type SqlResult<T> = std::result::Result<T, sqlx::Error>;
 
 /// The result of a `save` that succeeded: who has cancelled the operation, if anybody.
 pub(crate) struct SavedRecord {
@@ -156,12 +156,12 @@ impl Journal {
     /// The operation that holds the lock on `key`: the exclusive holder, else the oldest shared
     /// one.
     pub(crate) async fn lock_holder(&self, key: &str) -> Result<Option<OperationRecord>> {
-        let text = concat!(
+        let sql = concat!(
             "SELECT ",
             columns!(),
             " FROM operations WHERE cluster_key = $1 AND finished_at IS NULL AND lock_kind <> 'none' ORDER BY lock_kind, id LIMIT 1"
         );
-        sqlx::query_as(text).bind(key).fetch_optional(self.pool()).await.map_err(store_error)
+        sqlx::query_as(sql).bind(key).fetch_optional(self.pool()).await.map_err(store_error)
     }
 
     pub(crate) async fn blocker(
@@ -174,23 +174,23 @@ impl Journal {
     }
 
     pub(crate) async fn last_generation(&self) -> Result<i64> {
-        let text = "SELECT value FROM operation_counters WHERE name = 'generation'";
-        let row = sqlx::query(text).fetch_one(self.pool()).await.map_err(store_error)?;
+        let sql = "SELECT value FROM operation_counters WHERE name = 'generation'";
+        let row = sqlx::query(sql).fetch_one(self.pool()).await.map_err(store_error)?;
         row.try_get("value").map_err(store_error)
     }
 
-    /// The operations that `me` may run: those without an owner, its own, and those whose lease has
-    /// expired.
+    /// The operations that `runner_id` may run: those without an owner, its own, and those whose
+    /// lease has expired.
     pub(crate) async fn list_runnable(
         &self,
-        me: &str,
+        runner_id: &str,
         now: Time,
     ) -> Result<Vec<RunnableOperation>> {
-        let text = "SELECT id, parent, cancelled_by FROM operations
+        let sql = "SELECT id, parent, cancelled_by FROM operations
             WHERE finished_at IS NULL AND status <> 'stuck' AND (owner IS NULL OR owner = $1 OR lease_until < $2)
             ORDER BY CASE status WHEN 'queued' THEN 1 ELSE 0 END, id";
-        let rows = sqlx::query(text)
-            .bind(me)
+        let rows = sqlx::query(sql)
+            .bind(runner_id)
             .bind(now.micros())
             .fetch_all(self.pool())
             .await
@@ -200,15 +200,19 @@ impl Journal {
             let is_cancelled = row.try_get::<Option<String>, _>("cancelled_by")?.is_some();
             Ok(RunnableOperation { id: read_id(row)?, is_child, is_cancelled })
         };
-        rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
+        rows.iter().map(read).collect::<SqlResult<_>>().map_err(store_error)
     }
 
-    /// Extends the leases of the operations that `me` owns, and returns them.
-    pub(crate) async fn renew_leases(&self, me: &str, until: Time) -> Result<Vec<LeasedOperation>> {
+    /// Extends the leases of the operations that `runner_id` owns, and returns them.
+    pub(crate) async fn renew_leases(
+        &self,
+        runner_id: &str,
+        until: Time,
+    ) -> Result<Vec<LeasedOperation>> {
         let mut tx = self.begin().await?;
-        let text = "UPDATE operations SET lease_until = $2 WHERE owner = $1 AND finished_at IS NULL RETURNING id, cancelled_by";
-        let rows = sqlx::query(text)
-            .bind(me)
+        let sql = "UPDATE operations SET lease_until = $2 WHERE owner = $1 AND finished_at IS NULL RETURNING id, cancelled_by";
+        let rows = sqlx::query(sql)
+            .bind(runner_id)
             .bind(until.micros())
             .fetch_all(&mut *tx)
             .await
@@ -218,14 +222,14 @@ impl Journal {
             let is_cancelled = row.try_get::<Option<String>, _>("cancelled_by")?.is_some();
             Ok(LeasedOperation { id: read_id(row)?, is_cancelled })
         };
-        rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
+        rows.iter().map(read).collect::<SqlResult<_>>().map_err(store_error)
     }
 
-    /// Releases the operations of `me`, or with `others` those of all other runners, so that they
-    /// can be adopted at once.
-    pub(crate) async fn release_leases(&self, me: &str, others: bool) -> Result<u64> {
+    /// Releases the operations of `runner_id`, or with `of_others` those of all other runners, so
+    /// that they can be adopted at once.
+    pub(crate) async fn release_leases(&self, runner_id: &str, of_others: bool) -> Result<u64> {
         let mut tx = self.begin().await?;
-        let text = match others {
+        let sql = match of_others {
             true => {
                 "UPDATE operations SET owner = NULL, lease_until = 0 WHERE owner <> $1 AND finished_at IS NULL"
             }
@@ -233,9 +237,10 @@ impl Journal {
                 "UPDATE operations SET owner = NULL, lease_until = 0 WHERE owner = $1 AND finished_at IS NULL"
             }
         };
-        let done = sqlx::query(text).bind(me).execute(&mut *tx).await.map_err(store_error)?;
+        let result =
+            sqlx::query(sql).bind(runner_id).execute(&mut *tx).await.map_err(store_error)?;
         tx.commit().await.map_err(store_error)?;
-        Ok(done.rows_affected())
+        Ok(result.rows_affected())
     }
 
     /// Saves the progress of a running step. Returns `false` if the operation has another
@@ -248,16 +253,16 @@ impl Journal {
         sentence: &str,
     ) -> Result<bool> {
         let mut tx = self.begin().await?;
-        let text =
+        let sql =
             "UPDATE operations SET percent = $3, sentence = $4 WHERE id = $1 AND generation = $2";
-        let query = sqlx::query(text)
+        let query = sqlx::query(sql)
             .bind(id.as_str())
             .bind(generation)
             .bind(i64::from(percent))
             .bind(sentence);
-        let done = query.execute(&mut *tx).await.map_err(store_error)?;
+        let result = query.execute(&mut *tx).await.map_err(store_error)?;
         tx.commit().await.map_err(store_error)?;
-        Ok(done.rows_affected() > 0)
+        Ok(result.rows_affected() > 0)
     }
 
     /// Lists the operations older than `before`, newest first.
@@ -284,8 +289,8 @@ impl Journal {
         // condition is in the text.
         let is_active =
             filter.active_only || filter.status.is_some_and(|status| status.is_active());
-        let text = if is_active { select!("finished_at IS NULL AND") } else { select!("") };
-        sqlx::query_as(text)
+        let sql = if is_active { select!("finished_at IS NULL AND") } else { select!("") };
+        sqlx::query_as(sql)
             .bind(filter.project.as_deref().unwrap_or_default())
             .bind(filter.cluster_key.as_deref().unwrap_or_default())
             .bind(filter.kind.as_deref().unwrap_or_default())
@@ -310,32 +315,35 @@ impl Journal {
 pub(crate) async fn children(
     tx: &mut AnyConnection,
     parent: &OperationId,
-) -> Sql<Vec<OperationRecord>> {
-    let text = concat!(
+) -> SqlResult<Vec<OperationRecord>> {
+    let sql = concat!(
         "SELECT ",
         columns!(),
         " FROM operations WHERE parent = $1 AND finished_at IS NULL ORDER BY id"
     );
-    sqlx::query_as(text).bind(parent.as_str()).fetch_all(tx).await
+    sqlx::query_as(sql).bind(parent.as_str()).fetch_all(tx).await
 }
 
-pub(crate) fn read_id(row: &sqlx::any::AnyRow) -> Sql<OperationId> {
+pub(crate) fn read_id(row: &sqlx::any::AnyRow) -> SqlResult<OperationId> {
     let text: String = row.try_get("id")?;
     OperationId::parse(&text)
         .ok_or_else(|| sqlx::Error::ColumnDecode { index: "id".into(), source: text.into() })
 }
 
-fn json(value: &impl serde::Serialize) -> Sql<String> {
+fn json(value: &impl serde::Serialize) -> SqlResult<String> {
     serde_json::to_string(value).map_err(|e| sqlx::Error::Encode(e.into()))
 }
 
-fn maybe_json(value: &Option<Error>) -> Sql<Option<String>> {
+fn maybe_json(value: &Option<Error>) -> SqlResult<Option<String>> {
     value.as_ref().map(json).transpose()
 }
 
-pub(crate) async fn load(tx: &mut AnyConnection, id: &OperationId) -> Sql<Option<OperationRecord>> {
-    let text = concat!("SELECT ", columns!(), " FROM operations WHERE id = $1");
-    sqlx::query_as(text).bind(id.as_str()).fetch_optional(tx).await
+pub(crate) async fn load(
+    tx: &mut AnyConnection,
+    id: &OperationId,
+) -> SqlResult<Option<OperationRecord>> {
+    let sql = concat!("SELECT ", columns!(), " FROM operations WHERE id = $1");
+    sqlx::query_as(sql).bind(id.as_str()).fetch_optional(tx).await
 }
 
 /// An active operation other than `own` that prevents taking `lock` on `key`. A stuck one is
@@ -345,9 +353,9 @@ pub(crate) async fn blocker(
     key: &str,
     lock: LockMode,
     own: Option<&OperationId>,
-) -> Sql<Option<OperationRecord>> {
-    let besides_shared = i64::from(lock == LockMode::ExclusiveWithShared);
-    let text = concat!(
+) -> SqlResult<Option<OperationRecord>> {
+    let ignores_shared = i64::from(lock == LockMode::ExclusiveWithShared);
+    let sql = concat!(
         "SELECT ",
         columns!(),
         " FROM operations
@@ -356,11 +364,11 @@ pub(crate) async fn blocker(
             OR lock_kind = 'shared' AND $2 = 'exclusive' AND status <> 'stuck' AND $4 = 0)
         ORDER BY CASE status WHEN 'stuck' THEN 1 ELSE 0 END, lock_kind, id LIMIT 1"
     );
-    sqlx::query_as(text)
+    sqlx::query_as(sql)
         .bind(key)
         .bind(lock.as_str())
         .bind(own.map_or("", |id| id.as_str()))
-        .bind(besides_shared)
+        .bind(ignores_shared)
         .fetch_optional(tx)
         .await
 }
@@ -370,33 +378,33 @@ pub(crate) async fn child(
     tx: &mut AnyConnection,
     parent: &OperationId,
     key: &str,
-) -> Sql<Option<OperationId>> {
-    let text = "SELECT id FROM operations WHERE parent = $1 AND child_key = $2 AND status NOT IN ('failed', 'cancelled')";
-    let row = sqlx::query(text).bind(parent.as_str()).bind(key).fetch_optional(tx).await?;
+) -> SqlResult<Option<OperationId>> {
+    let sql = "SELECT id FROM operations WHERE parent = $1 AND child_key = $2 AND status NOT IN ('failed', 'cancelled')";
+    let row = sqlx::query(sql).bind(parent.as_str()).bind(key).fetch_optional(tx).await?;
     row.as_ref().map(read_id).transpose()
 }
 
-pub(crate) async fn insert(tx: &mut AnyConnection, r: &OperationRecord) -> Sql<()> {
-    let text = "INSERT INTO operations (id, kind, version, project, cluster, cluster_key, lock_kind, parent, child_key, status,
+pub(crate) async fn insert(tx: &mut AnyConnection, record: &OperationRecord) -> SqlResult<()> {
+    let sql = "INSERT INTO operations (id, kind, version, project, cluster, cluster_key, lock_kind, parent, child_key, status,
             past_return, state, steps, percent, sentence, requested_by, created_at, output, generation, lease_until)
         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, 0, $11, $12, 0, $13, $14, $15, $16, 0, 0)";
-    sqlx::query(text)
-        .bind(r.id.as_str())
-        .bind(&r.kind)
-        .bind(r.version)
-        .bind(&r.project)
-        .bind(&r.cluster)
-        .bind(&r.cluster_key)
-        .bind(r.lock.as_str())
-        .bind(r.parent.as_ref().map(|p| p.as_str().to_string()))
-        .bind(&r.child_key)
-        .bind(r.status.as_str())
-        .bind(json(&r.state)?)
-        .bind(json(&r.steps)?)
-        .bind(&r.sentence)
-        .bind(&r.requested_by)
-        .bind(r.created_at.micros())
-        .bind(json(&r.output)?)
+    sqlx::query(sql)
+        .bind(record.id.as_str())
+        .bind(&record.kind)
+        .bind(record.version)
+        .bind(&record.project)
+        .bind(&record.cluster)
+        .bind(&record.cluster_key)
+        .bind(record.lock.as_str())
+        .bind(record.parent.as_ref().map(|p| p.as_str().to_string()))
+        .bind(&record.child_key)
+        .bind(record.status.as_str())
+        .bind(json(&record.state)?)
+        .bind(json(&record.steps)?)
+        .bind(&record.sentence)
+        .bind(&record.requested_by)
+        .bind(record.created_at.micros())
+        .bind(json(&record.output)?)
         .execute(tx)
         .await?;
     Ok(())
@@ -407,41 +415,45 @@ pub(crate) async fn insert(tx: &mut AnyConnection, r: &OperationRecord) -> Sql<(
 pub(crate) async fn save(
     tx: &mut AnyConnection,
     generation: i64,
-    r: &OperationRecord,
-) -> Sql<Option<SavedRecord>> {
-    let text = "UPDATE operations SET status = $3, ending = $4, past_return = $5, state = $6, steps = $7, percent = $8, sentence = $9,
+    record: &OperationRecord,
+) -> SqlResult<Option<SavedRecord>> {
+    let sql = "UPDATE operations SET status = $3, ending = $4, past_return = $5, state = $6, steps = $7, percent = $8, sentence = $9,
             finished_at = $10, error = $11, stuck_error = $12, output = $13, generation = $14, owner = $15, lease_until = $16
         WHERE id = $1 AND generation = $2 RETURNING cancelled_by";
-    let row = sqlx::query(text)
-        .bind(r.id.as_str())
+    let row = sqlx::query(sql)
+        .bind(record.id.as_str())
         .bind(generation)
-        .bind(r.status.as_str())
-        .bind(r.rollback_cause.map(|e| e.as_str()))
-        .bind(i64::from(r.past_no_return))
-        .bind(json(&r.state)?)
-        .bind(json(&r.steps)?)
-        .bind(i64::from(r.percent))
-        .bind(&r.sentence)
-        .bind(r.finished_at.map(Time::micros))
-        .bind(maybe_json(&r.error)?)
-        .bind(maybe_json(&r.stuck_error)?)
-        .bind(json(&r.output)?)
-        .bind(r.generation)
-        .bind(&r.owner)
-        .bind(r.lease_until.micros())
+        .bind(record.status.as_str())
+        .bind(record.rollback_cause.map(|e| e.as_str()))
+        .bind(i64::from(record.past_no_return))
+        .bind(json(&record.state)?)
+        .bind(json(&record.steps)?)
+        .bind(i64::from(record.percent))
+        .bind(&record.sentence)
+        .bind(record.finished_at.map(Time::micros))
+        .bind(maybe_json(&record.error)?)
+        .bind(maybe_json(&record.stuck_error)?)
+        .bind(json(&record.output)?)
+        .bind(record.generation)
+        .bind(&record.owner)
+        .bind(record.lease_until.micros())
         .fetch_optional(tx)
         .await?;
     row.map(|row| Ok(SavedRecord { cancelled_by: row.try_get("cancelled_by")? })).transpose()
 }
 
-pub(crate) async fn set_cancelled(tx: &mut AnyConnection, id: &OperationId, by: &str) -> Sql<()> {
-    let text = "UPDATE operations SET cancelled_by = $2 WHERE id = $1 AND cancelled_by IS NULL";
-    sqlx::query(text).bind(id.as_str()).bind(by).execute(tx).await?;
+pub(crate) async fn set_cancelled(
+    tx: &mut AnyConnection,
+    id: &OperationId,
+    by: &str,
+) -> SqlResult<()> {
+    let sql = "UPDATE operations SET cancelled_by = $2 WHERE id = $1 AND cancelled_by IS NULL";
+    sqlx::query(sql).bind(id.as_str()).bind(by).execute(tx).await?;
     Ok(())
 }
 
 /// Changes the operation's lock to exclusive.
-pub(crate) async fn lock_exclusive(tx: &mut AnyConnection, id: &OperationId) -> Sql<()> {
+pub(crate) async fn lock_exclusive(tx: &mut AnyConnection, id: &OperationId) -> SqlResult<()> {
     sqlx::query("UPDATE operations SET lock_kind = 'exclusive' WHERE id = $1")
         .bind(id.as_str())
         .execute(tx)
@@ -451,11 +463,11 @@ pub(crate) async fn lock_exclusive(tx: &mut AnyConnection, id: &OperationId) -> 
 
 /// Assigns the next generation. It is never below the clock, so it also exceeds those assigned
 /// before the database was restored from an older copy.
-pub(crate) async fn next_generation(tx: &mut AnyConnection, now: Time) -> Sql<i64> {
-    let text =
+pub(crate) async fn next_generation(tx: &mut AnyConnection, now: Time) -> SqlResult<i64> {
+    let sql =
         "UPDATE operation_counters SET value = CASE WHEN value + 1 > $1 THEN value + 1 ELSE $1 END
         WHERE name = 'generation' RETURNING value";
-    sqlx::query(text).bind(now.micros()).fetch_one(tx).await?.try_get("value")
+    sqlx::query(sql).bind(now.micros()).fetch_one(tx).await?.try_get("value")
 }
 
 #[cfg(test)]

@@ -63,23 +63,23 @@ pub(crate) fn locked_error(registry: &DynRegistry, holder: &OperationRecord) -> 
     let is_cluster = holder.cluster_key.as_deref().and_then(ClusterId::parse).is_some();
     let noun = if is_cluster { "cluster " } else { "" };
     let cluster = name.map_or("it".into(), |name| format!("{noun}{name}"));
-    let out = stuck_hint(&holder.id);
+    let retry_or_abandon = stuck_hint(&holder.id);
     let wait_or = |verb: &str, kind: ActionKind| {
         let action = kind.target(&holder.id);
         Message::new(format!("wait for it to end, or {verb} it: {action}"), [action])
     };
     let cancel = wait_or("cancel", ActionKind::CancelOperation);
     let interrupt = wait_or("interrupt", ActionKind::InterruptOperation);
-    let (state, mend) = match holder.status {
-        ExecutionStatus::Stuck => ("is stuck", out),
+    let (state, hint) = match holder.status {
+        ExecutionStatus::Stuck => ("is stuck", retry_or_abandon),
         ExecutionStatus::RollingBack => ("is being rolled back", interrupt),
         ExecutionStatus::Queued => ("is queued", cancel),
         _ if holder.past_no_return => ("is running", interrupt),
         _ => ("is running", cancel),
     };
     let message =
-        format!("{cluster} is locked by {}, which {state}; {mend}", registry.name_with_id(holder));
+        format!("{cluster} is locked by {}, which {state}; {hint}", registry.name_with_id(holder));
     Error::conflict(ErrorCode::OperationInProgress, message)
-        .with_actions(mend.actions)
+        .with_actions(hint.actions)
         .with_operation(holder.id.as_str())
 }

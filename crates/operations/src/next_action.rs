@@ -36,8 +36,8 @@ pub(crate) fn next_step(record: &OperationRecord) -> Option<usize> {
 
 /// The last step that left something to undo.
 pub(crate) fn next_undo(record: &OperationRecord, plan: &[Step]) -> Option<usize> {
-    record.steps.iter().zip(plan).rposition(|(seen, step)| {
-        step.undo == Undo::Required && may_have_changes(seen.status, step.kind)
+    record.steps.iter().zip(plan).rposition(|(recorded, step)| {
+        step.undo == Undo::Required && may_have_changes(recorded.status, step.kind)
     })
 }
 

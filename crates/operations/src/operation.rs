@@ -374,7 +374,7 @@ pub struct StepContext<W> {
     pub requested_by: String,
     pub(crate) handle: Arc<dyn RunnerHandle>,
     /// Which steps may have had an effect so far.
-    pub(crate) extent: StepEffects,
+    pub(crate) effects: StepEffects,
 }
 
 impl<W> Clone for StepContext<W> {
@@ -392,7 +392,7 @@ impl<W> StepContext<W> {
             generation: self.generation,
             requested_by: self.requested_by.clone(),
             handle: self.handle.clone(),
-            extent: self.extent.clone(),
+            effects: self.effects.clone(),
         }
     }
     /// Reports the step's progress: the fraction done (0 to 1, if known) and a message. This is
@@ -402,8 +402,8 @@ impl<W> StepContext<W> {
     }
     /// Sets machine-readable details of the running step, so that clients need not parse its
     /// message. Call it before `progress`.
-    pub fn set_details(&self, facts: impl Serialize) {
-        self.handle.set_details(serde_json::to_value(facts).unwrap_or_default());
+    pub fn set_details(&self, details: impl Serialize) {
+        self.handle.set_details(serde_json::to_value(details).unwrap_or_default());
     }
     /// Marks the step as having stopped making progress, and returns a timeout error with this
     /// message. The step is not retried, as it would only wait again.
@@ -413,11 +413,11 @@ impl<W> StepContext<W> {
     }
     /// Whether the step may have had an effect that was not undone.
     pub fn may_have_run(&self, step: impl StepEnum) -> bool {
-        self.extent.may_have_run.contains(&step.name())
+        self.effects.may_have_run.contains(&step.name())
     }
     /// Whether the step has completed or was skipped, and the operation is not rolling back.
     pub fn has_passed(&self, step: impl StepEnum) -> bool {
-        self.extent.passed.contains(&step.name())
+        self.effects.passed.contains(&step.name())
     }
     /// Becomes true when the operation was cancelled and can still be undone.
     pub fn is_cancelled(&self) -> bool {
@@ -466,11 +466,11 @@ impl Drop for ReleasedSlot {
 /// The runner's side of a [`StepContext`].
 #[async_trait]
 pub(crate) trait RunnerHandle: Send + Sync {
-    fn progress(&self, part: Option<f64>, sentence: &str);
-    fn set_details(&self, facts: serde_json::Value);
+    fn progress(&self, fraction: Option<f64>, sentence: &str);
+    fn set_details(&self, details: serde_json::Value);
     fn set_stalled(&self);
     fn is_cancelled(&self) -> bool;
-    fn set_waiting(&self, aside: bool);
+    fn set_waiting(&self, is_waiting: bool);
     async fn cancelled(&self);
     async fn run_child(
         &self,

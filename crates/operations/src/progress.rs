@@ -11,13 +11,13 @@ use std::{
 };
 
 #[derive(Debug)]
-struct Inner {
+struct ProgressState {
     step: String,
     done: usize,
     total: usize,
-    part: f64,
+    fraction: f64,
     sentence: String,
-    facts: Value,
+    details: Value,
     /// Whether there is progress that the journal does not have yet.
     is_unsaved: bool,
     /// The time of the last heartbeat.
@@ -26,7 +26,7 @@ struct Inner {
 
 #[derive(Debug)]
 pub(crate) struct RunProgress {
-    inner: Mutex<Inner>,
+    inner: Mutex<ProgressState>,
     child_failed: AtomicBool,
     child_stuck: AtomicBool,
     stalled: AtomicBool,
@@ -43,9 +43,9 @@ pub(crate) struct StepProgress {
     pub sentence: String,
 }
 
-impl Inner {
+impl ProgressState {
     fn snapshot(&self) -> StepProgress {
-        let percent = (self.done as f64 + self.part) * 100.0 / self.total.max(1) as f64;
+        let percent = (self.done as f64 + self.fraction) * 100.0 / self.total.max(1) as f64;
         // 100 is reserved for an operation that has succeeded.
         StepProgress {
             step: self.step.clone(),
@@ -59,13 +59,13 @@ impl Default for RunProgress {
     fn default() -> Self {
         let step = String::new();
         let sentence = String::new();
-        let inner = Inner {
+        let inner = ProgressState {
             step,
             done: 0,
             total: 0,
-            part: 0.0,
+            fraction: 0.0,
             sentence,
-            facts: Value::Null,
+            details: Value::Null,
             is_unsaved: false,
             last_heartbeat: Instant::now(),
         };
@@ -82,25 +82,25 @@ impl RunProgress {
     /// Resets the progress for a new step. `done` of the operation's `total` steps are complete.
     pub fn begin(&self, step: &str, done: usize, total: usize, sentence: &str) {
         let mut inner = self.inner.lock();
-        *inner = Inner {
+        *inner = ProgressState {
             step: step.into(),
             done,
             total,
-            part: 0.0,
+            fraction: 0.0,
             sentence: sentence.into(),
-            facts: Value::Null,
+            details: Value::Null,
             is_unsaved: false,
             last_heartbeat: Instant::now(),
         };
         self.forget_failures();
     }
 
-    /// Reports progress, which is also a heartbeat. `part` is the fraction of the step that is
+    /// Reports progress, which is also a heartbeat. `fraction` is the share of the step that is
     /// done, and never decreases in an attempt.
-    pub fn report(&self, part: Option<f64>, sentence: &str) {
+    pub fn report(&self, fraction: Option<f64>, sentence: &str) {
         let mut inner = self.inner.lock();
-        if let Some(part) = part.filter(|p| p.is_finite()) {
-            inner.part = inner.part.max(part.clamp(0.0, 1.0));
+        if let Some(fraction) = fraction.filter(|p| p.is_finite()) {
+            inner.fraction = inner.fraction.max(fraction.clamp(0.0, 1.0));
         }
         inner.sentence.clear();
         inner.sentence.push_str(sentence);
@@ -109,19 +109,20 @@ impl RunProgress {
     }
 
     /// Replaces the running step's machine-readable details.
-    pub fn set_details(&self, facts: Value) {
-        self.inner.lock().facts = facts;
+    pub fn set_details(&self, details: Value) {
+        self.inner.lock().details = details;
     }
 
     /// The running step's machine-readable details; null if it has set none.
     pub fn details(&self) -> Value {
-        self.inner.lock().facts.clone()
+        self.inner.lock().details.clone()
     }
 
     /// Resets the progress for another attempt of the same step.
     pub fn reset_attempt(&self) {
         let mut inner = self.inner.lock();
-        (inner.part, inner.last_heartbeat) = (0.0, Instant::now());
+        inner.fraction = 0.0;
+        inner.last_heartbeat = Instant::now();
         self.forget_failures();
     }
 

@@ -1,4 +1,4 @@
-//! One row of the journal, typed.
+//! `OperationRecord`, one row of the journal, and how it is read from SQL.
 
 use crate::{
     handle::CHILD_STUCK,
@@ -108,8 +108,8 @@ impl OperationRecord {
         let mut recorded = self.steps.iter().peekable();
         let mut steps = vec![];
         for (step, new) in plan.iter().zip(pending_steps(plan)) {
-            match recorded.next_if(|seen| seen.name == step.name) {
-                Some(seen) => steps.push(seen.clone()),
+            match recorded.next_if(|stored| stored.name == step.name) {
+                Some(stored) => steps.push(stored.clone()),
                 None if step.is_added => {
                     steps.push(StepView { status: StepStatus::Skipped, ..new })
                 }
@@ -126,19 +126,20 @@ impl OperationRecord {
         self.lease_until = Time::default();
     }
     fn step(&self) -> Option<String> {
-        let runs = |s: &&StepView| matches!(s.status, StepStatus::Running | StepStatus::Undoing);
-        let named = self
+        let is_running =
+            |s: &&StepView| matches!(s.status, StepStatus::Running | StepStatus::Undoing);
+        let current = self
             .steps
             .iter()
-            .find(runs)
+            .find(is_running)
             .or_else(|| self.steps.iter().rev().find(|s| s.error.is_some()));
-        named.filter(|_| self.status != ExecutionStatus::Succeeded).map(|s| s.name.clone())
+        current.filter(|_| self.status != ExecutionStatus::Succeeded).map(|s| s.name.clone())
     }
     /// The view for callers. Errors lose their internal details, which are only for the log.
     pub fn view(&self, wording: Option<&'static Wording>) -> OperationView {
-        let outside = |e: &Error| Error { internal_detail: None, ..e.clone() };
+        let without_detail = |e: &Error| Error { internal_detail: None, ..e.clone() };
         let mut steps = self.steps.clone();
-        steps.iter_mut().for_each(|s| s.error = s.error.as_ref().map(outside));
+        steps.iter_mut().for_each(|s| s.error = s.error.as_ref().map(without_detail));
         OperationView {
             id: self.id.clone(),
             kind: self.kind.clone(),
@@ -155,7 +156,7 @@ impl OperationRecord {
             requested_by: self.requested_by.clone(),
             created_at: self.created_at,
             finished_at: self.finished_at,
-            error: self.stuck_error.as_ref().or(self.error.as_ref()).map(outside),
+            error: self.stuck_error.as_ref().or(self.error.as_ref()).map(without_detail),
             output: self.output.clone(),
             steps,
             point_of_no_return_passed: self.past_no_return,
@@ -176,75 +177,75 @@ pub(crate) fn pending_steps(plan: &[Step]) -> Vec<StepView> {
     plan.iter().map(step).collect()
 }
 
-type Read<T> = Result<T, sqlx::Error>;
+type ReadResult<T> = Result<T, sqlx::Error>;
 
 fn unreadable(column: &str, why: impl std::fmt::Display) -> sqlx::Error {
     sqlx::Error::ColumnDecode { index: column.into(), source: format!("{why}").into() }
 }
 
-fn text(row: &AnyRow, column: &str) -> Read<String> {
+fn text(row: &AnyRow, column: &str) -> ReadResult<String> {
     row.try_get(column)
 }
 
-fn maybe(row: &AnyRow, column: &str) -> Read<Option<String>> {
+fn optional_text(row: &AnyRow, column: &str) -> ReadResult<Option<String>> {
     row.try_get(column)
 }
 
-fn number(row: &AnyRow, column: &str) -> Read<i64> {
+fn number(row: &AnyRow, column: &str) -> ReadResult<i64> {
     row.try_get(column)
 }
 
-fn document<T: DeserializeOwned>(row: &AnyRow, column: &str) -> Read<T> {
+fn json<T: DeserializeOwned>(row: &AnyRow, column: &str) -> ReadResult<T> {
     serde_json::from_str(&text(row, column)?).map_err(|e| unreadable(column, e))
 }
 
-fn maybe_document<T: DeserializeOwned>(row: &AnyRow, column: &str) -> Read<Option<T>> {
-    let Some(text) = maybe(row, column)? else { return Ok(None) };
+fn optional_json<T: DeserializeOwned>(row: &AnyRow, column: &str) -> ReadResult<Option<T>> {
+    let Some(text) = optional_text(row, column)? else { return Ok(None) };
     serde_json::from_str(&text).map(Some).map_err(|e| unreadable(column, e))
 }
 
-fn word<T>(row: &AnyRow, column: &str, known: impl Fn(&str) -> Option<T>) -> Read<T> {
+fn keyword<T>(row: &AnyRow, column: &str, parse: impl Fn(&str) -> Option<T>) -> ReadResult<T> {
     let text = text(row, column)?;
-    known(&text).ok_or_else(|| unreadable(column, format!("unknown word {text}")))
+    parse(&text).ok_or_else(|| unreadable(column, format!("unknown word {text}")))
 }
 
-fn id(column: &str, text: String) -> Read<OperationId> {
+fn id(column: &str, text: String) -> ReadResult<OperationId> {
     OperationId::parse(&text).ok_or_else(|| unreadable(column, "not an operation's id"))
 }
 
 impl sqlx::FromRow<'_, AnyRow> for OperationRecord {
-    fn from_row(row: &AnyRow) -> Read<OperationRecord> {
-        let ending = |s: &str| {
+    fn from_row(row: &AnyRow) -> ReadResult<OperationRecord> {
+        let parse_cause = |s: &str| {
             [RollbackCause::Failed, RollbackCause::Cancelled].into_iter().find(|e| e.as_str() == s)
         };
         Ok(OperationRecord {
             id: id("id", text(row, "id")?)?,
             kind: text(row, "kind")?,
             version: number(row, "version")?,
-            project: maybe(row, "project")?,
-            cluster: maybe(row, "cluster")?,
-            cluster_key: maybe(row, "cluster_key")?,
-            lock: word(row, "lock_kind", LockMode::parse)?,
-            parent: maybe(row, "parent")?.map(|t| id("parent", t)).transpose()?,
-            child_key: maybe(row, "child_key")?,
-            status: word(row, "status", ExecutionStatus::parse)?,
-            rollback_cause: maybe(row, "ending")?
-                .map(|_| word(row, "ending", ending))
+            project: optional_text(row, "project")?,
+            cluster: optional_text(row, "cluster")?,
+            cluster_key: optional_text(row, "cluster_key")?,
+            lock: keyword(row, "lock_kind", LockMode::parse)?,
+            parent: optional_text(row, "parent")?.map(|t| id("parent", t)).transpose()?,
+            child_key: optional_text(row, "child_key")?,
+            status: keyword(row, "status", ExecutionStatus::parse)?,
+            rollback_cause: optional_text(row, "ending")?
+                .map(|_| keyword(row, "ending", parse_cause))
                 .transpose()?,
             past_no_return: number(row, "past_return")? != 0,
-            cancelled_by: maybe(row, "cancelled_by")?,
-            state: document(row, "state")?,
-            steps: document(row, "steps")?,
+            cancelled_by: optional_text(row, "cancelled_by")?,
+            state: json(row, "state")?,
+            steps: json(row, "steps")?,
             percent: number(row, "percent")?.clamp(0, 100) as u8,
             sentence: text(row, "sentence")?,
             requested_by: text(row, "requested_by")?,
             created_at: Time(number(row, "created_at")?),
             finished_at: row.try_get::<Option<i64>, _>("finished_at")?.map(Time),
-            error: maybe_document(row, "error")?,
-            stuck_error: maybe_document(row, "stuck_error")?,
-            output: document(row, "output")?,
+            error: optional_json(row, "error")?,
+            stuck_error: optional_json(row, "stuck_error")?,
+            output: json(row, "output")?,
             generation: number(row, "generation")?,
-            owner: maybe(row, "owner")?,
+            owner: optional_text(row, "owner")?,
             lease_until: Time(number(row, "lease_until")?),
         })
     }

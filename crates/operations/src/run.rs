@@ -96,8 +96,8 @@ impl OperationRun {
             }
             match next_action(&self.record, self.steps()) {
                 NextAction::StartRollback => self.start_rollback(None).await?,
-                NextAction::Do(at) => self.run_step(at).await?,
-                NextAction::Undo(at) => self.undo_step(at).await?,
+                NextAction::Do(index) => self.run_step(index).await?,
+                NextAction::Undo(index) => self.undo_step(index).await?,
                 NextAction::End => self.end().await?,
             }
         }
@@ -122,53 +122,52 @@ impl OperationRun {
 
     /// Returns the fault that a test injects at this moment of the step. Never returns after an
     /// injected crash.
-    pub async fn inject_fault(&self, spot: StepRef, when: FaultTiming) -> FaultAction {
-        self.runner.inject_fault(self.fault_point(spot, when)).await
+    pub async fn inject_fault(&self, step_ref: StepRef, when: FaultTiming) -> FaultAction {
+        self.runner.inject_fault(self.fault_point(step_ref, when)).await
     }
 
     /// Describes this moment of the step for the fault injector.
-    pub fn fault_point(&self, spot: StepRef, when: FaultTiming) -> FaultPoint {
+    pub fn fault_point(&self, step_ref: StepRef, when: FaultTiming) -> FaultPoint {
         FaultPoint {
             operation: self.record.id.clone(),
             kind: self.record.kind.clone(),
-            step: spot.step.into(),
-            undo: spot.undo,
+            step: step_ref.step.into(),
+            undo: step_ref.undo,
             when,
         }
     }
 
-    async fn run_step(&mut self, at: usize) -> Result<(), RunStop> {
-        let step = self.steps()[at];
+    async fn run_step(&mut self, index: usize) -> Result<(), RunStop> {
+        let step = self.steps()[index];
         self.progress.begin(step.name, self.record.steps_done(), self.steps().len(), step.title);
         self.runner.publish(&self.record.id);
-        if let Some(e) = self.check_before(at).await? {
+        if let Some(e) = self.check_before(index).await? {
             return self.fail_between_steps(e).await;
         }
-        let outcome = match self.start(at, step).await? {
-            AttemptResult::Done => self.run_with_retries(at, false).await?,
+        let outcome = match self.start(index, step).await? {
+            AttemptResult::Done => self.run_with_retries(index, false).await?,
             other => other,
         };
         match outcome {
             // After a cancel, the next iteration starts the rollback.
             AttemptResult::Done | AttemptResult::Cancelled => Ok(()),
-            AttemptResult::ChildStuck(e) => self.mark_stuck(Some(at), e).await,
+            AttemptResult::ChildStuck(e) => self.mark_stuck(Some(index), e).await,
             AttemptResult::Failed(e) if self.record.past_no_return || step.point_of_no_return => {
-                self.mark_stuck(Some(at), e).await
+                self.mark_stuck(Some(index), e).await
             }
-            AttemptResult::Failed(e) => self.start_rollback(Some((at, e))).await,
+            AttemptResult::Failed(e) => self.start_rollback(Some((index, e))).await,
         }
     }
 
     /// Runs the operation's `check` if this is the first step that disrupts clients, and returns
     /// its error. Much time may have passed since the request was checked.
-    async fn check_before(&self, at: usize) -> Result<Option<Error>, RunStop> {
-        let is_first = self
-            .steps()
-            .iter()
-            .zip(&self.record.steps)
-            .position(|(step, seen)| step.disrupts && seen.status != StepStatus::Skipped);
-        if is_first != Some(at)
-            || self.record.steps[at].status != StepStatus::Pending
+    async fn check_before(&self, index: usize) -> Result<Option<Error>, RunStop> {
+        let first_disrupting =
+            self.steps().iter().zip(&self.record.steps).position(|(step, recorded)| {
+                step.disrupts && recorded.status != StepStatus::Skipped
+            });
+        if first_disrupting != Some(index)
+            || self.record.steps[index].status != StepStatus::Pending
             || self.record.past_no_return
         {
             return Ok(None);
@@ -195,33 +194,35 @@ impl OperationRun {
     }
 
     /// Records that an effect is about to start, as it may have happened if we crash.
-    async fn start(&mut self, at: usize, step: Step) -> Result<AttemptResult, RunStop> {
-        if step.kind == StepKind::Db || self.record.steps[at].status == StepStatus::Running {
+    async fn start(&mut self, index: usize, step: Step) -> Result<AttemptResult, RunStop> {
+        if step.kind == StepKind::Db || self.record.steps[index].status == StepStatus::Running {
             return Ok(AttemptResult::Done);
         }
         let now = self.runner.now();
-        let edit = |r: &mut OperationRecord| {
-            r.past_no_return |= step.point_of_no_return;
-            let seen = &mut r.steps[at];
-            (seen.status, seen.error) = (StepStatus::Running, None);
-            seen.started_at = seen.started_at.or(Some(now));
+        let edit = |record: &mut OperationRecord| {
+            record.past_no_return |= step.point_of_no_return;
+            let recorded = &mut record.steps[index];
+            recorded.status = StepStatus::Running;
+            recorded.error = None;
+            recorded.started_at = recorded.started_at.or(Some(now));
         };
         self.write(StepRef { step: step.name, undo: false }, TxWork::Nothing, true, edit).await
     }
 
-    async fn undo_step(&mut self, at: usize) -> Result<(), RunStop> {
-        let step = self.steps()[at];
+    async fn undo_step(&mut self, index: usize) -> Result<(), RunStop> {
+        let step = self.steps()[index];
         let sentence = format!("undoes: {}", step.title);
         self.progress.begin(step.name, self.record.steps_done(), self.steps().len(), &sentence);
         self.runner.publish(&self.record.id);
-        if step.kind == StepKind::Effect && self.record.steps[at].status != StepStatus::Undoing {
-            let edit = |r: &mut OperationRecord| r.steps[at].status = StepStatus::Undoing;
+        if step.kind == StepKind::Effect && self.record.steps[index].status != StepStatus::Undoing {
+            let edit =
+                |record: &mut OperationRecord| record.steps[index].status = StepStatus::Undoing;
             self.write_or_stop(StepRef { step: step.name, undo: true }, TxWork::Nothing, edit)
                 .await?;
         }
-        match self.run_with_retries(at, true).await? {
+        match self.run_with_retries(index, true).await? {
             AttemptResult::Failed(e) | AttemptResult::ChildStuck(e) => {
-                self.mark_stuck(Some(at), e).await
+                self.mark_stuck(Some(index), e).await
             }
             AttemptResult::Done | AttemptResult::Cancelled => Ok(()),
         }
@@ -230,54 +231,56 @@ impl OperationRun {
     /// Starts the rollback. `failed` is the failed step with its error, or `None` for a cancel.
     async fn start_rollback(&mut self, failed: Option<(usize, Error)>) -> Result<(), RunStop> {
         let cancelled = failed.is_none() || self.is_cancelled();
-        let ending = if cancelled { RollbackCause::Cancelled } else { RollbackCause::Failed };
-        let spot = failed
+        let cause = if cancelled { RollbackCause::Cancelled } else { RollbackCause::Failed };
+        let step_ref = failed
             .as_ref()
-            .map_or(FINISH, |(at, _)| StepRef { step: self.steps()[*at].name, undo: false });
-        if let Some((at, e)) = &failed {
-            tracing::warn!(operation = %self.record.id, kind = self.record.kind, step = self.steps()[*at].name, error = %e, inside = e.internal_detail, "step failed; undoing");
+            .map_or(FINISH, |(index, _)| StepRef { step: self.steps()[*index].name, undo: false });
+        if let Some((index, e)) = &failed {
+            tracing::warn!(operation = %self.record.id, kind = self.record.kind, step = self.steps()[*index].name, error = %e, inside = e.internal_detail, "step failed; undoing");
         }
-        let edit = |r: &mut OperationRecord| {
-            r.status = ExecutionStatus::RollingBack;
-            r.rollback_cause = Some(ending);
-            if let Some((at, e)) = &failed {
-                (r.steps[*at].status, r.steps[*at].error) = (StepStatus::Failed, Some(e.clone()));
-                r.error = (!cancelled).then(|| e.clone());
-                r.sentence = format!("failed, rolling back: {e}");
+        let edit = |record: &mut OperationRecord| {
+            record.status = ExecutionStatus::RollingBack;
+            record.rollback_cause = Some(cause);
+            if let Some((index, e)) = &failed {
+                record.steps[*index].status = StepStatus::Failed;
+                record.steps[*index].error = Some(e.clone());
+                record.error = (!cancelled).then(|| e.clone());
+                record.sentence = format!("failed, rolling back: {e}");
             }
             if cancelled {
-                r.sentence = "cancelled, rolling back".into();
+                record.sentence = "cancelled, rolling back".into();
             }
         };
-        self.write_or_stop(spot, TxWork::Nothing, edit).await
+        self.write_or_stop(step_ref, TxWork::Nothing, edit).await
     }
 
     /// Marks the operation as stuck until a user decides. It keeps its lock.
-    pub async fn mark_stuck(&mut self, at: Option<usize>, e: Error) -> Result<(), RunStop> {
-        let spot = at.map_or(FINISH, |at| StepRef {
-            step: self.steps()[at].name,
+    pub async fn mark_stuck(&mut self, index: Option<usize>, e: Error) -> Result<(), RunStop> {
+        let step_ref = index.map_or(FINISH, |index| StepRef {
+            step: self.steps()[index].name,
             undo: self.record.rollback_cause.is_some(),
         });
-        tracing::error!(operation = %self.record.id, kind = self.record.kind, step = spot.step, error = %e, inside = e.internal_detail, "operation is stuck");
-        let no_return = at.is_some_and(|at| self.steps()[at].point_of_no_return);
-        let edit = |r: &mut OperationRecord| {
-            r.status = ExecutionStatus::Stuck;
-            r.sentence = stuck_message(&r.id, spot, &e);
-            r.stuck_error = Some(e.clone());
-            r.past_no_return |= no_return && r.rollback_cause.is_none();
-            if let Some(at) = at {
-                r.steps[at].error = Some(e.clone());
-                if r.rollback_cause.is_none() {
-                    r.steps[at].status = StepStatus::Failed;
+        tracing::error!(operation = %self.record.id, kind = self.record.kind, step = step_ref.step, error = %e, inside = e.internal_detail, "operation is stuck");
+        let is_point_of_no_return =
+            index.is_some_and(|index| self.steps()[index].point_of_no_return);
+        let edit = |record: &mut OperationRecord| {
+            record.status = ExecutionStatus::Stuck;
+            record.sentence = stuck_message(&record.id, step_ref, &e);
+            record.stuck_error = Some(e.clone());
+            record.past_no_return |= is_point_of_no_return && record.rollback_cause.is_none();
+            if let Some(index) = index {
+                record.steps[index].error = Some(e.clone());
+                if record.rollback_cause.is_none() {
+                    record.steps[index].status = StepStatus::Failed;
                 }
             }
-            r.release();
+            record.release();
         };
-        if let AttemptResult::Failed(hook) =
-            self.write(spot, TxWork::Finished(OperationOutcome::Stuck(&e)), false, edit).await?
+        if let AttemptResult::Failed(hook_error) =
+            self.write(step_ref, TxWork::Finished(OperationOutcome::Stuck(&e)), false, edit).await?
         {
-            tracing::error!(operation = %self.record.id, error = %hook, inside = hook.internal_detail, "what a stuck operation should note was not noted");
-            self.write_or_stop(spot, TxWork::Nothing, edit).await?;
+            tracing::error!(operation = %self.record.id, error = %hook_error, inside = hook_error.internal_detail, "what a stuck operation should note was not noted");
+            self.write_or_stop(step_ref, TxWork::Nothing, edit).await?;
         }
         Ok(())
     }
@@ -292,11 +295,12 @@ impl OperationRun {
                 AttemptResult::Done | AttemptResult::Cancelled => return Ok(()),
                 AttemptResult::Failed(e) | AttemptResult::ChildStuck(e) => {
                     failures += 1;
-                    let back = self.record.rollback_cause.is_none() && !self.record.past_no_return;
-                    let again = failures < self.runner.options().retry.max_attempts
-                        && (e.is_transient() || !back);
-                    match (again, back) {
-                        (true, _) => self.back_off(failures, &e, back).await?,
+                    let can_roll_back =
+                        self.record.rollback_cause.is_none() && !self.record.past_no_return;
+                    let is_retried = failures < self.runner.options().retry.max_attempts
+                        && (e.is_transient() || !can_roll_back);
+                    match (is_retried, can_roll_back) {
+                        (true, _) => self.back_off(failures, &e, can_roll_back).await?,
                         (false, true) => return self.fail_between_steps(e).await,
                         (false, false) => return self.mark_stuck(None, e).await,
                     }
@@ -307,10 +311,11 @@ impl OperationRun {
 
     /// Starts the rollback after `check` or the final journal write has failed.
     async fn fail_between_steps(&mut self, e: Error) -> Result<(), RunStop> {
-        let edit = |r: &mut OperationRecord| {
-            (r.status, r.rollback_cause, r.error) =
-                (ExecutionStatus::RollingBack, Some(RollbackCause::Failed), Some(e.clone()));
-            r.sentence = format!("failed, rolling back: {e}");
+        let edit = |record: &mut OperationRecord| {
+            record.status = ExecutionStatus::RollingBack;
+            record.rollback_cause = Some(RollbackCause::Failed);
+            record.error = Some(e.clone());
+            record.sentence = format!("failed, rolling back: {e}");
         };
         self.write_or_stop(FINISH, TxWork::Nothing, edit).await
     }
@@ -332,14 +337,14 @@ impl OperationRun {
             ),
         };
         let now = self.runner.now();
-        let edit = |r: &mut OperationRecord| {
-            r.status = status;
-            r.sentence.clone_from(&sentence);
-            r.finished_at = Some(now);
-            r.release();
+        let edit = |record: &mut OperationRecord| {
+            record.status = status;
+            record.sentence.clone_from(&sentence);
+            record.finished_at = Some(now);
+            record.release();
         };
-        let yields = self.record.rollback_cause.is_none() && !self.record.past_no_return;
-        let outcome = self.write(FINISH, TxWork::Finished(end), yields, edit).await?;
+        let yields_to_cancel = self.record.rollback_cause.is_none() && !self.record.past_no_return;
+        let outcome = self.write(FINISH, TxWork::Finished(end), yields_to_cancel, edit).await?;
         if matches!(outcome, AttemptResult::Done) {
             tracing::info!(operation = %self.record.id, kind = self.record.kind, status = status.as_str(), "operation ended");
         }
@@ -374,30 +379,31 @@ impl OperationRun {
     /// Returns an edit that marks the step as done or undone.
     pub fn completion_edit(
         &self,
-        at: usize,
+        index: usize,
         undo: bool,
     ) -> impl Fn(&mut OperationRecord) + Send + Sync + use<> {
         let now = self.runner.now();
-        let step = self.steps()[at];
-        move |r: &mut OperationRecord| {
-            let seen = &mut r.steps[at];
-            seen.status = if undo { StepStatus::Undone } else { StepStatus::Done };
+        let step = self.steps()[index];
+        move |record: &mut OperationRecord| {
+            let recorded = &mut record.steps[index];
+            recorded.status = if undo { StepStatus::Undone } else { StepStatus::Done };
             if !undo {
-                (seen.finished_at, seen.error) = (Some(now), None);
-                seen.started_at = seen.started_at.or(Some(now));
-                r.past_no_return |= step.point_of_no_return;
+                recorded.finished_at = Some(now);
+                recorded.error = None;
+                recorded.started_at = recorded.started_at.or(Some(now));
+                record.past_no_return |= step.point_of_no_return;
             }
         }
     }
 }
 
-pub(crate) fn stuck_message(id: &OperationId, spot: StepRef, e: &Error) -> String {
-    let doing = if spot.undo { "undoing " } else { "" };
-    let at = match spot.step {
+pub(crate) fn stuck_message(id: &OperationId, step_ref: StepRef, e: &Error) -> String {
+    let doing = if step_ref.undo { "undoing " } else { "" };
+    let location = match step_ref.step {
         FaultPoint::FINISH | FaultPoint::ADOPT => String::new(),
         step => format!(" at {doing}{step}"),
     };
-    format!("stuck{at}: {e}; {}", stuck_hint(id))
+    format!("stuck{location}: {e}; {}", stuck_hint(id))
 }
 
 /// The hint that names the commands to retry or abandon a stuck operation.
@@ -412,12 +418,12 @@ fn cancelled_message(record: &OperationRecord) -> String {
 }
 
 /// Updates the record's percentage and extends its lease. Called before a run saves the record.
-pub(crate) fn update_percent_and_lease(r: &mut OperationRecord, lease_until: Time) {
-    r.percent = match r.status {
+pub(crate) fn update_percent_and_lease(record: &mut OperationRecord, lease_until: Time) {
+    record.percent = match record.status {
         ExecutionStatus::Succeeded => 100,
-        _ => r.percent_done().min(99),
+        _ => record.percent_done().min(99),
     };
-    if r.owner.is_some() {
-        r.lease_until = lease_until;
+    if record.owner.is_some() {
+        record.lease_until = lease_until;
     }
 }

@@ -120,13 +120,13 @@ impl RunStop {
     /// Maps an error of the journal's database to `Fatal` if its disk failed, else to `Journal`.
     pub fn from_sql_error(e: sqlx::Error) -> RunStop {
         match classify_error(&e) {
-            DbErrorClass::Fatal => RunStop::Fatal(fatal(e)),
+            DbErrorClass::Fatal => RunStop::Fatal(disk_failure_error(e)),
             _ => RunStop::Journal(store_error(e)),
         }
     }
 }
 
-fn fatal(e: sqlx::Error) -> Error {
+fn disk_failure_error(e: sqlx::Error) -> Error {
     let why = "the disk of Mainstay's database failed, so no more changes are accepted; check the disk, then restart Mainstay";
     Error::failed(ErrorCode::StoreFailed, why).with_internal_detail(e)
 }
@@ -186,7 +186,7 @@ pub(crate) struct RunnerInner {
     /// The operations that wait for another run after a journal error.
     pub paused: Mutex<HashMap<OperationId, RunBackoff>>,
     /// Cancelled after a fatal error or an injected crash.
-    pub dead: CancellationToken,
+    pub aborted: CancellationToken,
     /// The first fatal error, which has stopped the runner.
     pub fatal: Mutex<Option<Error>>,
     /// Cancelled when the runner begins to shut down.
@@ -265,7 +265,7 @@ impl RunnerCore {
             wakeup: Notify::new(),
             local: Mutex::default(),
             paused: Mutex::default(),
-            dead: CancellationToken::new(),
+            aborted: CancellationToken::new(),
             fatal: Mutex::default(),
             stopping: CancellationToken::new(),
             recovered: CancellationToken::new(),
@@ -325,9 +325,9 @@ impl RunnerCore {
             let before = cursor.map(parse).transpose()?;
             let limit = limit.clamp(1, 1000);
             let mut records = self.inner.journal.list(&filter, before.as_ref(), limit + 1).await?;
-            let more = records.len() > limit;
+            let has_more = records.len() > limit;
             records.truncate(limit);
-            let next = records.last().filter(|_| more).map(|r| r.id.to_string());
+            let next = records.last().filter(|_| has_more).map(|r| r.id.to_string());
             Ok(OperationPage { items: records.iter().map(|r| self.view(r)).collect(), next })
         })
     }
@@ -360,21 +360,22 @@ impl RunnerCore {
     /// The record's view, with the running step's latest progress from memory.
     fn view(&self, record: &OperationRecord) -> OperationView {
         let mut view = record.view(self.registry().wording(&record.kind));
-        let seen = self
+        let live = self
             .inner
             .local
             .lock()
             .get(&view.id)
-            .filter(|l| l.is_claimed)
-            .map(|l| (l.progress.snapshot(), l.progress.details()));
-        if let Some((seen, facts)) = seen.filter(|(s, _)| {
-            view.status.is_active()
-                && !s.step.is_empty()
-                && view.status != crate::ExecutionStatus::Stuck
-        }) {
-            view.step = Some(seen.step);
-            view.percent = seen.percent;
-            (view.sentence, view.facts) = (seen.sentence, facts);
+            .filter(|run| run.is_claimed)
+            .map(|run| (run.progress.snapshot(), run.progress.details()));
+        let is_working = view.status.is_active() && view.status != crate::ExecutionStatus::Stuck;
+        if let Some((progress, details)) = live
+            && is_working
+            && !progress.step.is_empty()
+        {
+            view.step = Some(progress.step);
+            view.percent = progress.percent;
+            view.sentence = progress.sentence;
+            view.facts = details;
         }
         view
     }
@@ -383,7 +384,7 @@ impl RunnerCore {
     /// after a crash injected by a test. The process should then exit, as a database whose disk
     /// fails cannot be trusted.
     pub async fn fatal_error(&self) -> Option<Error> {
-        self.inner.dead.cancelled().await;
+        self.inner.aborted.cancelled().await;
         self.inner.fatal.lock().clone()
     }
 
@@ -405,7 +406,7 @@ impl RunnerCore {
         }
         let mut fatal = self.inner.fatal.lock();
         *fatal = fatal.take().or(why);
-        self.inner.dead.cancel();
+        self.inner.aborted.cancel();
         self.inner.tasks.close();
     }
 
@@ -440,7 +441,7 @@ impl RunnerCore {
         self.inner.changes.subscribe()
     }
 
-    /// Tells the watchers that there is something new to read.
+    /// Tells the watchers that the operation has changed.
     pub(crate) fn publish(&self, id: &OperationId) {
         // Fails if there is no subscriber.
         let _ = self.inner.changes.send(id.clone());
@@ -448,18 +449,19 @@ impl RunnerCore {
 
     /// Asks the fault injector what happens at this point. Never returns after a crash.
     pub(crate) async fn inject_fault(&self, point: FaultPoint) -> FaultAction {
-        let verdict = self.inner.options.faults.fault_at(point).await;
-        if verdict == FaultAction::Crash {
+        let fault = self.inner.options.faults.fault_at(point).await;
+        if fault == FaultAction::Crash {
             self.abort(None);
         }
-        if self.inner.dead.is_cancelled() {
+        if self.inner.aborted.is_cancelled() {
             // The task is dropped at this very place.
             std::future::pending::<()>().await;
         }
-        verdict
+        fault
     }
 
-    /// The only way a run's journal write is committed.
+    /// Commits a journal write of a run, with the faults that a test injects. Every such write is
+    /// committed here.
     pub(crate) async fn commit(
         &self,
         tx: Transaction<'static, Any>,
@@ -512,7 +514,7 @@ impl RunnerCore {
         write: impl for<'a> Fn(&'a mut crate::Tx) -> BoxFuture<'a, Result<T>> + Send + Sync,
     ) -> Result<T> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
-            if self.inner.dead.is_cancelled() {
+            if self.inner.aborted.is_cancelled() {
                 let stopped = || {
                     Error::unavailable(
                         ErrorCode::StoreFailed,

@@ -61,26 +61,28 @@ pub(crate) async fn migrate(db: &dyn JournalDatabase) -> Result<()> {
         return Ok(());
     }
     let mut tx = db.begin_write().await?;
-    run(&mut tx, "CREATE TABLE IF NOT EXISTS operation_schema (version BIGINT NOT NULL)").await?;
+    execute(&mut tx, "CREATE TABLE IF NOT EXISTS operation_schema (version BIGINT NOT NULL)")
+        .await?;
     let row = sqlx::query("SELECT version FROM operation_schema")
         .fetch_optional(&mut *tx)
         .await
         .map_err(store_error)?;
-    let found: Option<i64> = row.map(|r| r.try_get("version")).transpose().map_err(store_error)?;
-    refuse_newer(found.unwrap_or(0))?;
-    if found.is_none() {
-        run(&mut tx, "INSERT INTO operation_schema (version) VALUES (0)").await?;
+    let stored_version: Option<i64> =
+        row.map(|r| r.try_get("version")).transpose().map_err(store_error)?;
+    refuse_newer(stored_version.unwrap_or(0))?;
+    if stored_version.is_none() {
+        execute(&mut tx, "INSERT INTO operation_schema (version) VALUES (0)").await?;
     }
-    for statements in &MIGRATIONS[found.unwrap_or(0) as usize..] {
+    for statements in &MIGRATIONS[stored_version.unwrap_or(0) as usize..] {
         for statement in *statements {
-            run(&mut tx, statement).await?;
+            execute(&mut tx, statement).await?;
         }
     }
-    let done = sqlx::query("UPDATE operation_schema SET version = $1")
+    let updated = sqlx::query("UPDATE operation_schema SET version = $1")
         .bind(VERSION)
         .execute(&mut *tx)
         .await;
-    done.map_err(store_error)?;
+    updated.map_err(store_error)?;
     tx.commit().await.map_err(store_error)
 }
 
@@ -90,19 +92,19 @@ async fn is_current(db: &dyn JournalDatabase) -> bool {
     row.is_ok_and(|r| r.try_get("version").is_ok_and(|v: i64| v == VERSION))
 }
 
-async fn run(tx: &mut sqlx::AnyConnection, statement: &'static str) -> Result<()> {
+async fn execute(tx: &mut sqlx::AnyConnection, statement: &'static str) -> Result<()> {
     sqlx::query(statement).execute(tx).await.map_err(store_error)?;
     Ok(())
 }
 
-fn refuse_newer(found: i64) -> Result<()> {
-    if (0..=VERSION).contains(&found) {
+fn refuse_newer(stored_version: i64) -> Result<()> {
+    if (0..=VERSION).contains(&stored_version) {
         return Ok(());
     }
     Err(Error::failed(
         ErrorCode::StoreTooNew,
         format!(
-            "Mainstay's database has operations of version {found}, but this Mainstay supports only versions up to {VERSION}: it was \
+            "Mainstay's database has operations of version {stored_version}, but this Mainstay supports only versions up to {VERSION}: it was \
              written by a newer Mainstay; start the newer version, or restore the copy of the database made before the upgrade"
         ),
     ))

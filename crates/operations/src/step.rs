@@ -39,14 +39,14 @@ impl OperationRun {
     /// only transient errors are retried; otherwise all are. A stalled step is never retried.
     pub async fn run_with_retries(
         &mut self,
-        at: usize,
+        index: usize,
         undo: bool,
     ) -> Result<AttemptResult, RunStop> {
-        let step = self.steps()[at];
-        let back = self.can_roll_back(&step);
+        let step = self.steps()[index];
+        let can_roll_back = self.can_roll_back(&step);
         let mut failures = 0;
         loop {
-            match self.attempt(at, StepRef { step: step.name, undo }).await? {
+            match self.attempt(index, StepRef { step: step.name, undo }).await? {
                 AttemptResult::Failed(e) if self.progress.child_stuck() => {
                     return Ok(AttemptResult::ChildStuck(e));
                 }
@@ -57,15 +57,15 @@ impl OperationRun {
                 }
                 AttemptResult::Failed(e) => {
                     failures += 1;
-                    let passes = !back
+                    let is_retryable = !can_roll_back
                         || e.is_transient()
                             && !self.progress.child_failed()
                             && !self.cancel.is_cancelled();
-                    if failures >= self.runner.options().retry.max_attempts || !passes {
+                    if failures >= self.runner.options().retry.max_attempts || !is_retryable {
                         return Ok(AttemptResult::Failed(e));
                     }
-                    self.back_off(failures, &e, back).await?;
-                    if back && self.cancel.is_cancelled() {
+                    self.back_off(failures, &e, can_roll_back).await?;
+                    if can_roll_back && self.cancel.is_cancelled() {
                         return Ok(AttemptResult::Failed(e));
                     }
                     self.progress.reset_attempt();
@@ -75,20 +75,22 @@ impl OperationRun {
         }
     }
 
-    async fn attempt(&mut self, at: usize, spot: StepRef) -> Result<AttemptResult, RunStop> {
-        if let FaultAction::Fail(e) = self.inject_fault(spot, FaultTiming::BeforeStep).await {
+    async fn attempt(&mut self, index: usize, step_ref: StepRef) -> Result<AttemptResult, RunStop> {
+        if let FaultAction::Fail(e) = self.inject_fault(step_ref, FaultTiming::BeforeStep).await {
             return Ok(AttemptResult::Failed(e));
         }
-        if self.steps()[at].kind == StepKind::Db {
-            let work = TxWork::Step { name: spot.step, undo: spot.undo };
-            return self.write(spot, work, !spot.undo, self.completion_edit(at, spot.undo)).await;
+        if self.steps()[index].kind == StepKind::Db {
+            let work = TxWork::Step { name: step_ref.step, undo: step_ref.undo };
+            return self
+                .write(step_ref, work, !step_ref.undo, self.completion_edit(index, step_ref.undo))
+                .await;
         }
-        let (result, state) = self.perform(at, spot).await?;
+        let (result, state) = self.run_effect(index, step_ref).await?;
         if let Err(e) = result {
             self.record.state = state;
             return Ok(AttemptResult::Failed(e));
         }
-        match self.inject_fault(spot, FaultTiming::AfterEffectBeforeRecord).await {
+        match self.inject_fault(step_ref, FaultTiming::AfterEffectBeforeRecord).await {
             FaultAction::Fail(e) => return Ok(AttemptResult::Failed(e)),
             FaultAction::LoseReply => {
                 return Ok(AttemptResult::Failed(Error::unavailable(
@@ -98,12 +100,12 @@ impl OperationRun {
             }
             FaultAction::Proceed | FaultAction::Crash => {}
         }
-        let passed = self.completion_edit(at, spot.undo);
-        let note = |r: &mut OperationRecord| {
-            r.state.clone_from(&state);
-            passed(r);
+        let complete_step = self.completion_edit(index, step_ref.undo);
+        let edit = |record: &mut OperationRecord| {
+            record.state.clone_from(&state);
+            complete_step(record);
         };
-        self.write(spot, TxWork::Nothing, false, note).await
+        self.write(step_ref, TxWork::Nothing, false, edit).await
     }
 
     /// Waits before the next attempt, and reports the error as progress.
@@ -129,37 +131,41 @@ impl OperationRun {
 
     /// Runs the effect under the watchdog. If the effect panics or is dropped, the state from
     /// before the attempt is returned.
-    async fn perform(&mut self, at: usize, spot: StepRef) -> Result<(Result<()>, Value), RunStop> {
-        let step = self.steps()[at];
+    async fn run_effect(
+        &mut self,
+        index: usize,
+        step_ref: StepRef,
+    ) -> Result<(Result<()>, Value), RunStop> {
+        let step = self.steps()[index];
         let may_cancel = self.can_roll_back(&step);
         let before = self.record.state.clone();
-        let cx = self.cx(may_cancel, true);
+        let cx = self.step_context(may_cancel, true);
         let entry = self.entry.clone();
         let mut state = before.clone();
         let ended = tokio::select! {
             biased;
-            result = catch_panic(spot.step, entry.effect(spot.step, spot.undo, &cx, &mut state)) => Ok(result),
+            result = catch_panic(step_ref.step, entry.effect(step_ref.step, step_ref.undo, &cx, &mut state)) => Ok(result),
             dropped = self.watchdog(may_cancel) => Err(dropped),
         };
         let error = match ended {
             Ok(Caught::Returned(result)) => return Ok((result, state)),
             Ok(Caught::Panicked(e)) => return Ok((Err(e), before)),
             Err(Dropped::Lost) => return Err(RunStop::Lost),
-            Err(Dropped::Stalled) => self.stalled(&step),
+            Err(Dropped::Stalled) => self.mark_stalled(&step),
             Err(Dropped::Cancelled) => Error::conflict(
                 ErrorCode::Cancelled,
                 "the step was interrupted because the operation was cancelled",
             ),
         };
-        self.write_or_stop(spot, TxWork::NewGeneration, |_| {}).await?;
+        self.write_or_stop(step_ref, TxWork::NewGeneration, |_| {}).await?;
         Ok((Err(error), before))
     }
 
-    fn stalled(&self, step: &Step) -> Error {
-        let stall = self.runner.options().stall_timeout;
+    fn mark_stalled(&self, step: &Step) -> Error {
+        let timeout = self.runner.options().stall_timeout;
         self.progress.set_stalled();
         Error::timed_out(format!(
-            "{} made no progress for {stall:?} and was interrupted",
+            "{} made no progress for {timeout:?} and was interrupted",
             step.name
         ))
     }
@@ -172,7 +178,7 @@ impl OperationRun {
             .min(options.stall_timeout / 4)
             .min(options.cancel_grace / 2)
             .max(Duration::from_millis(5));
-        let mut asked: Option<Instant> = None;
+        let mut cancelled_at: Option<Instant> = None;
         loop {
             tokio::time::sleep(tick).await;
             if self.progress.idle_time() >= options.stall_timeout {
@@ -180,18 +186,18 @@ impl OperationRun {
             }
             if may_cancel
                 && self.cancel.is_cancelled()
-                && asked.get_or_insert_with(Instant::now).elapsed() >= options.cancel_grace
+                && cancelled_at.get_or_insert_with(Instant::now).elapsed() >= options.cancel_grace
             {
                 return Dropped::Cancelled;
             }
-            if let Some(seen) = self.progress.take_unsaved() {
-                let noted = self.runner.inner.journal.save_progress(
+            if let Some(progress) = self.progress.take_unsaved() {
+                let saving = self.runner.inner.journal.save_progress(
                     &self.record.id,
                     self.record.generation,
-                    seen.percent,
-                    &seen.sentence,
+                    progress.percent,
+                    &progress.sentence,
                 );
-                match noted.await {
+                match saving.await {
                     Ok(true) => {}
                     Ok(false) => return Dropped::Lost,
                     Err(e) => {
@@ -202,7 +208,7 @@ impl OperationRun {
         }
     }
 
-    fn cx(&self, may_cancel: bool, may_have_children: bool) -> StepContext<AnyApp> {
+    fn step_context(&self, may_cancel: bool, may_have_children: bool) -> StepContext<AnyApp> {
         let cancel = if may_cancel { self.cancel.clone() } else { CancellationToken::new() };
         StepContext {
             app: self.app.clone(),
@@ -216,38 +222,38 @@ impl OperationRun {
                 cancel,
                 may_have_children,
             }),
-            extent: StepEffects::new(&self.record, self.steps()),
+            effects: StepEffects::new(&self.record, self.steps()),
         }
     }
 
     /// Like `write`, but a cancel does not prevent the write, and any failure stops the run.
     pub async fn write_or_stop(
         &mut self,
-        spot: StepRef,
+        step_ref: StepRef,
         work: TxWork<'_>,
         edit: impl Fn(&mut OperationRecord) + Send + Sync,
     ) -> Result<(), RunStop> {
-        match self.write(spot, work, false, edit).await? {
+        match self.write(step_ref, work, false, edit).await? {
             AttemptResult::Failed(e) | AttemptResult::ChildStuck(e) => Err(RunStop::Journal(e)),
             AttemptResult::Done | AttemptResult::Cancelled => Ok(()),
         }
     }
 
-    /// Runs `work` and saves the edited record in one transaction. If `yields` is set and the
-    /// operation was cancelled before its point of no return, writes nothing and returns
+    /// Runs `work` and saves the edited record in one transaction. If `yields_to_cancel` is set and
+    /// the operation was cancelled before its point of no return, writes nothing and returns
     /// `Cancelled`.
     pub async fn write(
         &mut self,
-        spot: StepRef,
+        step_ref: StepRef,
         work: TxWork<'_>,
-        yields: bool,
+        yields_to_cancel: bool,
         edit: impl Fn(&mut OperationRecord) + Send + Sync,
     ) -> Result<AttemptResult, RunStop> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut tx = self.begin().await?;
             let mut next = self.record.clone();
             next.sentence = self.progress.snapshot().sentence;
-            match self.work(work, &mut tx, &mut next).await {
+            match self.run_tx_work(work, &mut tx, &mut next).await {
                 Ok(()) => {}
                 // The transaction is rolled back when it is dropped.
                 Err(e) if e.code == journal::BUSY => {
@@ -269,11 +275,15 @@ impl OperationRun {
                 Err(e) => return Err(RunStop::from_sql_error(e)),
             };
             next.cancelled_by = saved.cancelled_by;
-            if yields && next.cancelled_by.is_some() && !self.record.past_no_return {
+            if yields_to_cancel && next.cancelled_by.is_some() && !self.record.past_no_return {
                 self.record.cancelled_by = next.cancelled_by;
                 return Ok(AttemptResult::Cancelled);
             }
-            match self.runner.commit(tx, self.fault_point(spot, FaultTiming::BeforeCommit)).await {
+            match self
+                .runner
+                .commit(tx, self.fault_point(step_ref, FaultTiming::BeforeCommit))
+                .await
+            {
                 Ok(()) => {
                     self.record = next;
                     self.runner.publish(&self.record.id);
@@ -287,8 +297,8 @@ impl OperationRun {
         Err(RunStop::Journal(Error::unavailable(journal::BUSY, "Mainstay's database is busy")))
     }
 
-    /// If the user has decided about the stuck child in the meantime, this operation continues
-    /// instead of getting stuck.
+    /// Saves the record. If a user has decided about its stuck child in the meantime, the operation
+    /// continues instead of getting stuck.
     async fn save(
         &self,
         tx: &mut Tx,
@@ -310,7 +320,7 @@ impl OperationRun {
         for failures in 1.. {
             let e = match self.runner.inner.journal.begin().await {
                 Err(e) if e.is_transient() => e,
-                begun => return Ok(begun?),
+                result => return Ok(result?),
             };
             tracing::warn!(operation = %self.record.id, failures, error = %e, inside = e.internal_detail, "waiting for Mainstay's database");
             tokio::select! {
@@ -321,9 +331,14 @@ impl OperationRun {
         Err(RunStop::Shutdown)
     }
 
-    async fn work(&self, work: TxWork<'_>, tx: &mut Tx, next: &mut OperationRecord) -> Result<()> {
-        let stall = self.runner.options().stall_timeout;
-        let cx = self.cx(false, false);
+    async fn run_tx_work(
+        &self,
+        work: TxWork<'_>,
+        tx: &mut Tx,
+        next: &mut OperationRecord,
+    ) -> Result<()> {
+        let timeout = self.runner.options().stall_timeout;
+        let cx = self.step_context(false, false);
         match work {
             TxWork::Nothing => Ok(()),
             TxWork::NewGeneration => {
@@ -333,19 +348,19 @@ impl OperationRun {
                 Ok(())
             }
             TxWork::Step { name, undo } => {
-                run_with_timeout(stall, name, self.entry.db(name, undo, &cx, tx, &mut next.state))
+                run_with_timeout(timeout, name, self.entry.db(name, undo, &cx, tx, &mut next.state))
                     .await
             }
             TxWork::Finished(end) => {
                 run_with_timeout(
-                    stall,
+                    timeout,
                     "finished",
                     self.entry.finished(end, &cx, tx, &mut next.state),
                 )
                 .await?;
                 if let Some(listener) = self.runner.inner.registry.listener() {
                     run_with_timeout(
-                        stall,
+                        timeout,
                         "finished",
                         listener.on_ended(&ended_operation(next, end), &self.app, tx),
                     )
@@ -357,7 +372,7 @@ impl OperationRun {
                             && step.finished_at.is_some()
                     });
                     if has_skipped
-                        && cx.extent.has_disrupted
+                        && cx.effects.has_disrupted
                         && !matches!(end, OperationOutcome::Stuck(_))
                     {
                         let kind = &next.kind;
@@ -369,7 +384,7 @@ impl OperationRun {
                             is_diverged: false,
                         };
                         run_with_timeout(
-                            stall,
+                            timeout,
                             "finished",
                             listener.on_unfinished(&unfinished, &self.app, tx),
                         )
@@ -386,18 +401,18 @@ impl OperationRun {
 }
 
 pub(crate) fn ended_operation<'a>(
-    r: &'a OperationRecord,
+    record: &'a OperationRecord,
     outcome: OperationOutcome<'a>,
 ) -> EndedOperation<'a> {
     EndedOperation {
-        id: &r.id,
-        kind: &r.kind,
-        project: r.project.as_deref(),
-        cluster: r.cluster.as_deref(),
-        lock_key: r.cluster_key.as_deref(),
-        parent: r.parent.as_ref(),
-        requested_by: &r.requested_by,
-        state: &r.state,
+        id: &record.id,
+        kind: &record.kind,
+        project: record.project.as_deref(),
+        cluster: record.cluster.as_deref(),
+        lock_key: record.cluster_key.as_deref(),
+        parent: record.parent.as_ref(),
+        requested_by: &record.requested_by,
+        state: &record.state,
         outcome,
     }
 }
@@ -425,17 +440,17 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .unwrap_or("no message")
 }
 
-/// Runs `work` with `stall` as its timeout, and turns a panic into an error.
+/// Runs `work` with `timeout` as its timeout, and turns a panic into an error.
 pub(crate) async fn run_with_timeout(
-    stall: Duration,
+    timeout: Duration,
     step: &str,
     work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
-    match tokio::time::timeout(stall, catch_panic(step, work)).await {
+    match tokio::time::timeout(timeout, catch_panic(step, work)).await {
         Ok(Caught::Returned(result)) => result,
         Ok(Caught::Panicked(e)) => Err(e),
         Err(_) => Err(Error::timed_out(format!(
-            "{step} did not finish within {stall:?} and was interrupted"
+            "{step} did not finish within {timeout:?} and was interrupted"
         ))),
     }
 }

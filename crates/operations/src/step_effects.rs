@@ -28,16 +28,19 @@ impl StepEffects {
                 && matches!(status, StepStatus::Done | StepStatus::Skipped)
         };
         let may_have_run: Vec<_> = steps()
-            .filter(|(step, seen)| may_have_changes(seen.status, step.kind))
+            .filter(|(step, recorded)| may_have_changes(recorded.status, step.kind))
             .map(|(step, _)| step.name)
             .collect();
-        let passed: Vec<_> =
-            steps().filter(|(_, seen)| is_passed(seen.status)).map(|(step, _)| step.name).collect();
-        let span = || plan.iter().filter(|step| step.diverges);
+        let passed: Vec<_> = steps()
+            .filter(|(_, recorded)| is_passed(recorded.status))
+            .map(|(step, _)| step.name)
+            .collect();
+        let diverging_steps = || plan.iter().filter(|step| step.diverges);
         StepEffects {
-            has_disrupted: steps().any(|(step, seen)| step.disrupts && seen.started_at.is_some()),
-            is_diverged: span().any(|step| may_have_run.contains(&step.name))
-                && !span().all(|step| passed.contains(&step.name)),
+            has_disrupted: steps()
+                .any(|(step, recorded)| step.disrupts && recorded.started_at.is_some()),
+            is_diverged: diverging_steps().any(|step| may_have_run.contains(&step.name))
+                && !diverging_steps().all(|step| passed.contains(&step.name)),
             may_have_run,
             passed,
         }

@@ -31,14 +31,14 @@ pub struct Submission {
 
 impl RunnerCore {
     /// Stores the operation and takes its lock. It starts as soon as `max_parallel` allows.
-    pub fn submit(&self, submit: Submission) -> BoxFuture<'_, Result<OperationId>> {
+    pub fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<OperationId>> {
         Box::pin(async move {
-            let me = self.clone();
+            let runner = self.clone();
             let id = self
                 .write(move |tx| {
-                    let me = me.clone();
-                    let submit = submit.clone();
-                    async move { me.submit_in(tx, submit).await }.boxed()
+                    let runner = runner.clone();
+                    let submission = submission.clone();
+                    async move { runner.submit_in(tx, submission).await }.boxed()
                 })
                 .await?;
             self.publish(&id);
@@ -52,15 +52,15 @@ impl RunnerCore {
     pub fn submit_in<'a>(
         &'a self,
         tx: &'a mut Tx,
-        submit: Submission,
+        submission: Submission,
     ) -> BoxFuture<'a, Result<OperationId>> {
         Box::pin(async move {
             let record = self.new_record(
-                submit.kind,
-                submit.state,
-                submit.subject,
-                submit.lock,
-                submit.requested_by,
+                submission.kind,
+                submission.state,
+                submission.subject,
+                submission.lock,
+                submission.requested_by,
             )?;
             let key = record.cluster_key.clone().filter(|_| record.lock != LockMode::None);
             if let Some(key) = &key
@@ -85,23 +85,23 @@ impl RunnerCore {
         &self,
         id: &OperationId,
     ) -> Result<Option<OperationRecord>> {
-        let me = self.clone();
-        let wanted = id.clone();
+        let runner = self.clone();
+        let owned_id = id.clone();
         self.write(move |tx| {
-            let me = me.clone();
-            let id = wanted.clone();
+            let runner = runner.clone();
+            let id = owned_id.clone();
             async move {
-                let own = journal::load(tx, &id).await.map_err(store_error)?;
-                let own = own.ok_or_else(|| Error::not_found("operation", id.as_str()))?;
-                let key = own.cluster_key.as_deref().unwrap_or_default();
-                if let Some(other) = journal::blocker(tx, key, LockMode::Exclusive, Some(&id))
+                let record = journal::load(tx, &id).await.map_err(store_error)?;
+                let record = record.ok_or_else(|| Error::not_found("operation", id.as_str()))?;
+                let key = record.cluster_key.as_deref().unwrap_or_default();
+                if let Some(holder) = journal::blocker(tx, key, LockMode::Exclusive, Some(&id))
                     .await
                     .map_err(store_error)?
                 {
-                    if other.status != ExecutionStatus::Stuck {
-                        return Ok(Some(other));
+                    if holder.status != ExecutionStatus::Stuck {
+                        return Ok(Some(holder));
                     }
-                    me.preempt(tx, &other, &own).await?;
+                    runner.preempt(tx, &holder, &record).await?;
                 }
                 journal::lock_exclusive(tx, &id).await.map_err(store_error)?;
                 Ok::<_, Error>(None)
@@ -113,10 +113,10 @@ impl RunnerCore {
 
     /// Checks the preconditions of a request without submitting it: an error if the operation could
     /// not finish now. See [`Operation::check`](crate::Operation::check).
-    pub fn check<'a>(&'a self, submit: &'a Submission) -> BoxFuture<'a, Result<()>> {
+    pub fn check<'a>(&'a self, submission: &'a Submission) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            match self.entry(submit.kind).zip(self.app()) {
-                Some((entry, world)) => entry.check(&world, &submit.state).await,
+            match self.entry(submission.kind).zip(self.app()) {
+                Some((entry, app)) => entry.check(&app, &submission.state).await,
                 None => Ok(()),
             }
         })
@@ -179,10 +179,10 @@ impl RunnerCore {
         }
         // An unreadable state is refused now, instead of making the operation stuck later.
         entry.output(&state)?;
-        let idle = entry.skipped_steps(&state)?;
+        let skipped_steps = entry.skipped_steps(&state)?;
         let mut steps = pending_steps(entry.steps());
         for step in &mut steps {
-            if idle.contains(&step.name.as_str()) {
+            if skipped_steps.contains(&step.name.as_str()) {
                 step.status = StepStatus::Skipped;
             }
         }
@@ -234,14 +234,21 @@ impl RunnerCore {
             if let Some(id) = journal::child(&mut tx, parent, key).await.map_err(store_error)? {
                 return Ok(id);
             }
-            let above = journal::load(&mut tx, parent).await.map_err(store_error)?;
-            let above = above.ok_or_else(|| Error::not_found("operation", parent.as_str()))?;
-            let mut record =
-                self.new_record(kind, state.clone(), None, LockMode::None, above.requested_by)?;
-            record.parent = Some(above.id);
+            let parent_record = journal::load(&mut tx, parent).await.map_err(store_error)?;
+            let parent_record =
+                parent_record.ok_or_else(|| Error::not_found("operation", parent.as_str()))?;
+            let mut record = self.new_record(
+                kind,
+                state.clone(),
+                None,
+                LockMode::None,
+                parent_record.requested_by,
+            )?;
+            record.parent = Some(parent_record.id);
             record.child_key = Some(key.into());
-            (record.project, record.cluster, record.cluster_key) =
-                (above.project, above.cluster, above.cluster_key);
+            record.project = parent_record.project;
+            record.cluster = parent_record.cluster;
+            record.cluster_key = parent_record.cluster_key;
             match journal::insert(&mut tx, &record).await {
                 Err(e)
                     if matches!(
@@ -256,7 +263,7 @@ impl RunnerCore {
             }
             let point = FaultPoint {
                 operation: parent.clone(),
-                kind: above.kind,
+                kind: parent_record.kind,
                 step: FaultPoint::CHILD.into(),
                 undo: false,
                 when: FaultTiming::BeforeCommit,

@@ -62,18 +62,18 @@ impl RunnerCore {
         record: &OperationRecord,
     ) -> Result<AllowedActions> {
         let mut family = with_descendants(tx, record.clone()).await?;
-        family.iter_mut().for_each(|part| self.skip_added_steps(part));
+        family.iter_mut().for_each(|member| self.skip_added_steps(member));
         let record = family.first().unwrap_or(record);
         let entry = |record: &OperationRecord| require_compatible(self.registry(), record).ok();
-        let is_diverged = family.iter().any(|part| {
-            entry(part).is_some_and(|entry| StepEffects::new(part, entry.steps()).is_diverged)
+        let is_diverged = family.iter().any(|member| {
+            entry(member).is_some_and(|entry| StepEffects::new(member, entry.steps()).is_diverged)
         });
         Ok(AllowedActions {
             may_cancel: require_cancellable(self.registry(), record).is_ok(),
             may_retry: record.status == ExecutionStatus::Stuck
                 && entry(record).is_some()
                 && require_lock(self.registry(), tx, record).await.is_ok(),
-            may_abandon: family.iter().all(|part| part.status == ExecutionStatus::Stuck),
+            may_abandon: family.iter().all(|member| member.status == ExecutionStatus::Stuck),
             is_preemptible: !is_diverged
                 && entry(record).is_some_and(|entry| entry.is_preemptible()),
             is_diverged,
@@ -87,16 +87,16 @@ impl RunnerCore {
         requested_by: &'a str,
     ) -> BoxFuture<'a, Result<OperationView>> {
         Box::pin(async move {
-            let me = self.clone();
-            let wanted = id.clone();
+            let runner = self.clone();
+            let owned_id = id.clone();
             let by = requested_by.to_string();
             self.write(move |tx| {
-                let me = me.clone();
-                let id = wanted.clone();
+                let runner = runner.clone();
+                let id = owned_id.clone();
                 let by = by.clone();
                 async move {
                     let record = load_record(tx, &id).await?;
-                    require_cancellable(me.registry(), &record)?;
+                    require_cancellable(runner.registry(), &record)?;
                     journal::set_cancelled(tx, &id, &by).await.map_err(journal::store_error)
                 }
                 .boxed()
@@ -118,9 +118,9 @@ impl RunnerCore {
     ) -> BoxFuture<'a, Result<OperationView>> {
         Box::pin(async move {
             let by = requested_by.to_string();
-            self.resolve_stuck(id, move |me, tx, record| {
+            self.resolve_stuck(id, move |runner, tx, record| {
                 let by = by.clone();
-                async move { me.retry_in(tx, record, &by).await }.boxed()
+                async move { runner.retry_in(tx, record, &by).await }.boxed()
             })
             .await
         })
@@ -153,35 +153,44 @@ impl RunnerCore {
     ) -> BoxFuture<'a, Result<OperationView>> {
         Box::pin(async move {
             let by = requested_by.to_string();
-            self.resolve_stuck(id, move |me, tx, record| {
+            self.resolve_stuck(id, move |runner, tx, record| {
                 let by = by.clone();
-                async move { me.skip_in(tx, record, &by).await }.boxed()
+                async move { runner.skip_in(tx, record, &by).await }.boxed()
             })
             .await
         })
     }
 
-    async fn skip_in(&self, tx: &mut crate::Tx, mut r: OperationRecord, by: &str) -> Result<()> {
-        self.abandon_children(tx, &r.id, by).await?;
-        self.skip_added_steps(&mut r);
-        let entry = require_compatible(self.registry(), &r)?;
-        let at =
-            if r.rollback_cause.is_some() { next_undo(&r, entry.steps()) } else { next_step(&r) };
-        let nothing = || {
+    async fn skip_in(
+        &self,
+        tx: &mut crate::Tx,
+        mut record: OperationRecord,
+        by: &str,
+    ) -> Result<()> {
+        self.abandon_children(tx, &record.id, by).await?;
+        self.skip_added_steps(&mut record);
+        let entry = require_compatible(self.registry(), &record)?;
+        let index = if record.rollback_cause.is_some() {
+            next_undo(&record, entry.steps())
+        } else {
+            next_step(&record)
+        };
+        let nothing_to_skip = || {
             Error::conflict(
                 ErrorCode::NothingToSkip,
                 format!(
                     "{} has no steps left to skip; retry or abandon it",
-                    self.registry().name_with_id(&r)
+                    self.registry().name_with_id(&record)
                 ),
             )
         };
-        let at = at.ok_or_else(nothing)?;
-        let step = &mut r.steps[at];
-        (step.status, step.finished_at) = (StepStatus::Skipped, Some(self.now()));
+        let index = index.ok_or_else(nothing_to_skip)?;
+        let step = &mut record.steps[index];
+        step.status = StepStatus::Skipped;
+        step.finished_at = Some(self.now());
         let sentence = format!("{} skipped by {by}", step.name);
-        resume(&mut r, sentence);
-        self.save_record(tx, r.generation, &r).await
+        resume(&mut record, sentence);
+        self.save_record(tx, record.generation, &record).await
     }
 
     /// Gives up a stuck operation and its stuck children. It ends as failed and releases its lock,
@@ -194,9 +203,9 @@ impl RunnerCore {
         Box::pin(async move {
             let by = requested_by.to_string();
             let view = self
-                .resolve_stuck(id, move |me, tx, record| {
+                .resolve_stuck(id, move |runner, tx, record| {
                     let by = by.clone();
-                    async move { me.abandon_in(tx, &record.id, &by).await }.boxed()
+                    async move { runner.abandon_in(tx, &record.id, &by).await }.boxed()
                 })
                 .await?;
             tracing::warn!(operation = %id, requested_by, "operation was abandoned");
@@ -208,7 +217,7 @@ impl RunnerCore {
     async fn resolve_stuck(
         &self,
         id: &OperationId,
-        choice: impl for<'a> Fn(
+        decision: impl for<'a> Fn(
             &'a RunnerCore,
             &'a mut crate::Tx,
             OperationRecord,
@@ -218,23 +227,23 @@ impl RunnerCore {
         + Clone
         + 'static,
     ) -> Result<OperationView> {
-        let me = self.clone();
-        let wanted = id.clone();
+        let runner = self.clone();
+        let owned_id = id.clone();
         self.write(move |tx| {
-            let me = me.clone();
-            let id = wanted.clone();
-            let choice = choice.clone();
+            let runner = runner.clone();
+            let id = owned_id.clone();
+            let decision = decision.clone();
             async move {
                 let record = load_record(tx, &id).await?;
-                let record = require_stuck(me.registry(), record)?;
+                let record = require_stuck(runner.registry(), record)?;
                 let parent = record.parent.clone();
-                choice(&me, tx, record).await?;
-                let now = load_record(tx, &id).await?;
-                if now.status.is_active() {
-                    require_lock(me.registry(), tx, &now).await?;
+                decision(&runner, tx, record).await?;
+                let updated = load_record(tx, &id).await?;
+                if updated.status.is_active() {
+                    require_lock(runner.registry(), tx, &updated).await?;
                 }
                 match parent {
-                    Some(parent) => me.resume_ancestors(tx, &parent, &now).await,
+                    Some(parent) => runner.resume_ancestors(tx, &parent, &updated).await,
                     None => Ok(()),
                 }
             }
@@ -256,14 +265,14 @@ impl RunnerCore {
         child: &'a OperationRecord,
     ) -> BoxFuture<'a, Result<()>> {
         async move {
-            let mut r = load_record(tx, parent).await?;
-            if r.stuck_child().is_none() {
+            let mut record = load_record(tx, parent).await?;
+            if record.stuck_child().is_none() {
                 return Ok(());
             }
-            resume_parent(self.registry(), &mut r, child);
-            self.save_record(tx, r.generation, &r).await?;
-            match r.parent.clone().filter(|_| r.status != ExecutionStatus::Stuck) {
-                Some(above) => self.resume_ancestors(tx, &above, &r).await,
+            resume_parent(self.registry(), &mut record, child);
+            self.save_record(tx, record.generation, &record).await?;
+            match record.parent.clone().filter(|_| record.status != ExecutionStatus::Stuck) {
+                Some(ancestor) => self.resume_ancestors(tx, &ancestor, &record).await,
                 None => Ok(()),
             }
         }
@@ -308,10 +317,10 @@ impl RunnerCore {
                     entry.finished(OperationOutcome::Abandoned, &cx, tx, &mut record.state),
                 )
                 .await?;
-                if cx.extent.has_disrupted {
+                if cx.effects.has_disrupted {
                     let is_top_level = record.parent.is_none();
-                    let is_diverged = cx.extent.is_diverged;
-                    self.leave_unfinished(
+                    let is_diverged = cx.effects.is_diverged;
+                    self.report_unfinished(
                         tx,
                         &UnfinishedOperation {
                             kind: &record.kind,
@@ -336,7 +345,7 @@ impl RunnerCore {
         .boxed()
     }
 
-    async fn leave_unfinished(
+    async fn report_unfinished(
         &self,
         tx: &mut crate::Tx,
         unfinished: &UnfinishedOperation<'_>,
@@ -378,7 +387,7 @@ impl RunnerCore {
     ) -> Result<StepContext<AnyApp>> {
         Ok(StepContext {
             app: self.require_app()?,
-            extent: StepEffects::new(record, plan),
+            effects: StepEffects::new(record, plan),
             operation: record.id.clone(),
             generation: record.generation,
             requested_by: record.requested_by.clone(),
@@ -401,8 +410,8 @@ impl RunnerCore {
 }
 
 pub(crate) async fn load_record(tx: &mut crate::Tx, id: &OperationId) -> Result<OperationRecord> {
-    let found = journal::load(tx, id).await.map_err(journal::store_error)?;
-    found.ok_or_else(|| Error::not_found("operation", id.as_str()))
+    let record = journal::load(tx, id).await.map_err(journal::store_error)?;
+    record.ok_or_else(|| Error::not_found("operation", id.as_str()))
 }
 
 /// The operation and all its descendants that have not ended.
@@ -433,8 +442,8 @@ async fn require_lock(
     record: &OperationRecord,
 ) -> Result<()> {
     let mut top = record.clone();
-    while let Some(above) = &top.parent {
-        top = load_record(tx, above).await?;
+    while let Some(ancestor) = &top.parent {
+        top = load_record(tx, ancestor).await?;
     }
     let Some(key) = top.cluster_key.as_deref().filter(|_| top.lock == LockMode::Exclusive) else {
         return Ok(());
@@ -448,23 +457,25 @@ async fn require_lock(
 /// Updates a parent that is stuck, or about to be, because of a child that is no longer stuck.
 pub(crate) fn resume_parent(
     registry: &DynRegistry,
-    r: &mut OperationRecord,
+    parent: &mut OperationRecord,
     child: &OperationRecord,
 ) {
-    if r.rollback_cause.is_none() && child.error.as_ref().is_some_and(|e| e.code == ABANDONED) {
+    if parent.rollback_cause.is_none() && child.error.as_ref().is_some_and(|e| e.code == ABANDONED)
+    {
         let why = Error::failed(
             ErrorCode::ChildAbandoned,
             format!("{} was abandoned", registry.name_with_id(child)),
         );
-        if r.past_no_return {
-            r.sentence = format!("stuck: {why}; {}", stuck_hint(&r.id));
-            r.stuck_error = Some(why);
+        if parent.past_no_return {
+            parent.sentence = format!("stuck: {why}; {}", stuck_hint(&parent.id));
+            parent.stuck_error = Some(why);
             return;
         }
-        (r.rollback_cause, r.error) = (Some(RollbackCause::Failed), Some(why));
+        parent.rollback_cause = Some(RollbackCause::Failed);
+        parent.error = Some(why);
     }
-    inherit_rollback(registry, r, child);
-    resume(r, format!("continuing: {} is no longer stuck", registry.name_with_id(child)));
+    inherit_rollback(registry, parent, child);
+    resume(parent, format!("continuing: {} is no longer stuck", registry.name_with_id(child)));
 }
 
 /// Makes the parent roll back if its child does, whether or not the child has ended before the
@@ -479,50 +490,50 @@ fn inherit_rollback(registry: &DynRegistry, parent: &mut OperationRecord, child:
     }
 }
 
-fn resume(r: &mut OperationRecord, sentence: String) {
-    r.status = if r.rollback_cause.is_some() {
+fn resume(record: &mut OperationRecord, sentence: String) {
+    record.status = if record.rollback_cause.is_some() {
         ExecutionStatus::RollingBack
     } else {
         ExecutionStatus::Running
     };
-    r.stuck_error = None;
-    r.sentence = sentence;
-    r.release();
+    record.stuck_error = None;
+    record.sentence = sentence;
+    record.release();
 }
 
-fn require_stuck(registry: &DynRegistry, r: OperationRecord) -> Result<OperationRecord> {
-    if r.status == ExecutionStatus::Stuck {
-        return Ok(r);
+fn require_stuck(registry: &DynRegistry, record: OperationRecord) -> Result<OperationRecord> {
+    if record.status == ExecutionStatus::Stuck {
+        return Ok(record);
     }
     let why = format!(
         "{} is {}, and only a stuck operation can be retried, skipped or abandoned",
-        registry.name_with_id(&r),
-        r.status.as_str()
+        registry.name_with_id(&record),
+        record.status.as_str()
     );
     Err(Error::conflict(ErrorCode::NotStuck, why))
 }
 
 /// An error with the reason unless the operation can be cancelled now.
-pub(crate) fn require_cancellable(registry: &DynRegistry, r: &OperationRecord) -> Result<()> {
-    let name = registry.name_with_id(r);
+pub(crate) fn require_cancellable(registry: &DynRegistry, record: &OperationRecord) -> Result<()> {
+    let name = registry.name_with_id(record);
     let refuse = |code, why: String| Err(Error::conflict(code, why));
     let refuse_with = |code, why: String, hint| Err(Error::conflict(code, why).with_hint(hint));
-    let force = ActionKind::InterruptOperation.target(&r.id);
+    let force = ActionKind::InterruptOperation.target(&record.id);
     let interrupt = Message::new(format!("to interrupt it where it is, run {force}"), [force]);
-    match r.status {
+    match record.status {
         s if s.is_final() => refuse(
             ErrorCode::AlreadyFinished,
             format!("{name} has already finished: it {}", past_tense(s)),
         ),
         ExecutionStatus::Stuck => {
-            refuse_with(ErrorCode::Stuck, format!("{name} is stuck"), stuck_hint(&r.id))
+            refuse_with(ErrorCode::Stuck, format!("{name} is stuck"), stuck_hint(&record.id))
         }
-        _ if r.rollback_cause == Some(RollbackCause::Failed) => refuse_with(
+        _ if record.rollback_cause == Some(RollbackCause::Failed) => refuse_with(
             ErrorCode::AlreadyUnwinding,
             format!("{name} failed and is already being rolled back"),
             interrupt,
         ),
-        _ if r.past_no_return => refuse_with(
+        _ if record.past_no_return => refuse_with(
             ErrorCode::PastNoReturn,
             format!("{name} can no longer be cancelled or rolled back"),
             interrupt,

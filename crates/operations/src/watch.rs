@@ -80,7 +80,7 @@ impl Watch {
                 }
                 Err(e) if e.kind == ErrorKind::NotFound => return None,
                 // A temporary database error does not end the stream.
-                Ok(_) | Err(_) => self.change().await,
+                Ok(_) | Err(_) => self.wait_for_change().await,
             }
         }
     }
@@ -98,7 +98,7 @@ impl Watch {
         self.runner.get(&self.id).await
     }
 
-    async fn change(&mut self) {
+    async fn wait_for_change(&mut self) {
         let poll = tokio::time::sleep(self.runner.options().poll_interval);
         tokio::pin!(poll);
         loop {

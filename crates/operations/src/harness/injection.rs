@@ -31,96 +31,98 @@ pub struct PointOccurrence {
 
 /// The fault points in the order in which a run passed them.
 pub fn occurrences(seen: Vec<FaultPoint>) -> Vec<PointOccurrence> {
-    let mut way = vec![];
+    let mut passed_points = vec![];
     for point in &seen {
-        record_occurrence(&mut way, point);
+        record_occurrence(&mut passed_points, point);
     }
-    way
+    passed_points
 }
 
-fn record_occurrence(way: &mut Vec<PointOccurrence>, p: &FaultPoint) -> PointOccurrence {
+fn record_occurrence(passed_points: &mut Vec<PointOccurrence>, p: &FaultPoint) -> PointOccurrence {
     let is_same = |o: &&PointOccurrence| {
         o.kind == p.kind && o.step == p.step && o.undo == p.undo && o.when == p.when
     };
-    let times = way.iter().filter(is_same).count();
-    way.push(PointOccurrence {
+    let times = passed_points.iter().filter(is_same).count();
+    passed_points.push(PointOccurrence {
         kind: p.kind.clone(),
         step: p.step.clone(),
         undo: p.undo,
         when: p.when,
         times,
     });
-    way[way.len() - 1].clone()
+    passed_points[passed_points.len() - 1].clone()
 }
 
-/// Injects the fault `verdict` at every fault point that the filter `counts` accepts, in a normal
-/// run and in the longest rollback. Returns how many points were tried.
+/// Injects the fault `fault` at every fault point that the filter `is_selected` accepts, in a
+/// normal run and in the longest rollback. Returns how many points were tried.
 pub async fn inject_at_each<S: FaultScenario>(
     scenario: &S,
-    reference: &Baseline,
+    baseline: &Baseline,
     name: &str,
-    verdict: &FaultAction,
-    counts: impl Fn(&PointOccurrence, &str) -> bool,
+    fault: &FaultAction,
+    is_selected: impl Fn(&PointOccurrence, &str) -> bool,
 ) -> Result<usize> {
-    let forward = Trial { scenario, reference, name, verdict, deep: None };
+    let forward = Trial { scenario, baseline, name, fault, last_undoable: None };
     let mut tried = forward
-        .all(reference.points.iter().filter(|p| counts(p, reference.kind)).cloned().collect())
+        .all(baseline.points.iter().filter(|p| is_selected(p, baseline.kind)).cloned().collect())
         .await?;
-    if let Some(deep) = reference.last_undoable() {
-        let back = Trial { deep: Some(deep), ..forward };
-        let way = back.rollback_points().await?;
-        tried += back.all(way.into_iter().filter(|p| counts(p, reference.kind)).collect()).await?;
+    if let Some(last_undoable) = baseline.last_undoable() {
+        let back = Trial { last_undoable: Some(last_undoable), ..forward };
+        let passed_points = back.rollback_points().await?;
+        tried += back
+            .all(passed_points.into_iter().filter(|p| is_selected(p, baseline.kind)).collect())
+            .await?;
     }
     Ok(tried)
 }
 
 struct Trial<'a, S> {
     scenario: &'a S,
-    reference: &'a Baseline,
+    baseline: &'a Baseline,
     name: &'a str,
-    verdict: &'a FaultAction,
+    fault: &'a FaultAction,
     /// The step that fails in order to start a rollback. `None` for the trial that goes forward.
-    deep: Option<LastUndoableStep>,
+    last_undoable: Option<LastUndoableStep>,
 }
 
 impl<S: FaultScenario> Trial<'_, S> {
     /// The fault points that the operation passes during its rollback.
     async fn rollback_points(&self) -> Result<Vec<PointOccurrence>> {
-        let Some(deep) = self.deep else { return Ok(vec![]) };
-        let mut play = ScenarioRun::begin(
+        let Some(last_undoable) = self.last_undoable else { return Ok(vec![]) };
+        let mut run = ScenarioRun::begin(
             self.scenario,
-            FaultScript::new(
-                move |p, _| if deep.is_at(p) { deep.fail() } else { FaultAction::Proceed },
-            ),
+            FaultScript::new(move |p, _| {
+                if last_undoable.is_at(p) { last_undoable.fail() } else { FaultAction::Proceed }
+            }),
         )
         .await?;
-        let view = play.finish("back").await?;
-        play.assert_ended(&view, "back", ExecutionStatus::Failed, &self.reference.before).await?;
-        let seen = play.script.seen();
-        play.shut_down().await;
-        let turn = seen.iter().position(|p| deep.is_at(p)).map_or(seen.len(), |at| at + 1);
+        let view = run.finish("back").await?;
+        run.assert_ended(&view, "back", ExecutionStatus::Failed, &self.baseline.before).await?;
+        let seen = run.script.seen();
+        run.shut_down().await;
+        let turn = seen.iter().position(|p| last_undoable.is_at(p)).map_or(seen.len(), |at| at + 1);
         Ok(occurrences(seen).split_off(turn))
     }
 
-    async fn all(&self, places: Vec<PointOccurrence>) -> Result<usize> {
-        let apart = places.len().div_ceil(FAULTS_PER_RUN);
+    async fn all(&self, points: Vec<PointOccurrence>) -> Result<usize> {
+        let run_count = points.len().div_ceil(FAULTS_PER_RUN);
         let mut tried = 0;
-        for first in 0..apart {
-            let together: Vec<PointOccurrence> =
-                places[first..].iter().step_by(apart).cloned().collect();
-            let missed = match self.play(&together).await {
+        for first in 0..run_count {
+            let batch: Vec<PointOccurrence> =
+                points[first..].iter().step_by(run_count).cloned().collect();
+            let missed = match self.run(&batch).await {
                 Ok(missed) => missed,
                 Err(e) => {
-                    for place in together {
-                        self.play(&[place]).await?;
+                    for point in batch {
+                        self.run(&[point]).await?;
                     }
                     return Err(e);
                 }
             };
-            tried += together.len() - missed.len();
+            tried += batch.len() - missed.len();
             // An earlier fault can make the run bypass a later point.
-            for place in missed {
-                tried += 1 - self.play(&[place]).await?.len();
+            for point in missed {
+                tried += 1 - self.run(&[point]).await?.len();
             }
         }
         Ok(tried)
@@ -128,39 +130,39 @@ impl<S: FaultScenario> Trial<'_, S> {
 
     /// Runs the operation with one fault at each of these points. Returns the points that it did
     /// not reach.
-    async fn play(&self, places: &[PointOccurrence]) -> Result<Vec<PointOccurrence>> {
-        let deep = self.deep;
-        let verdict = self.verdict.clone();
-        let left = std::sync::Arc::new(Mutex::new(places.to_vec()));
-        let to_come = left.clone();
+    async fn run(&self, points: &[PointOccurrence]) -> Result<Vec<PointOccurrence>> {
+        let last_undoable = self.last_undoable;
+        let fault = self.fault.clone();
+        let remaining = std::sync::Arc::new(Mutex::new(points.to_vec()));
+        let shared_remaining = remaining.clone();
         let passed = Mutex::new(vec![]);
         let script = FaultScript::new(move |p: &FaultPoint, _| {
-            let place = record_occurrence(&mut passed.lock(), p);
-            if let Some(deep) = deep.filter(|d| d.is_at(p)) {
-                return deep.fail();
+            let point = record_occurrence(&mut passed.lock(), p);
+            if let Some(last_undoable) = last_undoable.filter(|d| d.is_at(p)) {
+                return last_undoable.fail();
             }
-            let mut left = to_come.lock();
-            let found = left.iter().position(|l| *l == place);
+            let mut remaining = shared_remaining.lock();
+            let found = remaining.iter().position(|l| *l == point);
             found.map_or(FaultAction::Proceed, |at| {
-                left.remove(at);
-                verdict.clone()
+                remaining.remove(at);
+                fault.clone()
             })
         });
-        let told: Vec<_> = places
+        let label: Vec<_> = points
             .iter()
             .map(|p| format!("({} {}{:?})", p.step, if p.undo { "undo " } else { "" }, p.when))
             .collect();
-        let back = if self.deep.is_some() { ", unwinding" } else { "" };
-        let told = format!("{}{back}: {}", self.name, told.join(", "));
-        let (status, world) = match self.deep {
-            None => (ExecutionStatus::Succeeded, &self.reference.after),
-            Some(_) => (ExecutionStatus::Failed, &self.reference.before),
+        let back = if self.last_undoable.is_some() { ", unwinding" } else { "" };
+        let label = format!("{}{back}: {}", self.name, label.join(", "));
+        let (status, expected) = match self.last_undoable {
+            None => (ExecutionStatus::Succeeded, &self.baseline.after),
+            Some(_) => (ExecutionStatus::Failed, &self.baseline.before),
         };
-        let mut play = ScenarioRun::begin(self.scenario, script).await?;
-        let view = play.finish(&told).await?;
-        play.assert_ended(&view, &told, status, world).await?;
-        play.shut_down().await;
-        let left = left.lock().clone();
-        Ok(left)
+        let mut run = ScenarioRun::begin(self.scenario, script).await?;
+        let view = run.finish(&label).await?;
+        run.assert_ended(&view, &label, status, expected).await?;
+        run.shut_down().await;
+        let remaining = remaining.lock().clone();
+        Ok(remaining)
     }
 }
