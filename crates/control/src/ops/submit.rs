@@ -4,7 +4,7 @@ use crate::App;
 use mainstay_model::{ProjectId, Result, cluster::Cluster};
 use mainstay_operations::{LockMode, Operation, OperationSubject, Submission};
 
-/// What a cluster's operation locks, and the name to show.
+/// The lock key and the name for an operation on this cluster.
 pub fn subject(cluster: &Cluster) -> OperationSubject {
     subject_of(&cluster.project, cluster.name.as_str(), cluster.id.as_str())
 }
@@ -36,6 +36,6 @@ pub(crate) async fn child<O: Operation>(
 
 /// The name of a directory next to a node's data. It contains the operation's ID, so that a
 /// repeated step finds it again.
-pub(crate) fn label(what: &str, operation: &mainstay_model::OperationId) -> String {
-    format!("{what}-{operation}")
+pub(crate) fn label(purpose: &str, operation: &mainstay_model::OperationId) -> String {
+    format!("{purpose}-{operation}")
 }

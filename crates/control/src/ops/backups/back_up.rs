@@ -59,7 +59,7 @@ use serde::{Deserialize, Serialize};
 /// primary.
 const REPLICA_CATCH_UP_MS: u64 = 5_000;
 /// How often a storage that does not respond is tried before the backup goes on without it.
-const TRIES: u32 = 3;
+const MAX_TRIES: u32 = 3;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -101,11 +101,9 @@ impl State {
             results: vec![],
         }
     }
-}
 
-impl State {
     /// If the replica fell too far behind, the next attempt reads from the primary.
-    fn look_elsewhere(&mut self, e: &Error, topology: &Topology) {
+    fn fall_back_to_primary(&mut self, e: &Error, topology: &Topology) {
         if e.code == ErrorCode::SourceBehind {
             self.from_primary = true;
             self.source = topology.primary().ok().map(|p| p.id.clone());
@@ -170,10 +168,12 @@ impl Operation for BackUp {
         cx.app.retention_due.mark(&s.cluster);
         let Some(why) = end.failure() else { return Ok(()) };
         let mut backup = store::backups::get(tx, &s.backup).await?;
-        (backup.status, backup.error, backup.finished_at) =
-            (BackupStatus::Failed, Some(why.clone()), Some(cx.app.now()));
+        backup.status = BackupStatus::Failed;
+        backup.error = Some(why.clone());
+        backup.finished_at = Some(cx.app.now());
         for copy in &mut backup.copies {
-            (copy.status, copy.snapshot) = (BackupStatus::Failed, None);
+            copy.status = BackupStatus::Failed;
+            copy.snapshot = None;
             copy.error.get_or_insert(why.clone());
             copy.error_actions.extend(end.failure_actions());
         }
@@ -198,37 +198,38 @@ async fn choose_source(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     }
     let topology = topology::load(&cx.app, &s.cluster).await?;
     if topology.cluster.is_sharded() {
-        return shard_steps::readable(cx, &topology)
+        return shard_steps::wait_until_readable(cx, &topology)
             .await
             .map(|()| s.source = topology.cluster.primary.clone());
     }
-    let seen = source_node::wait_for_primary(cx, &topology).await?;
+    let observation = source_node::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
     s.source = Some(primary.id.clone());
     let may_replace =
-        !seen.is_serving() && s.from == ReadPreference::Replica && s.barrier.is_none();
+        !observation.is_serving() && s.from == ReadPreference::Replica && s.barrier.is_none();
     if let Some(replica) = source_node::best_replica(&cx.app, &topology).filter(|_| may_replace) {
         s.source = Some(replica);
         return Ok(());
     }
-    if seen.missing {
+    if observation.missing {
         // Only a restore can help, and it must not wait for this backup.
         return Err(Error::conflict(
             ErrorCode::NoData,
-            format!("{} {}", primary.name, seen.detail.unwrap_or_default()),
+            format!("{} {}", primary.name, observation.detail.unwrap_or_default()),
         ));
     }
-    let Some(position) =
-        seen.position.clone().filter(|_| s.from == ReadPreference::Replica && !s.from_primary)
+    let Some(position) = observation
+        .position
+        .clone()
+        .filter(|_| s.from == ReadPreference::Replica && !s.from_primary)
     else {
         return Ok(());
     };
-    let fit = topology
-        .replicas()
-        .filter(|n| n.is_verified())
-        .filter(|n| n.phase.is_none() && candidate::may_capture(&cx.app.observed(&n.id), &seen));
-    for replica in fit {
-        if reaches(cx, &topology, replica, &position).await {
+    let candidates = topology.replicas().filter(|n| n.is_verified()).filter(|n| {
+        n.phase.is_none() && candidate::may_capture(&cx.app.observed(&n.id), &observation)
+    });
+    for replica in candidates {
+        if reaches_position(cx, &topology, replica, &position).await {
             s.source = Some(replica.id.clone());
             return Ok(());
         }
@@ -238,7 +239,7 @@ async fn choose_source(cx: &StepContext<App>, s: &mut State) -> Result<()> {
 
 /// Whether the replica reaches the primary's current position. The backup must contain everything
 /// that was written before it was requested.
-async fn reaches(
+async fn reaches_position(
     cx: &StepContext<App>,
     topology: &Topology,
     replica: &mainstay_model::node::Node,
@@ -259,9 +260,9 @@ pub(super) async fn capture(cx: &StepContext<App>, s: &mut State) -> Result<()> 
     let missing = |c: &&StoredCopy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
     let missing: Vec<StorageId> =
         backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
-    let by_itself = backup.schedule.is_some();
+    let is_scheduled = backup.schedule.is_some();
     let turn =
-        write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing)
+        write_queue::take(cx, is_scheduled, s.barrier.as_ref().map(|p| p.id.as_str()), &missing)
             .await?;
     let mut topology = topology::load(&cx.app, &s.cluster).await?;
     probe::probe_cluster(&cx.app, &topology).await?;
@@ -275,21 +276,21 @@ pub(super) async fn capture(cx: &StepContext<App>, s: &mut State) -> Result<()> 
     let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());
     let plan = topology.plan_of(&source)?;
     s.tries += 1;
-    let good = s
+    let good_copy = s
         .results
         .iter()
         .find_map(|(storage, r)| Some((storage.clone(), r.as_ref().ok()?.snapshot.clone())));
-    let results = match good {
-        None => read_once(cx, s, &topology, plan, &backup, &missing)
+    let results = match good_copy {
+        None => capture_to_all(cx, s, &topology, plan, &backup, &missing)
             .await
-            .inspect_err(|e| s.look_elsewhere(e, &topology))?,
+            .inspect_err(|e| s.fall_back_to_primary(e, &topology))?,
         Some((storage, snapshot)) => copy_from(cx, &backup, &storage, &snapshot, &missing).await?,
     };
     s.results.extend(missing.into_iter().zip(results));
-    verdict(s)
+    check_results(s)
 }
 
-async fn read_once(
+async fn capture_to_all(
     cx: &StepContext<App>,
     s: &State,
     topology: &Topology,
@@ -301,16 +302,18 @@ async fn read_once(
     for storage in storages {
         repositories.push(repositories::repository(&cx.app, &topology.cluster, storage).await?);
     }
-    let mut made = cx.app.cluster_backups(&s.cluster).await?;
-    let expected = storages.iter().map(|storage| preflight::expected(&made, storage)).collect();
+    let mut earlier_backups = cx.app.cluster_backups(&s.cluster).await?;
+    let expected =
+        storages.iter().map(|storage| preflight::expected(&earlier_backups, storage)).collect();
     let provenance = histories::provenance(&mut *cx.app.store.read().await?, &s.cluster).await?;
     // Two restores of one backup reach the same positions with other data.
     let lineage = &provenance.lineage;
-    made.retain(|earlier| number_of(lineage, earlier) == Some(lineage.live_number()));
+    earlier_backups.retain(|earlier| number_of(lineage, earlier) == Some(lineage.live_number()));
     let shards = shard_steps::sources(topology)?;
-    let lag_limits = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
+    let lag_limits = if shards.is_empty() { throttle_limits(cx, topology, &plan)? } else { None };
     let is_full = s.full || s.cold.is_some();
-    let base = if is_full { None } else { base_backup::choose(&made, storages, &plan.name) };
+    let base =
+        if is_full { None } else { base_backup::choose(&earlier_backups, storages, &plan.name) };
     let base = base.map(|c| IncrementalBase { backup: c.backup, snapshots: c.snapshots });
     let label = backups::label(backup);
     let barrier = s.barrier.clone();
@@ -328,8 +331,8 @@ async fn read_once(
         shards,
         cold,
     };
-    let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
-    // The agent of an earlier release does not record it.
+    let mut results = or_cancelled(cx, call_capture(cx, verb)).await?;
+    // The agent of an earlier release does not record the provenance.
     for stored in results.iter_mut().flatten() {
         stored.facts.provenance.get_or_insert_with(|| Box::new(provenance.clone()));
     }
@@ -348,7 +351,7 @@ async fn read_once(
 /// Some operations, such as a change of users, begin while a backup waits and give the node a newer
 /// generation. A backup that has not ended still has its lock, so they do it no harm, and it asks
 /// again without a generation.
-async fn ask_agent(
+async fn call_capture(
     cx: &StepContext<App>,
     verb: CaptureBackup,
 ) -> Result<Vec<Result<StoredSnapshot>>> {
@@ -371,7 +374,7 @@ async fn ask_agent(
 
 /// How far the node may fall behind while it is read. `None` for a primary, or if the primary is
 /// down.
-fn giving_way(
+fn throttle_limits(
     cx: &StepContext<App>,
     topology: &Topology,
     plan: &NodePlan,
@@ -421,22 +424,22 @@ pub(super) async fn or_cancelled<T>(
     }
 }
 
-/// Whether the capture is over or must be repeated. A storage that does not respond is tried again,
-/// up to `TRIES` times; then the backup goes on without it if another storage has a copy. A storage
-/// that was silent for a minute is not tried again.
-fn verdict(s: &State) -> Result<()> {
-    let passes = |e: &Error| e.is_transient() && e.code != ErrorCode::StorageSilent;
+/// An error if the capture has failed or must be repeated. A storage that does not respond is tried
+/// up to `MAX_TRIES` times; then the backup goes on without it if another storage has a copy. A
+/// storage that accepted no data for a minute is not tried again.
+fn check_results(s: &State) -> Result<()> {
+    let is_retryable = |e: &Error| e.is_transient() && e.code != ErrorCode::StorageSilent;
     let errors: Vec<&Error> = s.results.iter().filter_map(|(_, r)| r.as_ref().err()).collect();
-    let none = errors.len() == s.results.len();
-    match errors.iter().find(|e| passes(e)).or(errors.first()) {
-        Some(e) if e.code == ErrorCode::StorageSilent && none => {
+    let all_failed = errors.len() == s.results.len();
+    match errors.iter().find(|e| is_retryable(e)).or(errors.first()) {
+        Some(e) if e.code == ErrorCode::StorageSilent && all_failed => {
             Err(Error::failed(ErrorCode::StorageSilent, *e))
         }
-        Some(e) if e.code == ErrorCode::StorageStuck && none && s.tries >= TRIES => {
-            let why = Message::new(format!("{e}, {TRIES} times"), e.actions.clone());
+        Some(e) if e.code == ErrorCode::StorageStuck && all_failed && s.tries >= MAX_TRIES => {
+            let why = Message::new(format!("{e}, {MAX_TRIES} times"), e.actions.clone());
             Err(Error::failed(ErrorCode::StorageStuck, why))
         }
-        Some(e) if none || passes(e) && s.tries < TRIES => Err((*e).clone()),
+        Some(e) if all_failed || is_retryable(e) && s.tries < MAX_TRIES => Err((*e).clone()),
         _ => Ok(()),
     }
 }
@@ -458,8 +461,9 @@ pub(super) async fn undo_capture(cx: &StepContext<App>, s: &State) -> Result<()>
 
 pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
-    let restored = RestoreFilter { target: Some(s.cluster.clone()), ..RestoreFilter::default() };
-    let restores = store::restores::list(tx, &restored, &Paging::default()).await?.items;
+    let restore_filter =
+        RestoreFilter { target: Some(s.cluster.clone()), ..RestoreFilter::default() };
+    let restores = store::restores::list(tx, &restore_filter, &Paging::default()).await?.items;
     let last_good = store::backups::last_good(tx, &s.cluster).await?;
     // Data that a running restore has just brought may differ from that of any earlier backup.
     let is_restoring =
@@ -517,12 +521,15 @@ async fn release_schedule(cx: &StepContext<App>, tx: &mut Tx, backup: &Backup) -
 pub(crate) fn record_copy(copy: &mut StoredCopy, result: &Result<StoredSnapshot, Error>) {
     match result {
         Ok(stored) => {
-            (copy.status, copy.snapshot) = (BackupStatus::Completed, Some(stored.snapshot.clone()));
-            (copy.added_bytes, copy.verified_at, copy.error) =
-                (Some(stored.added_bytes), Some(stored.verified_at), None);
+            copy.status = BackupStatus::Completed;
+            copy.snapshot = Some(stored.snapshot.clone());
+            copy.added_bytes = Some(stored.added_bytes);
+            copy.verified_at = Some(stored.verified_at);
+            copy.error = None;
         }
         Err(e) => {
-            (copy.status, copy.error) = (BackupStatus::Failed, Some(e.message.clone()));
+            copy.status = BackupStatus::Failed;
+            copy.error = Some(e.message.clone());
             copy.error_actions = e.actions.clone();
         }
     }

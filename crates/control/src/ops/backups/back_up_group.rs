@@ -31,20 +31,20 @@ use serde::{Deserialize, Serialize};
 pub(crate) async fn begin_parts(
     app: &App,
     tx: &mut Tx,
-    whole: &mut GroupBackup,
+    group_backup: &mut GroupBackup,
     rows: Vec<(Cluster, Backup)>,
     by: &str,
 ) -> Result<()> {
-    let id = format!("{}/{}", whole.id, whole.round);
+    let id = format!("{}/{}", group_backup.id, group_backup.round);
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
     let barrier =
         GroupBarrier { id, members, gather_ms: app.options.group_barrier_ms, hold_ms: HOLD_MS };
-    whole.parts.clear();
+    group_backup.parts.clear();
     for (cluster, mut backup) in rows {
-        backup.part_of = Some(whole.id.clone());
+        backup.part_of = Some(group_backup.id.clone());
         let operation =
             child_backup::begin_in_group(app, tx, &cluster, &backup, by, barrier.clone()).await?;
-        whole.parts.push(MemberBackup {
+        group_backup.parts.push(MemberBackup {
             cluster: cluster.id,
             cluster_name: cluster.name.to_string(),
             backup: backup.id,
@@ -56,26 +56,31 @@ pub(crate) async fn begin_parts(
 
 /// Starts again with all members after they could not be synchronized. Finished backups of the
 /// previous round stay, as normal backups of their clusters.
-pub(crate) async fn begin_anew(app: &App, whole: &GroupBackup, by: &str) -> Result<GroupBackup> {
-    let group = store::groups::get(&mut *app.store.read().await?, &whole.group).await?;
-    let mut rows = groups::rows(app, &group, whole).await?;
-    let by_storage = whole
+pub(crate) async fn begin_next_round(
+    app: &App,
+    group_backup: &GroupBackup,
+    by: &str,
+) -> Result<GroupBackup> {
+    let group = store::groups::get(&mut *app.store.read().await?, &group_backup.group).await?;
+    let mut rows = groups::rows(app, &group, group_backup).await?;
+    let by_storage = group_backup
         .copy_retention
         .iter()
         .filter_map(|(id, days)| Some((StorageId::parse(id)?, *days)))
         .collect();
-    for (_, backup) in rows.iter_mut().filter(|_| whole.schedule.is_some()) {
-        (backup.kind, backup.schedule) = (BackupKind::Scheduled, whole.schedule.clone());
-        backup.retention.clone_from(&whole.retention);
+    for (_, backup) in rows.iter_mut().filter(|_| group_backup.schedule.is_some()) {
+        backup.kind = BackupKind::Scheduled;
+        backup.schedule = group_backup.schedule.clone();
+        backup.retention.clone_from(&group_backup.retention);
         copies::set_expiry(backup, &by_storage);
     }
-    let mut whole = GroupBackup { round: whole.round + 1, ..whole.clone() };
+    let mut group_backup = GroupBackup { round: group_backup.round + 1, ..group_backup.clone() };
     let mut tx = app.store.begin_write().await?;
-    begin_parts(app, &mut tx, &mut whole, rows, by).await?;
-    store::groups::update_backup(&mut tx, &whole).await?;
+    begin_parts(app, &mut tx, &mut group_backup, rows, by).await?;
+    store::groups::update_backup(&mut tx, &group_backup).await?;
     store::commit(tx).await?;
     app.runner.wake();
-    Ok(whole)
+    Ok(group_backup)
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -110,7 +115,7 @@ impl Operation for BackUpGroup {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        parts(cx, s).await
+        run_rounds(cx, s).await
     }
 
     async fn db(
@@ -140,7 +145,7 @@ impl Operation for BackUpGroup {
         s: &mut State,
     ) -> Result<()> {
         match end.failure() {
-            Some(why) => settle(cx, tx, s, Some(why)).await,
+            Some(why) => record_outcome(cx, tx, s, Some(why)).await,
             None => Ok(()),
         }
     }
@@ -156,31 +161,37 @@ async fn load(cx: &StepContext<App>, s: &State) -> Result<GroupBackup> {
 
 /// Waits for all members, and starts again if they could not be synchronized, for example because
 /// Mainstay was restarted in between.
-async fn parts(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let mut whole = load(cx, s).await?;
+async fn run_rounds(cx: &StepContext<App>, s: &State) -> Result<()> {
+    let mut group_backup = load(cx, s).await?;
     loop {
-        let members: Vec<_> = whole.parts.iter().map(|part| part.operation.clone()).collect();
-        let Err(e) = group_barrier::waiting(cx, &members, together(cx, &whole)).await else {
+        let members: Vec<_> =
+            group_backup.parts.iter().map(|part| part.operation.clone()).collect();
+        let Err(e) =
+            group_barrier::report_progress_until(cx, &members, wait_for_members(cx, &group_backup))
+                .await
+        else {
             return Ok(());
         };
-        end_all(cx, &whole).await?;
-        if !MISSED.contains(&e.code) || whole.round + 1 >= ROUNDS {
+        end_all(cx, &group_backup).await?;
+        if !MISSED.contains(&e.code) || group_backup.round + 1 >= ROUNDS {
             return Err(Error::failed(ErrorCode::PartFailed, e));
         }
-        whole = begin_anew(&cx.app, &whole, cx.operation.as_str()).await?;
+        group_backup = begin_next_round(&cx.app, &group_backup, cx.operation.as_str()).await?;
     }
 }
 
-/// Fails with the first member that fails, as the others can only wait for it.
-async fn together(cx: &StepContext<App>, whole: &GroupBackup) -> Result<()> {
-    let mut left: Vec<_> = whole.parts.iter().map(|part| Box::pin(outcome(cx, part))).collect();
-    while !left.is_empty() {
+/// Waits for all members. Returns at the first failure, as the other members would only wait for
+/// the failed one.
+async fn wait_for_members(cx: &StepContext<App>, group_backup: &GroupBackup) -> Result<()> {
+    let mut running: Vec<_> =
+        group_backup.parts.iter().map(|part| Box::pin(outcome(cx, part))).collect();
+    while !running.is_empty() {
         let (ended, _, rest) = tokio::select! {
-            ended = select_all(left) => ended,
+            ended = select_all(running) => ended,
             () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         };
         ended?;
-        left = rest;
+        running = rest;
     }
     Ok(())
 }
@@ -198,22 +209,31 @@ async fn outcome(cx: &StepContext<App>, part: &MemberBackup) -> Result<()> {
 }
 
 /// Cancels all members and waits until they have ended.
-async fn end_all(cx: &StepContext<App>, whole: &GroupBackup) -> Result<()> {
-    try_join_all(whole.parts.iter().map(|part| group_barrier::end(cx, &part.operation)))
-        .await
-        .map(drop)
+async fn end_all(cx: &StepContext<App>, group_backup: &GroupBackup) -> Result<()> {
+    try_join_all(
+        group_backup.parts.iter().map(|part| group_barrier::cancel_and_wait(cx, &part.operation)),
+    )
+    .await
+    .map(drop)
 }
 
 async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    settle(cx, tx, s, None).await
+    record_outcome(cx, tx, s, None).await
 }
 
 /// Records the result: completed only if every member is.
-async fn settle(cx: &StepContext<App>, tx: &mut Tx, s: &State, why: Option<String>) -> Result<()> {
-    let mut whole = store::groups::backup(tx, &s.backup).await?;
-    (whole.status, whole.finished_at) = (GroupBackupStatus::Failed, Some(cx.app.now()));
-    (whole.is_consistent, whole.error) = (why.is_none(), why);
-    let whole = group_backups::with_status(tx, whole).await?.whole;
-    store::groups::update_backup(tx, &whole).await?;
-    schedules::release_next_run(&cx.app, tx, whole.schedule.as_ref()).await
+async fn record_outcome(
+    cx: &StepContext<App>,
+    tx: &mut Tx,
+    s: &State,
+    why: Option<String>,
+) -> Result<()> {
+    let mut group_backup = store::groups::backup(tx, &s.backup).await?;
+    group_backup.status = GroupBackupStatus::Failed;
+    group_backup.finished_at = Some(cx.app.now());
+    group_backup.is_consistent = why.is_none();
+    group_backup.error = why;
+    let group_backup = group_backups::with_status(tx, group_backup).await?.whole;
+    store::groups::update_backup(tx, &group_backup).await?;
+    schedules::release_next_run(&cx.app, tx, group_backup.schedule.as_ref()).await
 }

@@ -87,7 +87,7 @@ pub(crate) struct Child {
     pub description: String,
     pub days: Option<i64>,
     pub storages: Vec<StorageId>,
-    /// Those of `storages` whose copy may fail, as long as another one is good.
+    /// The storages among `storages` whose copy may fail, as long as another copy is good.
     pub optional: Vec<StorageId>,
 }
 
@@ -124,7 +124,7 @@ pub(crate) async fn child(
     let choice = if begun.is_empty() { places.len() } else { 1 };
     let mut failed: Vec<Error> = vec![];
     for (key, row) in begun.into_iter().chain(fresh) {
-        let made = match answers(cx, row, choice).await {
+        let made = match require_healthy_storage(cx, row, choice).await {
             Ok(()) => child_into(cx, cluster, &key, child(row), from).await,
             Err(e) => Err(e),
         };
@@ -162,17 +162,24 @@ pub(crate) async fn of_new_data(
 }
 
 /// Checks the storage first if there are others to choose from.
-async fn answers(cx: &StepContext<App>, row: &StorageRow, choice: usize) -> Result<()> {
-    if choice < 2 {
+async fn require_healthy_storage(
+    cx: &StepContext<App>,
+    row: &StorageRow,
+    storage_count: usize,
+) -> Result<()> {
+    if storage_count < 2 {
         return Ok(());
     }
     let storage = storages::spec(&cx.app.store, row).await?;
     let report = cx.app.agent.call(&CheckStorage { storage }).await?;
     match report.rows.iter().find(|r| r.failed()) {
         None => Ok(()),
-        Some(bad) => Err(Error::unavailable(
+        Some(failed_check) => Err(Error::unavailable(
             ErrorCode::StorageUnwell,
-            format!("the storage failed the check \"{}\": {}", bad.name, bad.detail),
+            format!(
+                "the storage failed the check \"{}\": {}",
+                failed_check.name, failed_check.detail
+            ),
         )),
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     ops::backups::{
         back_up::{self, record_copy, settle},
         delete_snapshots::delete_unfinished,
-        shared_damage::{self, condemns},
+        shared_damage::{self, means_damage},
     },
     services::{
         backups::{self, copies, damage},
@@ -176,7 +176,7 @@ async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
             depth: back_up::DEPTH,
         };
         call_agent(cx, verb).await?;
-        s.siblings = shared_damage::mended(cx, &backup, &s.storage).await?;
+        s.siblings = shared_damage::find_repaired(cx, &backup, &s.storage).await?;
     }
     s.stored = Some(stored);
     Ok(())
@@ -192,7 +192,7 @@ async fn make_room(cx: &StepContext<App>, to: &RepositoryRef, old: &str) -> Resu
     .await
     {
         Ok(_) => return Ok(()),
-        Err(e) if !condemns(&e) => return Err(e),
+        Err(e) if !means_damage(&e) => return Err(e),
         Err(_) => {}
     }
     match call_agent(
@@ -251,7 +251,8 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
         s.stored.clone().ok_or_else(|| Error::internal("recording a copy that was not made"))?;
     if let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == s.storage) {
         record_copy(copy, &Ok(stored));
-        (copy.tries, copy.tried_at) = (0, None);
+        copy.tries = 0;
+        copy.tried_at = None;
         let name = copy.storage_name.clone();
         backup.checks.retain(|c| c.name != "verify" || c.ok || c.storage_name() != Some(&name));
     }

@@ -62,7 +62,8 @@ impl Operation for DeleteBackup {
             Db::Mark => {
                 backups::unread(tx, &s.backup).await?;
                 let before = store::backups::get(tx, &s.backup).await?;
-                (s.status_before, s.deleting_before) = (before.status, before.deleting);
+                s.status_before = before.status;
+                s.deleting_before = before.deleting;
                 set_status(tx, s, BackupStatus::Deleting, None).await
             }
             Db::Forget => {
@@ -98,7 +99,8 @@ async fn set_status(
     let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else {
         return Ok(());
     };
-    (backup.status, backup.deleting) = (status, deleting);
+    backup.status = status;
+    backup.deleting = deleting;
     store::backups::update(tx, &backup).await
 }
 

@@ -78,13 +78,13 @@ impl Operation for ExpireBackups {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        remove(cx, s).await
+        delete_selected(cx, s).await
     }
 
     async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::Take => take(cx, tx, s).await,
-            Db::Forget => forget(cx, tx, s).await,
+            Db::Take => select_backups(cx, tx, s).await,
+            Db::Forget => delete_rows(cx, tx, s).await,
         }
     }
 
@@ -95,7 +95,7 @@ impl Operation for ExpireBackups {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        undo_take(tx, s).await
+        undo_selection(tx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -108,39 +108,45 @@ impl Operation for ExpireBackups {
 
 /// Selects the backups to delete. From here on a user can no longer cancel it; those cancelled
 /// before are left alone.
-async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn select_backups(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.taken.clear();
     for id in &s.backups {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        let free = !backup.pinned && backup.locked_until(cx.app.now()).is_none();
-        let due = free && backup.status == BackupStatus::Deleting;
-        let Some(deleting) = backup.deleting.take().filter(|d| due && d.until <= cx.app.now())
+        let is_unlocked = !backup.pinned && backup.locked_until(cx.app.now()).is_none();
+        let is_due = is_unlocked && backup.status == BackupStatus::Deleting;
+        let Some(deleting) = backup.deleting.take().filter(|d| is_due && d.until <= cx.app.now())
         else {
             continue;
         };
         store::backups::update(tx, &backup).await?;
         s.taken.push((backup.id, deleting));
     }
-    take_copies(cx, tx, s).await
+    select_copies(cx, tx, s).await
 }
 
 /// Selects single copies to delete: only if another good copy stays, and the backup is neither in
 /// use nor pinned.
-async fn take_copies(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.copies_taken.clear();
     let now = cx.app.now();
     let in_use = store::restores::in_use(tx).await?;
     for (id, storage) in &s.copies {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        let read =
+        let is_being_read =
             in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);
-        let other_good =
+        let is_other_good_copy =
             |c: &StoredCopy| c.storage != *storage && c.is_good() && c.kind != REFLINK_KIND;
-        if read || backup.pinned || !backup.is_good() || !backup.copies.iter().any(other_good) {
+        if is_being_read
+            || backup.pinned
+            || !backup.is_good()
+            || !backup.copies.iter().any(is_other_good_copy)
+        {
             continue;
         }
-        let free = |c: &StoredCopy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
-        let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && free(c)) else {
+        let is_unlocked =
+            |c: &StoredCopy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
+        let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && is_unlocked(c))
+        else {
             continue;
         };
         let Some(until) = copy.deleting_until.take_if(|t| *t <= now) else { continue };
@@ -150,7 +156,7 @@ async fn take_copies(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Resul
     Ok(())
 }
 
-async fn undo_take(tx: &mut Tx, s: &State) -> Result<()> {
+async fn undo_selection(tx: &mut Tx, s: &State) -> Result<()> {
     for (id, deleting) in &s.taken {
         if let Some(mut backup) = store::backups::get(tx, id).await.optional()? {
             backup.deleting = Some(deleting.clone());
@@ -171,25 +177,26 @@ async fn undo_take(tx: &mut Tx, s: &State) -> Result<()> {
     Ok(())
 }
 
-async fn remove(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let mut whole = vec![];
+async fn delete_selected(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    let mut whole_backups = vec![];
     for (id, _) in &s.taken {
-        whole.push(backups::get(&cx.app, id).await?);
+        whole_backups.push(backups::get(&cx.app, id).await?);
     }
-    let mut single = vec![];
+    let mut single_copies = vec![];
     for (id, storage, _) in &s.copies_taken {
         // A user may have deleted the backup since, with all its copies.
-        single.extend(backups::get(&cx.app, id).await.optional()?.map(|backup| (backup, storage)));
+        single_copies
+            .extend(backups::get(&cx.app, id).await.optional()?.map(|backup| (backup, storage)));
     }
-    let all = whole.iter().flat_map(|b| b.copies.iter().map(move |c| (b, c)));
-    let one = single.iter().flat_map(|(b, storage)| {
+    let copies_of_whole = whole_backups.iter().flat_map(|b| b.copies.iter().map(move |c| (b, c)));
+    let selected_copies = single_copies.iter().flat_map(|(b, storage)| {
         b.copies.iter().filter(move |c| c.storage == **storage).map(move |c| (b, c))
     });
-    let copies: Vec<_> = all.chain(one).collect();
+    let copies: Vec<_> = copies_of_whole.chain(selected_copies).collect();
     delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
 }
 
-async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn delete_rows(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     for (id, _) in &s.taken {
         if let Some(backup) = store::backups::get(tx, id).await.optional()? {
             undeletable::forget(tx, &backup, &s.stays, cx.app.now()).await?;

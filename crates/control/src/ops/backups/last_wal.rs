@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// Clients or the user wait meanwhile.
 const LIMIT: Duration = Duration::from_secs(10);
-/// For an off-site storage that the cluster uses by default.
+/// The time limit for an off-site storage that the cluster uses by default.
 const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -53,8 +53,8 @@ async fn archive(app: &App, topology: &Topology, deadline: Instant) -> Result<()
     store_end(app, topology, &end, deadline, OFFSITE_LIMIT).await
 }
 
-/// For a cluster whose endpoint is closed. The end of its WAL is recorded first, so that the
-/// regular archiving can store it in a storage that fails now.
+/// Archives the last WAL of a cluster whose endpoint is closed. The end of the WAL is recorded
+/// first, so that regular archiving can later store it in a storage that fails now.
 pub(crate) async fn archive_at_stop(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let Some(end) = receive_all(app, cluster).await? else { return Ok(()) };
@@ -110,7 +110,7 @@ async fn receive(app: &App, cluster: &Cluster, deadline: Instant) -> Result<Opti
     }
     let (chain, kept) = timeout_at(deadline, wal_archiver::ensure_archiving(app, cluster))
         .await
-        .map_err(|_| too_late())??;
+        .map_err(|_| timeout_error())??;
     if let Some(why) = kept.broken {
         return Err(Error::conflict(ErrorCode::LineEnded, why));
     }
@@ -152,11 +152,11 @@ async fn store_end(
     futures::future::join_all(stored).await.into_iter().collect()
 }
 
-fn too_late() -> Error {
+fn timeout_error() -> Error {
     Error::timed_out("the last WAL was not archived in time")
 }
 
-/// Where the WAL ends.
+/// The end of a cluster's WAL.
 struct End<'a> {
     app: &'a App,
     topology: &'a Topology,
@@ -184,7 +184,7 @@ impl End<'_> {
             let _turn = Turn(self, storage);
             self.store(storage).await
         };
-        timeout_at(deadline, storing).await.map_err(|_| too_late())?
+        timeout_at(deadline, storing).await.map_err(|_| timeout_error())?
     }
 
     async fn store(&self, storage: &StorageId) -> Result<()> {

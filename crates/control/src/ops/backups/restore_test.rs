@@ -103,7 +103,7 @@ impl Operation for Drill {
         s: &mut State,
     ) -> Result<()> {
         cx.app.signals.restore_test_ended.notify_one();
-        remember(cx, tx, s, &end).await?;
+        add_to_history(cx, tx, s, &end).await?;
         let (OperationOutcome::Failed(e) | OperationOutcome::Stuck(e)) = end else { return Ok(()) };
         // With a point in time, the WAL archive may be damaged instead of the backup.
         if e.kind != ErrorKind::Integrity || s.until.is_some() {
@@ -111,9 +111,14 @@ impl Operation for Drill {
         }
         let mut backup = store::backups::get(tx, &s.backup).await?;
         put_checks(&mut backup, s);
-        let backup =
-            condemn(cx, tx, backup, s.seconds, format!("the restore test failed: {}", e.message))
-                .await?;
+        let backup = mark_failed(
+            cx,
+            tx,
+            backup,
+            s.seconds,
+            format!("the restore test failed: {}", e.message),
+        )
+        .await?;
         blame_damaged_copy(tx, backup).await
     }
 
@@ -123,7 +128,7 @@ impl Operation for Drill {
 }
 
 /// Marks the backup as failed until a restore test of it, or a restore from another copy, passes.
-async fn condemn(
+async fn mark_failed(
     cx: &StepContext<App>,
     tx: &mut Tx,
     mut backup: Backup,
@@ -135,7 +140,7 @@ async fn condemn(
     backup.error = Some(why);
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await?;
-    doubt(tx, &backup).await?;
+    mark_dependents_suspicious(tx, &backup).await?;
     Ok(backup)
 }
 
@@ -147,7 +152,8 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// With a point in time, the WAL archive may be damaged instead of the backup: then `None`.
+    /// Returns the damage that a restore found in the backup. `None` for a restore to a point in
+    /// time, where the WAL archive may be damaged instead.
     pub(crate) fn by<T>(
         done: &Result<T>,
         storage: &StorageId,
@@ -159,8 +165,8 @@ impl Refused {
     }
 }
 
-/// Such a restore counts like a failed restore test.
-pub(crate) async fn refused(
+/// Records a restore that refused the backup as damaged. It counts as a failed restore test.
+pub(crate) async fn record_refused_restore(
     cx: &StepContext<App>,
     tx: &mut Tx,
     id: &BackupId,
@@ -168,7 +174,8 @@ pub(crate) async fn refused(
 ) -> Result<()> {
     let Some(backup) = store::backups::get(tx, id).await.optional()? else { return Ok(()) };
     let backup =
-        condemn(cx, tx, backup, None, format!("the restore was refused: {}", refused.why)).await?;
+        mark_failed(cx, tx, backup, None, format!("the restore was refused: {}", refused.why))
+            .await?;
     let copy = backup.copies.iter().find(|c| c.storage == refused.storage);
     let storage = copy.map(|c| (c.storage.clone(), c.storage_name.clone()));
     let record = restore_tests::record(
@@ -197,7 +204,11 @@ async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
 
 /// A restore from this storage passed all checks. If the backup had failed before, the damage is in
 /// the copies that were read then.
-pub(crate) async fn restored(tx: &mut Tx, id: &BackupId, storage: &StorageId) -> Result<()> {
+pub(crate) async fn record_good_restore(
+    tx: &mut Tx,
+    id: &BackupId,
+    storage: &StorageId,
+) -> Result<()> {
     let Some(mut backup) =
         store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_intact_copy)
     else {
@@ -235,7 +246,9 @@ async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) 
         if let Some(copy) =
             backup.copies.iter_mut().find(|copy| copy.storage == storage && copy.is_good())
         {
-            (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, test.reason);
+            copy.status = BackupStatus::Failed;
+            copy.verified_at = None;
+            copy.error = test.reason;
         }
     }
     Ok(())
@@ -243,7 +256,7 @@ async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) 
 
 /// Backups that reuse data of the failed one may be damaged too. They are suspicious until a
 /// restore test of them passes.
-async fn doubt(tx: &mut Tx, failed: &Backup) -> Result<()> {
+async fn mark_dependents_suspicious(tx: &mut Tx, failed: &Backup) -> Result<()> {
     let all = store::backups::of_cluster(tx, &failed.cluster).await?;
     let built = base_backup::built_on(&all, &failed.id);
     for mut backup in all
@@ -307,7 +320,8 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     first_failure(&s.checks)
 }
 
-/// One after the other, as all together may not fit into the memory of one host.
+/// Restores the shards one after the other, as together they may not fit into the memory of one
+/// host.
 async fn restore_shards(
     cx: &StepContext<App>,
     verb: StageRestore,
@@ -401,7 +415,7 @@ fn put_checks(backup: &mut Backup, s: &State) {
 }
 
 /// Adds the result to the history.
-async fn remember(
+async fn add_to_history(
     cx: &StepContext<App>,
     tx: &mut Tx,
     s: &State,

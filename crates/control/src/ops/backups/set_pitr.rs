@@ -61,7 +61,7 @@ impl Operation for SetPitr {
                 last_wal::archive_before_release(&cx.app, &topology).await
             }
             Effect::Apply => apply(cx, s, s.keeping.is_some()).await,
-            Effect::Base => base(cx, s).await,
+            Effect::Base => make_base_backup(cx, s).await,
         }
     }
 
@@ -143,7 +143,7 @@ async fn apply(cx: &StepContext<App>, s: &State, on: bool) -> Result<()> {
 
 /// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later
 /// get theirs from the task `archive_wal`.
-async fn base(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+async fn make_base_backup(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
     let description = child_backup::BEGINS_WINDOW.to_string();
     let days = Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS));

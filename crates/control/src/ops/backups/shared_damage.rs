@@ -10,34 +10,35 @@ use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, StorageId, backup::Backup};
 use mainstay_operations::StepContext;
 
-/// Call this after damaged data was found in a storage. Returns what was good there and uses it.
-/// The storage already knows what is damaged, so only the structure of each snapshot is read.
-pub(crate) async fn damaged(
+/// Returns the snapshots that counted as good, but use the damaged data that was just found in a
+/// storage. The storage already knows what is damaged, so only the structure of each snapshot is
+/// read.
+pub(crate) async fn find_newly_damaged(
     cx: &StepContext<App>,
-    of: &Backup,
+    backup: &Backup,
     storage: &StorageId,
 ) -> Result<Vec<SnapshotHealth>> {
     check(
         cx,
-        of,
-        Scrub::new(&cx.app, &of.cluster, storage, SnapshotFilter::Good, ScrubDepth::Structure)
+        backup,
+        Scrub::new(&cx.app, &backup.cluster, storage, SnapshotFilter::Good, ScrubDepth::Structure)
             .await?,
     )
     .await
 }
 
-/// Call this after a damaged copy was repaired. Returns what was damaged there and is good again.
-pub(crate) async fn mended(
+/// Returns the damaged snapshots that are good again after a copy in the storage was repaired.
+pub(crate) async fn find_repaired(
     cx: &StepContext<App>,
-    of: &Backup,
+    backup: &Backup,
     storage: &StorageId,
 ) -> Result<Vec<SnapshotHealth>> {
     check(
         cx,
-        of,
+        backup,
         Scrub::new(
             &cx.app,
-            &of.cluster,
+            &backup.cluster,
             storage,
             SnapshotFilter::Damaged,
             ScrubDepth::DataNotRecentlyRead,
@@ -47,22 +48,26 @@ pub(crate) async fn mended(
     .await
 }
 
-async fn check(cx: &StepContext<App>, of: &Backup, scrub: Scrub) -> Result<Vec<SnapshotHealth>> {
-    if scrub.before.iter().all(|one| one.backup == of.id) {
+async fn check(
+    cx: &StepContext<App>,
+    backup: &Backup,
+    scrub: Scrub,
+) -> Result<Vec<SnapshotHealth>> {
+    if scrub.before.iter().all(|one| one.backup == backup.id) {
         return Ok(vec![]);
     }
     match call_agent(cx, scrub.verb.clone()).await {
         Ok(scrubbed) => Ok(scrub
             .changes(&scrubbed, cx.app.now())
             .into_iter()
-            .filter(|one| one.backup != of.id)
+            .filter(|one| one.backup != backup.id)
             .collect()),
         Err(e) if e.code == ErrorCode::Cancelled => Err(e),
         // The storage did not answer the question, so everything keeps its state.
         Err(e) => {
             tracing::warn!(
                 "could not find out which other backups of {} use the same data: {e}",
-                of.cluster_name
+                backup.cluster_name
             );
             Ok(vec![])
         }
@@ -71,6 +76,6 @@ async fn check(cx: &StepContext<App>, of: &Backup, scrub: Scrub) -> Result<Vec<S
 
 /// Whether the error means that the copy is damaged or gone, not just that it cannot be read right
 /// now.
-pub(crate) fn condemns(e: &Error) -> bool {
+pub(crate) fn means_damage(e: &Error) -> bool {
     matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
 }

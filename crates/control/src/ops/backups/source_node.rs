@@ -24,30 +24,39 @@ pub async fn wait_for_primary(
     topology: &Topology,
 ) -> Result<NodeObservation> {
     let primary = topology.primary()?;
-    let mut last = None;
-    let mut since = Instant::now();
+    let mut last_activity = None;
+    let mut changed_at = Instant::now();
     loop {
         probe::probe_cluster(&cx.app, topology).await?;
-        let seen = cx.app.observed(&primary.id);
-        if seen.is_serving()
-            || seen.needs_data()
+        let observation = cx.app.observed(&primary.id);
+        if observation.is_serving()
+            || observation.needs_data()
             || topology.cluster.desired_state != DesiredState::Running
             || cx.is_cancelled()
         {
-            return Ok(seen);
+            return Ok(observation);
         }
-        let sign = Some((seen.state, seen.detail.clone()));
-        if sign != last {
-            (last, since) = (sign, Instant::now());
+        let activity = Some((observation.state, observation.detail.clone()));
+        if activity != last_activity {
+            last_activity = activity;
+            changed_at = Instant::now();
         }
-        let settle = cx.app.options.node_start_timeout;
-        let timeout = if seen.state == EngineState::Starting { settle * 5 } else { settle / 3 };
-        if since.elapsed() > timeout {
-            return Ok(seen);
+        let start_timeout = cx.app.options.node_start_timeout;
+        let timeout = if observation.state == EngineState::Starting {
+            start_timeout * 5
+        } else {
+            start_timeout / 3
+        };
+        if changed_at.elapsed() > timeout {
+            return Ok(observation);
         }
         cx.progress(
             None,
-            &format!("waiting until {} is running ({} s)", primary.name, since.elapsed().as_secs()),
+            &format!(
+                "waiting until {} is running ({} s)",
+                primary.name,
+                changed_at.elapsed().as_secs()
+            ),
         );
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -33,8 +33,8 @@ pub struct State {
     pub results: Vec<(StorageId, Result<u64, Error>, Time)>,
     #[serde(default)]
     pub tries: u32,
-    /// Only the copies in these storages; empty means all. In these, all else of the cluster is
-    /// read too, and the time is recorded (see [`crate::tasks::storages::scrub`]).
+    /// The storages whose copies are verified; empty means all. In a listed storage, the cluster's
+    /// other data is read too, and the time is recorded (see [`crate::tasks::storages::scrub`]).
     #[serde(default)]
     pub only: Vec<StorageId>,
     /// Changes for other backups that use the same data.
@@ -135,10 +135,10 @@ async fn check_siblings(cx: &StepContext<App>, backup: &Backup, s: &mut State) -
         let was_bad =
             backup.copies.iter().any(|c| &c.storage == storage && c.status == BackupStatus::Failed);
         s.siblings.extend(match result {
-            Err(e) if shared_damage::condemns(e) => {
-                shared_damage::damaged(cx, backup, storage).await?
+            Err(e) if shared_damage::means_damage(e) => {
+                shared_damage::find_newly_damaged(cx, backup, storage).await?
             }
-            Ok(_) if was_bad => shared_damage::mended(cx, backup, storage).await?,
+            Ok(_) if was_bad => shared_damage::find_repaired(cx, backup, storage).await?,
             _ => vec![],
         });
     }
@@ -153,7 +153,7 @@ async fn verify_copy(
 ) -> Result<u64> {
     let repository = repositories::repository_of(&cx.app, backup, &copy.storage)
         .await
-        .map_err(|e| removed(copy, e))?;
+        .map_err(|e| explain_removed_storage(copy, e))?;
     Ok(call_agent(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
 }
 
@@ -168,7 +168,7 @@ async fn scrub(
     let scrub =
         Scrub::new(&cx.app, &backup.cluster, &copy.storage, SnapshotFilter::All, back_up::DEPTH)
             .await
-            .map_err(|e| removed(copy, e))?;
+            .map_err(|e| explain_removed_storage(copy, e))?;
     let mut scrubbed = call_agent(cx, scrub.verb.clone()).await?;
     s.siblings.extend(
         scrub
@@ -180,7 +180,7 @@ async fn scrub(
 }
 
 /// The storage was removed from Mainstay, which says nothing about the copy in it.
-fn removed(copy: &StoredCopy, e: Error) -> Error {
+fn explain_removed_storage(copy: &StoredCopy, e: Error) -> Error {
     match e.kind {
         ErrorKind::NotFound => Error::conflict(
             ErrorCode::StorageRemoved,
@@ -191,7 +191,7 @@ fn removed(copy: &StoredCopy, e: Error) -> Error {
 }
 
 fn is_conclusive(result: &Result<u64, Error>) -> bool {
-    result.as_ref().err().is_none_or(shared_damage::condemns)
+    result.as_ref().err().is_none_or(shared_damage::means_damage)
 }
 
 async fn record(tx: &mut Tx, s: &State) -> Result<()> {
@@ -227,13 +227,15 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
         }
         let detail = match result {
             Ok(bytes) => {
-                (copy.verified_at, copy.status, copy.error) =
-                    (Some(*at), BackupStatus::Completed, None);
+                copy.verified_at = Some(*at);
+                copy.status = BackupStatus::Completed;
+                copy.error = None;
                 format!("{}: {bytes} bytes read, no damage found", copy.storage_name).into()
             }
             Err(e) => {
-                (copy.verified_at, copy.status, copy.error) =
-                    (None, BackupStatus::Failed, Some(e.message.clone()));
+                copy.verified_at = None;
+                copy.status = BackupStatus::Failed;
+                copy.error = Some(e.message.clone());
                 copy.error_actions = e.actions.clone();
                 Message::new(format!("{}: {e}", copy.storage_name), e.actions.clone())
             }
@@ -253,11 +255,11 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     for (storage, ..) in &s.results {
         damage::update_health(tx, storage).await?;
     }
-    remember(tx, s, &backup).await
+    record_scrubs(tx, s, &backup).await
 }
 
 /// Records when the data in these storages was read, so that it is read again in time.
-async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
+async fn record_scrubs(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
     for (storage, result, at) in s.results.iter().filter(|(storage, ..)| s.only.contains(storage)) {
         let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage) else { continue };
         let before =
@@ -272,7 +274,7 @@ async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
             at: *at,
             good_at: if result.is_ok() { Some(*at) } else { before },
             error: result.as_ref().err().map(|e| e.message.clone()),
-            found_damage: result.as_ref().is_err_and(shared_damage::condemns),
+            found_damage: result.as_ref().is_err_and(shared_damage::means_damage),
         };
         store::scrubs::put(tx, &reading).await?;
     }
@@ -284,7 +286,7 @@ fn conclude(s: &State) -> Result<()> {
         return Err(Error::conflict(ErrorCode::NoCopy, "the backup has no stored copy to verify"));
     }
     let errors = || s.results.iter().filter_map(|(_, r, _)| r.as_ref().err());
-    match errors().find(|e| shared_damage::condemns(e)) {
+    match errors().find(|e| shared_damage::means_damage(e)) {
         Some(bad) => Err(Error { kind: ErrorKind::Integrity, ..bad.clone() }),
         // Not retried: the storages were tried often enough.
         None => errors().next().map_or(Ok(()), |e| {

@@ -28,18 +28,19 @@ use std::{
 };
 
 /// The first host number that is assigned; `.1` is free for other uses.
-const FIRST: i64 = 2;
-const IN_A_BLOCK: i64 = 254;
-/// Where the search for the pooled port begins, and for the two ports behind it.
+const FIRST_HOST_NUMBER: i64 = 2;
+const HOSTS_PER_BLOCK: i64 = 254;
+/// The first port that is tried for the pooled endpoint.
 const POOLED_PORT: u16 = 6432;
+/// The first port that is tried for the pooler's own two ports.
 const POOLER_PORTS: u16 = 16432;
-/// The same for the endpoints of single nodes.
+/// The first port that is tried for the endpoint of a single node.
 const NODE_PORTS: u16 = 19101;
 /// The cluster bus of a shard's node is 10,000 ports higher, which must be below the ports that the
 /// kernel assigns.
 const LAST_NODE_PORT: u16 = 22_700;
-/// Where the search begins for an extra endpoint that listens on all addresses. At its usual port,
-/// it would block the same port of nodes that are stopped or not created yet.
+/// The first port that is tried for an extra endpoint that listens on all addresses. At its usual
+/// port, the endpoint would block the same port of nodes that are stopped or not created yet.
 const WILDCARD_EXTRA_PORTS: u16 = 8700;
 
 /// Addresses that are being assigned. Part of an operation's state.
@@ -50,8 +51,8 @@ pub struct AddressAssignment {
     pub read_only: Option<SocketAddress>,
 }
 
-pub fn endpoint_owner(cluster: &ClusterId, which: &str) -> String {
-    format!("{cluster}/{which}")
+pub fn endpoint_owner(cluster: &ClusterId, endpoint: &str) -> String {
+    format!("{cluster}/{endpoint}")
 }
 
 impl AddressAssignment {
@@ -66,7 +67,7 @@ impl AddressAssignment {
     ) -> Result<()> {
         let description = app.first_host_description().await?;
         for (node, address) in &mut self.nodes {
-            let n = number(tx, node.as_str()).await?;
+            let n = assign_host_number(tx, node.as_str()).await?;
             *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
         }
         let row = store::clusters::get(tx, cluster).await?;
@@ -75,13 +76,13 @@ impl AddressAssignment {
                 .engine_properties
                 .get(&row.engine)
                 .is_none_or(|facts| facts.clients == ClientRouting::ByRole);
-        for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
-            let n = number(tx, &endpoint_owner(cluster, which)).await?;
+        for endpoint in endpoints.iter().filter(|endpoint| by_role || **endpoint == "rw") {
+            let n = assign_host_number(tx, &endpoint_owner(cluster, endpoint)).await?;
             let host = match app.options.endpoint_address {
                 Some(a) => a.to_string(),
                 None => in_block(description.block, n)?,
             };
-            let slot = if *which == "rw" { &mut self.read_write } else { &mut self.read_only };
+            let slot = if *endpoint == "rw" { &mut self.read_write } else { &mut self.read_only };
             *slot = Some(SocketAddress { host, port });
         }
         Ok(())
@@ -93,19 +94,23 @@ impl AddressAssignment {
         &mut self,
         app: &App,
         tx: &mut Tx,
-        was: &Cluster,
+        deleted_cluster: &Cluster,
         port: u16,
     ) -> Result<()> {
         let block = app.first_host_description().await?.block;
-        let had = [("rw", Some(&was.read_write)), ("ro", was.read_only.as_ref())];
-        for (which, address) in &had {
+        let previous_addresses =
+            [("rw", Some(&deleted_cluster.read_write)), ("ro", deleted_cluster.read_only.as_ref())];
+        for (endpoint, address) in &previous_addresses {
             if let Some(n) = address.and_then(|a| number_in(block, &a.host)) {
-                store::addresses::take_if_free(tx, &endpoint_owner(&was.id, which), n).await?;
+                store::addresses::take_if_free(tx, &endpoint_owner(&deleted_cluster.id, endpoint), n)
+                    .await?;
             }
         }
         let endpoints: &[&str] = if self.nodes.len() > 1 { &["rw", "ro"] } else { &["rw"] };
-        self.take(app, tx, &was.id, port, endpoints).await?;
-        for ((_, before), now) in had.iter().zip([&mut self.read_write, &mut self.read_only]) {
+        self.take(app, tx, &deleted_cluster.id, port, endpoints).await?;
+        for ((_, before), now) in
+            previous_addresses.iter().zip([&mut self.read_write, &mut self.read_only])
+        {
             if let (Some(before), Some(now)) = (before, now)
                 && before.host == now.host
             {
@@ -119,8 +124,8 @@ impl AddressAssignment {
     /// recycle bin stay reserved, and so do those of clusters that are being created.
     pub async fn find_ports(&mut self, app: &App) -> Result<()> {
         let mut claims = app.reserved_addresses.lock().await;
-        let alive = app.live_clusters().await?;
-        claims.retain(|_, holder| alive.iter().any(|cluster| cluster.id == *holder));
+        let live_clusters = app.live_clusters().await?;
+        claims.retain(|_, holder| live_clusters.iter().any(|cluster| cluster.id == *holder));
         let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
         let mut taken: Vec<SocketAddress> = bin
             .into_iter()
@@ -166,42 +171,45 @@ impl AddressAssignment {
     }
 }
 
-/// The ports behind the pooled one are at the loopback address that the read-write endpoint has, or
-/// would have.
+/// Chooses the ports for connection pooling. The pooler's own two ports are at the loopback address
+/// that the read-write endpoint has, or would have.
 pub async fn pooled_route(app: &App, cluster: &Cluster) -> Result<PooledRoute> {
     let numbers = store::addresses::all(&mut *app.store.read().await?).await?;
     let own = numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
-    let inner = in_block(
+    let loopback_host = in_block(
         app.first_host_description().await?.block,
         own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1,
     )?;
-    let mut all =
-        [(&cluster.read_write.host, POOLED_PORT), (&inner, POOLER_PORTS), (&inner, POOLER_PORTS)]
-            .map(|(host, port)| SocketAddress { host: host.clone(), port });
+    let mut addresses = [
+        (&cluster.read_write.host, POOLED_PORT),
+        (&loopback_host, POOLER_PORTS),
+        (&loopback_host, POOLER_PORTS),
+    ]
+    .map(|(host, port)| SocketAddress { host: host.clone(), port });
     let mut claims = app.reserved_addresses.lock().await;
     let mut taken: Vec<_> = claims
         .iter()
         .filter(|(_, holder)| **holder != cluster.id)
         .map(|(address, _)| address.clone())
         .collect();
-    for address in &mut all {
+    for address in &mut addresses {
         find_port(app, address, None, None, &taken).await?;
         claims.insert(address.clone(), cluster.id.clone());
         taken.push(address.clone());
     }
-    let [listen, pooler, pooler_upstream] = all;
+    let [listen, pooler, pooler_upstream] = addresses;
     Ok(PooledRoute { listen, pooler, pooler_upstream })
 }
 
-/// A port for the extra endpoint, at the address of `read_write`: `wished`, or the next free one.
+/// A port for the extra endpoint, at the address of `read_write`: `preferred_port`, or the next free one.
 pub async fn extra_port(
     app: &App,
     cluster: &ClusterId,
     read_write: &SocketAddress,
-    wished: u16,
+    preferred_port: u16,
 ) -> Result<u16> {
     let is_wildcard = read_write.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-    let port = if is_wildcard { WILDCARD_EXTRA_PORTS } else { wished };
+    let port = if is_wildcard { WILDCARD_EXTRA_PORTS } else { preferred_port };
     let mut address = SocketAddress { host: read_write.host.clone(), port };
     let mut claims = app.reserved_addresses.lock().await;
     let taken: Vec<_> = claims
@@ -216,9 +224,9 @@ pub async fn extra_port(
     Ok(address.port)
 }
 
-/// Where clients connect to every node: gives each one a port at the address of the cluster's
-/// endpoint, unless it has one there. The node of a shard listens at the same port, and keeps it.
-/// Returns whether any is new.
+/// For an engine whose clients connect to every node, gives each node a port at the address of the
+/// cluster's endpoint, unless it has one there. The node of a shard listens at the same port, and
+/// keeps it. Returns whether a port has changed.
 pub async fn node_endpoints(app: &App, cluster: &ClusterId) -> Result<bool> {
     let Topology { cluster, nodes, .. } = topology::load(app, cluster).await?;
     if !cluster.is_sharded()
@@ -227,45 +235,48 @@ pub async fn node_endpoints(app: &App, cluster: &ClusterId) -> Result<bool> {
         return Ok(false);
     }
     let mut claims = app.reserved_addresses.lock().await;
-    let mut all = cluster.setup.node_endpoints.clone();
+    let mut endpoints = cluster.setup.node_endpoints.clone();
     let host = &cluster.read_write.host;
-    all.retain(|name, at| {
+    endpoints.retain(|name, at| {
         (at.host == *host || cluster.is_sharded()) && nodes.iter().any(|node| node.name == *name)
     });
-    all.values_mut().for_each(|at| at.host.clone_from(host));
+    endpoints.values_mut().for_each(|at| at.host.clone_from(host));
     // Ports that cannot change must be free at every address that the endpoint may move to.
     let others = cached_clusters(app).await?;
     let others = others
         .clusters()
         .filter(|other| other.id != cluster.id && other.is_sharded() && cluster.is_sharded());
-    let fixed: BTreeSet<u16> =
+    let shard_ports: BTreeSet<u16> =
         others.flat_map(|other| other.setup.node_endpoints.values().map(|at| at.port)).collect();
     for node in &nodes {
-        if !all.contains_key(&node.name) {
+        if !endpoints.contains_key(&node.name) {
             let claimed = claims
                 .iter()
                 .filter(|(_, holder)| **holder != cluster.id)
                 .map(|(address, _)| address);
             let taken: Vec<_> =
-                claimed.chain(all.values()).chain([&cluster.read_write]).cloned().collect();
-            let port = (NODE_PORTS..LAST_NODE_PORT)
-                .find(|port| !fixed.contains(port) && all.values().all(|at| at.port != *port));
+                claimed.chain(endpoints.values()).chain([&cluster.read_write]).cloned().collect();
+            let port = (NODE_PORTS..LAST_NODE_PORT).find(|port| {
+                !shard_ports.contains(port) && endpoints.values().all(|at| at.port != *port)
+            });
             let mut address =
                 SocketAddress { host: host.clone(), port: port.unwrap_or(NODE_PORTS) };
             find_port(app, &mut address, None, None, &taken).await?;
             claims.insert(address.clone(), cluster.id.clone());
-            all.insert(node.name.clone(), address);
+            endpoints.insert(node.name.clone(), address);
         }
     }
     let mut tx = app.store.begin_write().await?;
     for mut node in nodes.into_iter().filter(|_| cluster.is_sharded()) {
-        if std::mem::replace(&mut node.address.port, all[&node.name].port) != node.address.port {
+        if std::mem::replace(&mut node.address.port, endpoints[&node.name].port)
+            != node.address.port
+        {
             store::nodes::update(&mut tx, &node).await?;
         }
     }
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     let is_changed =
-        std::mem::replace(&mut row.setup.node_endpoints, all) != row.setup.node_endpoints;
+        std::mem::replace(&mut row.setup.node_endpoints, endpoints) != row.setup.node_endpoints;
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await.map(|()| is_changed)
 }
@@ -296,27 +307,27 @@ async fn find_port(
     // first host's.
     let hosts = app.agent.reachable_hosts();
     loop {
-        let wished = address.port;
+        let preferred_port = address.port;
         for host in &hosts {
             let known = host.as_ref().and_then(|host| app.agent.joined_host(host));
-            let there =
+            let listen_ip =
                 known.and_then(|known| routes::listen_on(address, &known.host).host.parse().ok());
             let verb = FindPort {
-                address: there.unwrap_or(ip),
+                address: listen_ip.unwrap_or(ip),
                 port: address.port,
                 node: node.clone(),
                 cluster: cluster.clone(),
             };
-            let found = app.agent.on(host.as_ref()).call(&verb).await?;
-            if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
+            let reply = app.agent.on(host.as_ref()).call(&verb).await?;
+            if let Some(holder) = reply.holder.filter(|_| reply.port != address.port) {
                 tracing::warn!(
                     "{address} is in use by {holder}; port {} is used instead",
-                    found.port
+                    reply.port
                 );
             }
-            address.port = found.port;
+            address.port = reply.port;
         }
-        if hosts.len() > 1 && address.port != wished {
+        if hosts.len() > 1 && address.port != preferred_port {
             continue;
         }
         if !taken.contains(address) {
@@ -330,11 +341,11 @@ async fn find_port(
 
 /// The next free host number. If there is none, clusters in the recycle bin lose theirs, the oldest
 /// first.
-async fn number(tx: &mut Tx, owner: &str) -> Result<i64> {
+async fn assign_host_number(tx: &mut Tx, owner: &str) -> Result<i64> {
     let mut bin = store::clusters::in_bin(tx).await?;
     bin.sort_by_key(|c| std::cmp::Reverse(c.deleted_at));
     loop {
-        match store::addresses::take(tx, owner, FIRST).await {
+        match store::addresses::take(tx, owner, FIRST_HOST_NUMBER).await {
             Err(e) if e.code == ErrorCode::NoAddress => match bin.pop() {
                 Some(oldest) => release(tx, &oldest.id, &[], &["rw", "ro"]).await?,
                 None => return Err(e),
@@ -345,22 +356,22 @@ async fn number(tx: &mut Tx, owner: &str) -> Result<i64> {
 }
 
 /// Whether a cluster in the recycle bin would get its previous address again.
-pub async fn is_free(app: &App, was: &Cluster) -> Result<bool> {
+pub async fn is_free(app: &App, deleted_cluster: &Cluster) -> Result<bool> {
     let block = app.first_host_description().await?.block;
-    let address = &was.read_write;
+    let address = &deleted_cluster.read_write;
     let Ok(ip) = address.host.parse::<IpAddr>() else { return Ok(false) };
-    let may = match (app.options.endpoint_address, number_in(block, &address.host)) {
+    let is_assignable = match (app.options.endpoint_address, number_in(block, &address.host)) {
         (Some(wanted), _) => wanted == ip,
         (None, None) => false,
         (None, Some(n)) => {
-            let owner = endpoint_owner(&was.id, "rw");
+            let owner = endpoint_owner(&deleted_cluster.id, "rw");
             store::addresses::all(&mut *app.store.read().await?)
                 .await?
                 .iter()
                 .all(|(o, taken)| *taken != n || *o == owner)
         }
     };
-    Ok(may
+    Ok(is_assignable
         && app
             .agent
             .call(&FindPort { address: ip, port: address.port, node: None, cluster: None })
@@ -374,25 +385,25 @@ fn number_in(block: IpAddr, host: &str) -> Option<i64> {
     let (IpAddr::V4(first), IpAddr::V4(address)) = (block, host.parse::<IpAddr>().ok()?) else {
         return None;
     };
-    let n = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * IN_A_BLOCK
+    let n = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * HOSTS_PER_BLOCK
         + i64::from(address.octets()[3]);
     (in_block(block, n).ok()? == host).then_some(n)
 }
 
-/// After `127.A.B.0/24` come the other blocks of `127.A+64.0.0/16`, where no installation has its
-/// first.
+/// Returns the address with the host number `n`. After `127.A.B.0/24` come the other blocks of
+/// `127.A+64.0.0/16`, which no installation uses as its first block.
 fn in_block(block: IpAddr, n: i64) -> Result<String> {
     let IpAddr::V4(v4) = block else {
         return Err(Error::internal("the address block is not IPv4"));
     };
     let [a, b, c, _] = v4.octets();
     let outside = |_| Error::internal("the address number is outside the address blocks");
-    let further = u8::try_from((n - 1) / IN_A_BLOCK).map_err(outside)?;
-    let last = u8::try_from((n - 1) % IN_A_BLOCK + 1).map_err(outside)?;
+    let block_offset = u8::try_from((n - 1) / HOSTS_PER_BLOCK).map_err(outside)?;
+    let last = u8::try_from((n - 1) % HOSTS_PER_BLOCK + 1).map_err(outside)?;
     Ok(Ipv4Addr::new(
         a,
-        if further == 0 { b } else { b.wrapping_add(64) },
-        c.wrapping_add(further),
+        if block_offset == 0 { b } else { b.wrapping_add(64) },
+        c.wrapping_add(block_offset),
         last,
     )
     .to_string())
@@ -408,8 +419,8 @@ pub async fn release(
     for node in nodes {
         store::addresses::release(tx, node.as_str()).await?;
     }
-    for which in endpoints {
-        store::addresses::release(tx, &endpoint_owner(cluster, which)).await?;
+    for endpoint in endpoints {
+        store::addresses::release(tx, &endpoint_owner(cluster, endpoint)).await?;
     }
     Ok(())
 }

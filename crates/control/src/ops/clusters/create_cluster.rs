@@ -157,7 +157,7 @@ pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) ->
     }
     futures::future::try_join_all(joins.into_iter().map(|j| call_agent(cx, j))).await?;
     if topology.cluster.is_sharded() {
-        shard_steps::settled(cx, cluster).await.map(drop)
+        shard_steps::wait_until_settled(cx, cluster).await.map(drop)
     } else {
         Ok(())
     }

@@ -46,20 +46,20 @@ pub const WAIT: &str = "wait_for_cutover";
 pub const STOP: &str = "stop_writes";
 /// The step that takes the messages out of the source.
 pub const DRAIN: &str = "drain_source";
-/// So close behind, the last changes arrive within moments.
-const NEAR_BYTES: u64 = 16 << 20;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Every so many looks the source is asked how far behind the cluster is.
-const ASK_EVERY: u64 = 10;
-/// A source that is away may only be restarting, and keeps its log for the migration until it is
-/// clean.
+/// The cutover begins only below this lag, at which the last changes arrive within moments.
+const MAX_CUTOVER_LAG_BYTES: u64 = 16 << 20;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The source is asked for the cluster's lag once in this many polls.
+const POLLS_PER_LAG_CHECK: u64 = 10;
+/// An unreachable source may only be restarting, and keeps its log for the migration until it is
+/// cleaned up. So the clean-up is retried.
 const CLEAN_TRIES: u32 = 12;
-const CLEAN_EVERY: Duration = Duration::from_secs(5);
+const CLEAN_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// Without its password. `None` loads the dump that was uploaded.
+    /// The source, without its password. `None` loads the dump that was uploaded.
     pub source: Option<SourceDatabase>,
     #[serde(default)]
     pub nouns: Option<MigrationNouns>,
@@ -71,15 +71,15 @@ pub struct State {
     pub is_live: bool,
     /// Whether the cutover begins as soon as it can.
     pub cuts_over: bool,
-    /// What the engine needs to leave the source as it was.
+    /// The source's state before the migration, which the engine restores afterwards.
     pub before: Option<String>,
     pub mark: String,
     pub tables: Option<u64>,
     #[serde(default)]
     pub rows: Option<u64>,
-    /// What was left out, one sentence each.
+    /// One sentence for each thing that was not migrated.
     pub notes: Vec<String>,
-    /// What a person runs at the source to allow writes there again.
+    /// The command that allows writes at the source again.
     pub to_allow_writes: Option<String>,
     pub read_only_since: Option<Time>,
     pub open_since: Option<Time>,
@@ -111,7 +111,8 @@ impl State {
     }
 
     fn record(&mut self, arrived: MigratedData) {
-        (self.tables, self.rows) = (Some(arrived.tables), arrived.rows);
+        self.tables = Some(arrived.tables);
+        self.rows = arrived.rows;
         self.add_notes(arrived.notes);
     }
 
@@ -181,14 +182,14 @@ impl Operation for Migrate {
                 let verb = FollowSource {
                     plan,
                     source: source(cx, s).await?,
-                    name: name(&cx.operation),
+                    name: replication_name(&cx.operation),
                     before: s.before.clone(),
                 };
                 s.notes = call_agent(cx, verb).await?;
                 Ok(())
             }
-            Effect::WaitForCutover => wait(cx, s, &topology, None).await,
-            Effect::StopWrites if s.is_live => take_over(cx, s, &topology).await,
+            Effect::WaitForCutover => wait_for_cutover(cx, s, &topology, None).await,
+            Effect::StopWrites if s.is_live => cut_over_source(cx, s, &topology).await,
             Effect::StopWrites => {
                 s.read_only_since.get_or_insert(cx.app.now());
                 s.mark =
@@ -203,7 +204,7 @@ impl Operation for Migrate {
                 }
                 Ok(())
             }
-            // A cutover has done it already.
+            // A live migration has compared the data during its cutover.
             Effect::Compare if s.is_live => Ok(()),
             Effect::Compare => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
             Effect::DrainSource => drain(cx, s, plan).await,
@@ -214,13 +215,14 @@ impl Operation for Migrate {
                     s.add_notes(vec![skipped.into()]);
                 }
                 if s.is_live {
-                    call_agent(cx, DetachSource { plan, name: name(&cx.operation) }).await?;
+                    call_agent(cx, DetachSource { plan, name: replication_name(&cx.operation) })
+                        .await?;
                 }
                 routes::route_by_role(cx, &s.cluster).await?;
                 s.open_since.get_or_insert(cx.app.now());
                 Ok(())
             }
-            Effect::CleanSource => clean(cx, s, &topology).await,
+            Effect::CleanSource => clean_source(cx, s, &topology).await,
             Effect::DropDump => drop_dump(cx, s).await,
             Effect::BackUp => {
                 child_backup::of_new_data(
@@ -255,7 +257,7 @@ impl Operation for Migrate {
                 routes::route_by_role(cx, &s.cluster).await
             }
             UndoEffect::Follow => {
-                let name = name(&cx.operation);
+                let name = replication_name(&cx.operation);
                 call_agent(cx, DetachSource { plan: plan.clone(), name: name.clone() }).await?;
                 call_agent(cx, EmptyDatabase { plan: plan.clone() }).await?;
                 // Last, as it needs the source.
@@ -371,38 +373,38 @@ async fn drain(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result<(
     Ok(())
 }
 
-/// What is created on both sides has the name of the operation.
-fn name(operation: &OperationId) -> String {
+/// The name of the objects that the migration creates at the source and in the cluster.
+fn replication_name(operation: &OperationId) -> String {
     format!("mainstay_{operation}")
 }
 
-/// Under it stands that a user wants the cutover.
+/// The key in the store that exists while a user's request for the cutover is pending.
 pub fn cutover_key(operation: &OperationId) -> String {
     format!("cutover/{operation}")
 }
 
-/// May take days. The cluster follows by itself meanwhile. `failed` is when and why the last
-/// cutover failed.
-async fn wait(
+/// Waits until the cutover can begin, which may take days. The cluster follows the source
+/// meanwhile. `failed` is when and why the last cutover failed.
+async fn wait_for_cutover(
     cx: &StepContext<App>,
     s: &State,
     topology: &Topology,
     mut failed: Option<(Time, String)>,
 ) -> Result<()> {
-    let _aside = cx.release_slot();
+    let _released_slot = cx.release_slot();
     let verb = GetSourceLag {
         plan: topology.primary_plan()?,
         source: source(cx, s).await?,
-        name: name(&cx.operation),
+        name: replication_name(&cx.operation),
     };
-    for look in 0u64.. {
-        let is_asked_for = cx.app.stored_value(&cutover_key(&cx.operation)).await?.is_some();
-        let is_wanted = s.cuts_over || is_asked_for;
-        if is_wanted || look.is_multiple_of(ASK_EVERY) {
+    for poll in 0u64.. {
+        let is_requested = cx.app.stored_value(&cutover_key(&cx.operation)).await?.is_some();
+        let is_wanted = s.cuts_over || is_requested;
+        if is_wanted || poll.is_multiple_of(POLLS_PER_LAG_CHECK) {
             let lag = cx.app.agent.call(&verb).await;
             let is_offered = !is_wanted && lag.is_ok();
-            let now = match lag {
-                Ok(bytes) if is_wanted && bytes < NEAR_BYTES => break,
+            let status = match lag {
+                Ok(bytes) if is_wanted && bytes < MAX_CUTOVER_LAG_BYTES => break,
                 Ok(bytes) if is_wanted => {
                     format!("waiting for the last {} MB before the cutover", bytes >> 20)
                 }
@@ -412,13 +414,13 @@ async fn wait(
                     format!("the cluster follows the source, {} MB behind; {next}", bytes >> 20)
                 }
                 Err(e) if !e.is_transient() => return Err(e),
-                Err(e) if is_asked_for => failed.insert(call_off(cx, e).await?).1.clone(),
+                Err(e) if is_requested => failed.insert(cancel_cutover(cx, e).await?).1.clone(),
                 Err(e) => e.message,
             };
             let sentence = match &failed {
-                Some((at, why)) if *why == now => cutover_failed_message(*at, why),
-                Some((at, why)) => format!("{}; now {now}", cutover_failed_message(*at, why)),
-                None => now,
+                Some((at, why)) if *why == status => cutover_failed_message(*at, why),
+                Some((at, why)) => format!("{}; now {status}", cutover_failed_message(*at, why)),
+                None => status,
             };
             cx.set_details(CutoverState {
                 is_offered,
@@ -427,31 +429,31 @@ async fn wait(
             cx.progress(None, &sentence);
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
     Ok(())
 }
 
-/// Where somebody is in the way, the source goes on as before and the cluster follows, until the
-/// next try. Each begins with a look whether it is wanted: after a restart of Mainstay it may be
-/// one that nobody has asked for again.
-async fn take_over(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+/// Performs the cutover. If it fails, the source accepts writes again and the cluster follows it
+/// until the next attempt. Each attempt first waits for a request, as there may be none after a
+/// restart of Mainstay.
+async fn cut_over_source(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let plan = topology.primary_plan()?;
     let source = source(cx, s).await?;
     let mut failed = None;
     loop {
-        wait(cx, s, topology, failed).await?;
-        let name = name(&cx.operation);
-        let taken = async {
+        wait_for_cutover(cx, s, topology, failed).await?;
+        let name = replication_name(&cx.operation);
+        let attempt = async {
             let verified = call_agent(
                 cx,
                 VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() },
             )
             .await?;
             // The cluster may have fallen behind during the comparison.
-            wait(cx, s, topology, None).await?;
+            wait_for_cutover(cx, s, topology, None).await?;
             s.read_only_since = Some(cx.app.now());
             s.mark = call_agent(
                 cx,
@@ -468,7 +470,7 @@ async fn take_over(cx: &StepContext<App>, s: &mut State, topology: &Topology) ->
             s.add_notes(last.notes);
             Ok::<_, Error>(())
         };
-        let refused = match taken.await {
+        let error = match attempt.await {
             Ok(()) => return Ok(()),
             Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == ErrorKind::Integrity => {
                 return Err(e);
@@ -484,12 +486,12 @@ async fn take_over(cx: &StepContext<App>, s: &mut State, topology: &Topology) ->
             },
         )
         .await?;
-        failed = Some(call_off(cx, refused).await?);
+        failed = Some(cancel_cutover(cx, error).await?);
     }
 }
 
-/// A cutover that is not possible now must not come later, when nobody expects it.
-async fn call_off(cx: &StepContext<App>, why: Error) -> Result<(Time, String)> {
+/// Withdraws the request, so that a failed cutover does not happen later, when nobody expects it.
+async fn cancel_cutover(cx: &StepContext<App>, why: Error) -> Result<(Time, String)> {
     tracing::info!(operation = %cx.operation, "the cutover failed: {why}");
     let mut tx = cx.app.store.begin_write().await?;
     store::kv::delete(&mut tx, &cutover_key(&cx.operation)).await?;
@@ -498,8 +500,8 @@ async fn call_off(cx: &StepContext<App>, why: Error) -> Result<(Time, String)> {
 }
 
 /// Clients already use the cluster, so a source that is gone is no failure.
-async fn clean(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
-    let name = name(&cx.operation);
+async fn clean_source(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    let name = replication_name(&cx.operation);
     let verb = CleanSource {
         plan: topology.primary_plan()?,
         source: source(cx, s).await?,
@@ -511,7 +513,7 @@ async fn clean(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Res
         match call_agent(cx, verb.clone()).await {
             Err(e) if !e.code.is_about_source() => return Err(e),
             Err(e) if e.is_transient() && tries < CLEAN_TRIES => {
-                tokio::time::sleep(CLEAN_EVERY).await
+                tokio::time::sleep(CLEAN_INTERVAL).await
             }
             Err(e) => {
                 s.notes.push(format!(

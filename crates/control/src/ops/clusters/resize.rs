@@ -36,7 +36,7 @@ pub struct State {
     pub configured_before: configure::State,
     pub size_before: Option<SizePlan>,
     pub node_sizes_before: BTreeMap<NodeId, NodeSize>,
-    /// What waited for a maintenance window.
+    /// The changes that were waiting for a maintenance window.
     pub maintenance_before: Option<PlannedMaintenance>,
     pub primary_before: Option<NodeId>,
     pub restart_needed: bool,
@@ -67,7 +67,7 @@ impl Operation for Resize {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::Raise => limit(cx, s, larger).await,
+            Effect::Raise => apply_limits(cx, s, larger_limits).await,
             Effect::Configure => {
                 s.restart_needed = configure(cx, "configure", &s.configure).await?;
                 Ok(())
@@ -77,7 +77,7 @@ impl Operation for Resize {
                     .await
                     .map(drop)
             }
-            Effect::Lower => limit(cx, s, |_, new| new).await,
+            Effect::Lower => apply_limits(cx, s, |_, new| new).await,
             Effect::Restart => Ok(()),
         }
     }
@@ -105,7 +105,7 @@ impl Operation for Resize {
 
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Raise => limit(cx, s, |old, _| old).await,
+            UndoEffect::Raise => apply_limits(cx, s, |old, _| old).await,
             UndoEffect::Configure => {
                 // The nodes get their own settings back with the others.
                 let mut tx = cx.app.store.begin_write().await?;
@@ -138,7 +138,8 @@ impl Operation for Resize {
         s: &mut State,
     ) -> Result<()> {
         change(tx, &s.cluster, |setup| {
-            (setup.plan, setup.node_sizes) = (s.size_before.clone(), s.node_sizes_before.clone());
+            setup.plan = s.size_before.clone();
+            setup.node_sizes = s.node_sizes_before.clone();
             setup.maintenance = setup.maintenance.take().or_else(|| s.maintenance_before.clone());
         })
         .await
@@ -184,11 +185,11 @@ async fn configure(cx: &StepContext<App>, key: &str, state: &configure::State) -
 /// Without a promotion, and only the nodes that run with the new settings.
 async fn restart_back(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
-    let looks = probe::probe_cluster(&cx.app, &topology).await?;
+    let observations = probe::probe_cluster(&cx.app, &topology).await?;
     for (node, _) in topology
         .nodes
         .iter()
-        .zip(looks)
+        .zip(observations)
         .filter(|(node, seen)| !node.is_fenced() && !seen.pending_settings.is_empty())
     {
         let state = restart_node::State::new(cluster, &node.id);
@@ -205,7 +206,7 @@ pub(crate) fn limits(size: Option<&SizePlan>) -> ResourceLimits {
     })
 }
 
-fn larger(old: ResourceLimits, new: ResourceLimits) -> ResourceLimits {
+fn larger_limits(old: ResourceLimits, new: ResourceLimits) -> ResourceLimits {
     ResourceLimits {
         cpus: old.cpus.max(new.cpus),
         memory_bytes: old.memory_bytes.max(new.memory_bytes),
@@ -214,7 +215,7 @@ fn larger(old: ResourceLimits, new: ResourceLimits) -> ResourceLimits {
 
 /// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by
 /// the task `limits`.
-async fn limit(
+async fn apply_limits(
     cx: &StepContext<App>,
     s: &State,
     choose: fn(ResourceLimits, ResourceLimits) -> ResourceLimits,

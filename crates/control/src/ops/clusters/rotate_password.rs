@@ -87,7 +87,7 @@ impl Operation for Rotate {
         s: &mut State,
     ) -> Result<()> {
         let mut conn = cx.app.store.read().await?;
-        let accounts = before(cx, &mut conn, s).await?;
+        let accounts = previous_accounts(cx, &mut conn, s).await?;
         drop(conn);
         apply(cx, s, accounts).await
     }
@@ -99,7 +99,7 @@ impl Operation for Rotate {
         tx: &mut Tx,
         s: &mut State,
     ) -> Result<()> {
-        let accounts = before(cx, tx, s).await?;
+        let accounts = previous_accounts(cx, tx, s).await?;
         store::accounts::put(tx, cx.app.store.sealer(), &s.cluster, &accounts).await
     }
 
@@ -108,7 +108,7 @@ impl Operation for Rotate {
     }
 }
 
-async fn before(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
+async fn previous_accounts(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
     let sealer = cx.app.store.sealer();
     let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
     let password = store::secrets::get(tx, sealer, s.cluster.as_str(), BEFORE).await?;

@@ -30,12 +30,12 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// As it is before the change, or as it is created or set.
+    /// The user as it is before the change, or as it is to be created or set.
     pub user: DbUser,
     pub change: Change,
     /// The settings that the new user needs, if the cluster lacks them.
     pub configure: Option<configure::State>,
-    /// For a rotation after which the old password goes on working.
+    /// Set for a rotation after which the old password stays valid for a while.
     #[serde(default)]
     pub overlap: Option<Overlap>,
     /// Whether the user's rights change, which its open sessions might not notice.
@@ -46,7 +46,7 @@ pub struct State {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Overlap {
     pub seconds: u32,
-    /// For engines with one password a login.
+    /// The login for the second password, if the engine allows only one password per login.
     pub second_login: Option<String>,
 }
 
@@ -119,7 +119,8 @@ impl Operation for SetDbUser {
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match (step, &mut s.configure) {
             (UndoEffect::Apply, _) => {
-                let account = before(&cx.app, &mut *cx.app.store.read().await?, &s.cluster).await?;
+                let account =
+                    previous_account(&cx.app, &mut *cx.app.store.read().await?, &s.cluster).await?;
                 apply_as(cx, topology::load(&cx.app, &s.cluster).await?, &s.user.name, account)
                     .await
             }
@@ -139,7 +140,7 @@ impl Operation for SetDbUser {
     ) -> Result<()> {
         match (step, &mut s.configure) {
             (UndoDb::Record, _) => {
-                let account = before(&cx.app, tx, &s.cluster).await?;
+                let account = previous_account(&cx.app, tx, &s.cluster).await?;
                 db_users::change(&cx.app, tx, &s.cluster, |accounts| {
                     accounts.set(&s.user.name, account)
                 })
@@ -202,12 +203,12 @@ impl State {
         }
     }
 
-    /// For a plan: the steps that have nothing to do.
+    /// The steps that have nothing to do, which a dry run leaves out.
     pub fn idle_steps(&self) -> Vec<&'static str> {
         SetDbUser.skipped_steps(self)
     }
 
-    /// With these settings among those of the cluster, as if a user had chosen them.
+    /// Adds these settings to those of the cluster, as if a user had chosen them.
     pub(crate) fn with_settings(
         self,
         cluster: &mainstay_model::cluster::Cluster,
@@ -229,7 +230,7 @@ async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
         (Change::Create, Some(_)) => return Err(exists(&s.user.name)),
         (_, None) => return Err(Error::not_found("user", &s.user.name)),
         (Change::Set, Some(before)) => with_rights_and_limits(before, s.user.clone()),
-        (Change::Rotate, Some(before)) => rotated(before, s.overlap.as_ref(), app.now())?,
+        (Change::Rotate, Some(before)) => rotate_password(before, s.overlap.as_ref(), app.now())?,
         (Change::EndOverlap, Some(before)) => {
             // An overlap that began after this request was planned is not the one that it means.
             if before.user.old_password_until > s.user.old_password_until {
@@ -262,7 +263,7 @@ fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
 }
 
 /// Without an overlap every earlier password ends at once.
-fn rotated(before: DbAccount, overlap: Option<&Overlap>, now: Time) -> Result<DbAccount> {
+fn rotate_password(before: DbAccount, overlap: Option<&Overlap>, now: Time) -> Result<DbAccount> {
     let password = app::new_password();
     let Some(overlap) = overlap else {
         return Ok(DbAccount { password, ..before.without_old_password() });
@@ -292,13 +293,14 @@ pub(crate) fn exists(name: &str) -> Error {
     Error::conflict(ErrorCode::NameTaken, sentence).with_field("name")
 }
 
-async fn before(
+async fn previous_account(
     app: &App,
     conn: &mut sqlx::AnyConnection,
     cluster: &ClusterId,
 ) -> Result<Option<DbAccount>> {
-    let kept = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), BEFORE).await?;
-    kept.and_then(|kept| serde_json::from_str(kept.reveal()).ok())
+    let stored = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), BEFORE).await?;
+    stored
+        .and_then(|stored| serde_json::from_str(stored.reveal()).ok())
         .ok_or_else(|| Error::internal("the previous account is missing"))
 }
 

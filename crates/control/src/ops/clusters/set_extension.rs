@@ -51,7 +51,7 @@ impl Operation for SetExtension {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Look => read_state(cx, s).await,
-            Effect::TellNodes => tell_nodes(cx, s, None).await,
+            Effect::TellNodes => send_settings(cx, s, None).await,
             Effect::Apply => set(cx, s, s.wanted).await,
         }
     }
@@ -69,7 +69,7 @@ impl Operation for SetExtension {
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             // The settings in the store are restored in the next step of the undo.
-            UndoEffect::TellNodes => tell_nodes(cx, s, s.before.as_ref()).await,
+            UndoEffect::TellNodes => send_settings(cx, s, s.before.as_ref()).await,
             UndoEffect::Apply => set(cx, s, s.was).await,
         }
     }
@@ -111,7 +111,8 @@ async fn read_state(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let all = list(&cx.app, plan, s.database.as_deref()).await?;
     let missing = || Error::not_found("extension", &s.name);
     let found = all.iter().find(|e| e.name == s.name).ok_or_else(missing)?;
-    (s.was, s.preload) = (found.created.is_some(), found.preload);
+    s.was = found.created.is_some();
+    s.preload = found.preload;
     Ok(())
 }
 
@@ -138,7 +139,7 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
 }
 
 /// Sends the stored settings to all nodes, or `others`.
-async fn tell_nodes(
+async fn send_settings(
     cx: &StepContext<App>,
     s: &State,
     others: Option<&BTreeMap<String, String>>,

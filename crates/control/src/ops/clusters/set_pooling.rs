@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// With the size of the pool; `None` is off.
+    /// The pool's mode and size. `None` disables pooling.
     pub wanted: Option<(PoolMode, u32)>,
     pub before: Option<Pooling>,
     pub after: Option<Pooling>,

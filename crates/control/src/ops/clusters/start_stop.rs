@@ -12,7 +12,7 @@ use mainstay_model::{ClusterId, Result, cluster::DesiredState};
 use mainstay_operations::Tx;
 use serde::{Deserialize, Serialize};
 
-/// What starting and stopping a cluster carry from step to step.
+/// The state of the operations that start and stop a cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,

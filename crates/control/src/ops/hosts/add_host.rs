@@ -98,7 +98,8 @@ impl Operation for AddHost {
             Effect::Boot => machine::boot(cx, s.machine_id()?).await,
             Effect::HostKey => {
                 let login = machine::replace_host_key(cx, s.machine_id()?).await?;
-                (s.address, s.ssh) = (login.host.parse().ok(), Some(login));
+                s.address = login.host.parse().ok();
+                s.ssh = Some(login);
                 Ok(())
             }
             Effect::Install => check_and_install(cx, s).await,
@@ -106,7 +107,8 @@ impl Operation for AddHost {
             Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
             Effect::Open => {
                 hosts::change(app, &s.host, |host| {
-                    (host.drained, host.ssh) = (false, s.ssh.clone())
+                    host.drained = false;
+                    host.ssh = s.ssh.clone();
                 })
                 .await
             }

@@ -61,15 +61,16 @@ pub(crate) fn check_limit(
     more: usize,
 ) -> Result<()> {
     let name = &account.name;
-    let most = account.max_machines;
-    let has = all.iter().filter(|machine| machine.provider == account.id).count();
-    let raise =
-        ActionKind::ChangeProvider.target(name).with_args(format!("--max-machines {}", has + more));
+    let max_machines = account.max_machines;
+    let machine_count = all.iter().filter(|machine| machine.provider == account.id).count();
+    let raise = ActionKind::ChangeProvider
+        .target(name)
+        .with_args(format!("--max-machines {}", machine_count + more));
     let why = format!(
-        "provider {name} may have {most} machines; it has {has}, and this needs {more} more. \
+        "provider {name} may have {max_machines} machines; it has {machine_count}, and this needs {more} more. \
          Raise the limit with {raise}"
     );
-    if has + more <= most as usize {
+    if machine_count + more <= max_machines as usize {
         Ok(())
     } else {
         Err(Error::conflict(ErrorCode::MachineLimit, why).with_action(raise))
@@ -98,7 +99,7 @@ pub(crate) async fn record(app: &App, tx: &mut Tx, machine: &Machine) -> Result<
     store::machines::put(tx, machine).await
 }
 
-async fn row(app: &App, id: &MachineId) -> Result<Machine> {
+async fn load_machine(app: &App, id: &MachineId) -> Result<Machine> {
     store::machines::get(&mut *app.store.read().await?, id).await
 }
 
@@ -110,11 +111,11 @@ async fn change(app: &App, id: &MachineId, change: impl FnOnce(&mut Machine)) ->
     store::commit(tx).await.map(|()| machine)
 }
 
-async fn key(app: &App, id: &MachineId, kind: &str) -> Result<Secret> {
-    let found =
+async fn load_key(app: &App, id: &MachineId, kind: &str) -> Result<Secret> {
+    let key =
         store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), id.as_str(), kind)
             .await?;
-    found.ok_or_else(|| Error::internal(format!("machine {id} has no {kind}")))
+    key.ok_or_else(|| Error::internal(format!("machine {id} has no {kind}")))
 }
 
 /// Whether a machine that was asked for may still appear in the provider's answers.
@@ -127,7 +128,7 @@ fn may_appear(app: &App, machine: &Machine) -> bool {
 
 /// The row once it is known whether the provider has made a machine for it. `remote_id` is `None`
 /// if it has not.
-async fn settled(
+async fn wait_for_creation_result(
     cx: &StepContext<App>,
     provider: &dyn Provider,
     id: &MachineId,
@@ -135,7 +136,7 @@ async fn settled(
     let app = &*cx.app;
     let waiting = MachinePoller::new(cx, 2);
     loop {
-        let machine = row(app, id).await?;
+        let machine = load_machine(app, id).await?;
         if machine.remote_id.is_some() || machine.requested_at.is_none() {
             return Ok(machine);
         }
@@ -167,9 +168,10 @@ async fn settled(
 
 pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
-    let Machine { provider: account, name, region, plan, placement, .. } = row(app, id).await?;
+    let Machine { provider: account, name, region, plan, placement, .. } =
+        load_machine(app, id).await?;
     let provider = providers::open(app, &account).await?;
-    let boot_key = key(app, id, BOOT_KEY).await?;
+    let boot_key = load_key(app, id, BOOT_KEY).await?;
     let mut logins = vec![ssh::public_key(app).await?.line];
     logins.extend(store::providers::get(&mut *app.store.read().await?, &account).await?.ssh_keys);
     let firewall = firewalls::update(app, &account, &region, firewalls::Send::IfNeeded).await?;
@@ -179,7 +181,7 @@ pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> 
     let new =
         NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
     let mut unanswered = vec![];
-    while settled(cx, &*provider, id).await?.remote_id.is_none() {
+    while wait_for_creation_result(cx, &*provider, id).await?.remote_id.is_none() {
         if let Some(Error { code, message, .. }) = unanswered.get(MAX_REQUESTS - 1).cloned() {
             return Err(Error::failed(code, message));
         }
@@ -187,7 +189,8 @@ pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> 
         match provider.create(&new).await {
             Ok(AcceptedOrder { remote_id, actions }) => {
                 change(app, id, |machine| {
-                    (machine.remote_id, machine.actions) = (Some(remote_id), actions)
+                    machine.remote_id = Some(remote_id);
+                    machine.actions = actions;
                 })
                 .await?;
             }
@@ -210,7 +213,7 @@ async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin>
     let host =
         machine.address.ok_or_else(|| Error::internal("the machine has no address"))?.to_string();
     let fingerprint =
-        Some(app.ssh.public_key(&key(app, &machine.id, host_key).await?)?.fingerprint);
+        Some(app.ssh.public_key(&load_key(app, &machine.id, host_key).await?)?.fingerprint);
     Ok(SshLogin { user: USER.into(), host, port: SSH_PORT, fingerprint })
 }
 
@@ -241,7 +244,7 @@ async fn wait_for_actions(
 pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
     let waiting = MachinePoller::new(cx, 2);
-    let mut machine = row(app, id).await?;
+    let mut machine = load_machine(app, id).await?;
     let provider = providers::open(app, &machine.provider).await?;
     let sentence = format!("waiting for machine {} to boot", machine.name);
     wait_for_actions(app, &*provider, &machine, &waiting).await?;
@@ -277,11 +280,11 @@ pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
 pub(crate) async fn replace_host_key(cx: &StepContext<App>, id: &MachineId) -> Result<SshLogin> {
     let app = &*cx.app;
     let waiting = MachinePoller::new(cx, 1);
-    let machine = row(app, id).await?;
+    let machine = load_machine(app, id).await?;
     let old = login(app, &machine, BOOT_KEY).await?;
     let new = login(app, &machine, HOST_KEY).await?;
     match ssh::connect(app, &old).await {
-        Ok(remote) => remote.replace_host_key(&key(app, id, HOST_KEY).await?).await?,
+        Ok(remote) => remote.replace_host_key(&load_key(app, id, HOST_KEY).await?).await?,
         Err(e) if e.code == ErrorCode::HostKeyChanged => {}
         Err(e) => return Err(e),
     }
@@ -308,7 +311,7 @@ pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()
 /// Returns when the provider says that it is gone, or never was. The row stays.
 pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
-    let Some(Machine { provider, host, name, .. }) = row(app, id).await.optional()? else {
+    let Some(Machine { provider, host, name, .. }) = load_machine(app, id).await.optional()? else {
         return Ok(());
     };
     if app.host(&host).await.optional()?.is_some() {
@@ -317,7 +320,7 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
         return Err(Error::conflict(ErrorCode::MachineInUse, why).with_action(remove));
     }
     let provider = providers::open(app, &provider).await?;
-    let machine = settled(cx, &*provider, id).await?;
+    let machine = wait_for_creation_result(cx, &*provider, id).await?;
     let waiting = MachinePoller::new(cx, 2);
     let mut was_seen = false;
     let mut asked_at = None::<Instant>;

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State<S> {
     pub hosts: Vec<add_host::State>,
-    /// Those that have rows already, in the order of their hosts.
+    /// The nodes that already have rows, in the order of their hosts.
     pub nodes: Vec<NodeId>,
     pub is_placed: bool,
     pub then: S,
@@ -133,12 +133,12 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         s: &mut Self::State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(UndoEffect::Machines) => {
-                join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host)))
-                    .await
-                    .into_iter()
-                    .collect()
-            }
+            ChainedSteps::Own(UndoEffect::Machines) => join_all(
+                s.hosts.iter().filter(|_| !s.is_placed).map(|host| release_machine(cx, host)),
+            )
+            .await
+            .into_iter()
+            .collect(),
             ChainedSteps::Then(step) => self.0.undo(step, cx, &mut s.then).await,
         }
     }
@@ -169,7 +169,7 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
     }
 }
 
-async fn give_back(cx: &StepContext<App>, host: &add_host::State) -> Result<()> {
+async fn release_machine(cx: &StepContext<App>, host: &add_host::State) -> Result<()> {
     let Some(machine) = providers::machine_of(&cx.app, &host.host).await? else { return Ok(()) };
     match add_host::remove_host(&cx.app, &host.host).await {
         // Another cluster has a node there now.

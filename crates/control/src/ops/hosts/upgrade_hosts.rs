@@ -111,8 +111,8 @@ async fn upgrade(cx: &StepContext<App>, host: &Host) -> Result<()> {
 /// that of an earlier upgrade, and stays where it is.
 async fn roll_back(app: &App, host: &Host, remote: Box<dyn RemoteMachine>) -> Result<bool> {
     // The failure may have been that of the connection.
-    let asked = remote.inspect().await;
-    let (remote, facts) = match asked {
+    let inspection = remote.inspect().await;
+    let (remote, facts) = match inspection {
         Ok(facts) => (remote, facts),
         Err(_) => connect(app, host).await?,
     };

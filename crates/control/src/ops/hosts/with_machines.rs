@@ -27,7 +27,7 @@ use mainstay_operations::{
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
-/// What becomes of the rented machines of some nodes.
+/// Describes what happens to the rented machines of the removed nodes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Machines {
     pub destroyed: Vec<Machine>,
@@ -224,7 +224,7 @@ async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Optio
     Ok(None)
 }
 
-/// One that fails does not keep the others running.
+/// Destroys the machines. A failure with one does not keep the others running.
 async fn destroy_all(cx: &StepContext<App>, machines: &mut Machines) -> Result<()> {
     let recorded = providers::machines(&cx.app).await?;
     for machine in machines.destroyed.clone() {

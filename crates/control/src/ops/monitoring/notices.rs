@@ -46,7 +46,7 @@ async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()
     if store::notifiers::list(tx, &project).await?.is_empty() {
         return Ok(());
     }
-    let Some(draft) = about(ended, tx).await? else { return Ok(()) };
+    let Some(draft) = draft_notice(ended, tx).await? else { return Ok(()) };
     let is_restored = draft.good && draft.kind == NotificationKind::RestoreDone;
     let notice =
         services::monitoring::notices::notice(&project, with_emptied(draft, ended), app.now());
@@ -78,7 +78,7 @@ fn with_emptied(draft: Draft, ended: &EndedOperation<'_>) -> Draft {
 
 /// The notification for this end, if there is one. This lists all operations that send
 /// notifications.
-async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
+async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
     let kind = ended.kind;
     let end = ended.outcome;
     let cluster = ended.cluster.unwrap_or_default();
@@ -92,18 +92,18 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
             None
         }
         back_up::BackUp::KIND | back_up_with_stop::BackUpWithStop::KIND => {
-            plan::monitoring::notices::backup(&backup(ended, tx).await?, end)
+            plan::monitoring::notices::backup(&load_backup(ended, tx).await?, end)
         }
         restore_in_place::RestoreInPlace::KIND
         | restore_delta::DeltaRestore::KIND
         | restore_new::RestoreNew::KIND
         | fresh_backup::CopyLatest::KIND
         | fresh_backup::RefreshLatest::KIND
-        | undo_restore::UndoRestore::KIND => about_restore(ended, tx).await?,
+        | undo_restore::UndoRestore::KIND => draft_restore_notice(ended, tx).await?,
         // Other child operations send no notification of their own.
         _ if ended.parent.is_some() => None,
         recover_cluster::RecoverCluster::KIND => {
-            let restore = id_in(&ended.state["new"], "restore", ended, RestoreId::parse)?;
+            let restore = id_from_state(&ended.state["new"], "restore", ended, RestoreId::parse)?;
             plan::monitoring::notices::restore(
                 &store::restores::get(tx, &restore).await?,
                 false,
@@ -117,16 +117,16 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
         back_up_group::BackUpGroup::KIND => {
             let whole = store::groups::backup(
                 tx,
-                &id_in(ended.state, "backup", ended, GroupBackupId::parse)?,
+                &id_from_state(ended.state, "backup", ended, GroupBackupId::parse)?,
             )
             .await?;
             plan::monitoring::notices::group_backup(cluster, id, &whole, end)
         }
         verify::Verify::KIND => {
-            plan::monitoring::notices::verification(&backup(ended, tx).await?, end)
+            plan::monitoring::notices::verification(&load_backup(ended, tx).await?, end)
         }
         restore_test::Drill::KIND => {
-            plan::monitoring::notices::drill(&backup(ended, tx).await?, end)
+            plan::monitoring::notices::drill(&load_backup(ended, tx).await?, end)
         }
         // The alert about the failover is enough.
         forced::ForcePromote::KIND
@@ -186,15 +186,15 @@ async fn about(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>>
             NotificationKind::UpgradeDone,
             cluster,
             id,
-            &upgrade(ended.state),
+            &upgrade_name(ended.state),
             end,
         ),
         _ => None,
     })
 }
 
-async fn about_restore(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
-    let id = id_in(ended.state, "restore", ended, RestoreId::parse)?;
+async fn draft_restore_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
+    let id = id_from_state(ended.state, "restore", ended, RestoreId::parse)?;
     let restore = store::restores::get(tx, &id).await?;
     if ended.kind == fresh_backup::CopyLatest::KIND || ended.state["is_copy"] == true {
         return Ok(plan::monitoring::notices::cluster_copy(&restore, ended.outcome));
@@ -204,7 +204,7 @@ async fn about_restore(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option
 }
 
 /// Reads an ID from the operation's state.
-fn id_in<T>(
+fn id_from_state<T>(
     state: &serde_json::Value,
     field: &str,
     ended: &EndedOperation<'_>,
@@ -214,16 +214,19 @@ fn id_in<T>(
     found.ok_or_else(|| Error::internal(format!("{} {} has no {field}", ended.kind, ended.id)))
 }
 
-async fn backup(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<mainstay_model::backup::Backup> {
-    store::backups::get(tx, &id_in(ended.state, "backup", ended, BackupId::parse)?).await
+async fn load_backup(
+    ended: &EndedOperation<'_>,
+    tx: &mut Tx,
+) -> Result<mainstay_model::backup::Backup> {
+    store::backups::get(tx, &id_from_state(ended.state, "backup", ended, BackupId::parse)?).await
 }
 
-fn upgrade(state: &serde_json::Value) -> String {
+fn upgrade_name(state: &serde_json::Value) -> String {
     format!("upgrade to version {}", state["to"]["version"].as_str().unwrap_or_default())
 }
 
 async fn promotion(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<String> {
-    let node = id_in(ended.state, "node", ended, mainstay_model::NodeId::parse)?;
+    let node = id_from_state(ended.state, "node", ended, mainstay_model::NodeId::parse)?;
     let node = store::nodes::get(tx, &node).await.optional()?;
     Ok(node.map_or("promotion".into(), |node| format!("promotion of {}", node.name)))
 }

@@ -124,7 +124,8 @@ impl Operation for AddNode {
 
 async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    (s.mode_before, s.had_read_only) = (cluster.mode, cluster.read_only.is_some());
+    s.mode_before = cluster.mode;
+    s.had_read_only = cluster.read_only.is_some();
     s.placing.nodes = vec![(s.node.clone(), None)];
     let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
     s.placing.take(&cx.app, tx, &s.cluster, s.default_port, endpoints).await?;

@@ -72,7 +72,7 @@ pub async fn start(cx: &StepContext<App>, topology: &Topology, node: &Node) -> R
         && !start_voters(cx, topology).await?
         && !is_served(cx, topology).await?
     {
-        let first = newest(cx, topology).await?;
+        let first = node_with_newest_data(cx, topology).await?;
         call_agent(cx, RebootstrapCluster { plan: topology.plan(first)? }).await?;
     }
     call_agent(cx, StartNode { plan: topology.plan(node)? }).await.map(drop)
@@ -165,7 +165,8 @@ async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool
     Ok(true)
 }
 
-/// Where nodes vote: an error if the others cannot do without this one now.
+/// If the engine's nodes vote, returns an error when the other nodes cannot do without this one
+/// now.
 pub async fn may_stop(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -179,8 +180,8 @@ pub async fn may_stop(
     Ok(())
 }
 
-/// Where nodes vote, a node hands its data to the others while its removal can still be undone. An
-/// older host does that when it leaves.
+/// If the engine's nodes vote, moves the node's data to the others while its removal can still be
+/// undone. An older host does that only when the node leaves.
 pub async fn evacuate(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -224,8 +225,8 @@ pub async fn hand_over_jobs(
     Ok(())
 }
 
-/// Where nodes vote, a node leaves before it is stopped: one of two has no majority to remove the
-/// other.
+/// If the engine's nodes vote, lets the node leave before it is stopped: one node of two has no
+/// majority to remove the other.
 pub async fn leave_early(cx: &StepContext<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     if services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await? {
@@ -246,11 +247,11 @@ async fn is_served(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     let until_found = cx.app.options.node_start_timeout / 3;
     let since = Instant::now();
     loop {
-        let looks = probe::probe_cluster(&cx.app, topology).await?;
-        if looks.iter().any(|seen| seen.state == EngineState::Ready) {
+        let observations = probe::probe_cluster(&cx.app, topology).await?;
+        if observations.iter().any(|seen| seen.state == EngineState::Ready) {
             return Ok(true);
         }
-        let may_come = looks.iter().any(|seen| {
+        let may_come = observations.iter().any(|seen| {
             !seen.missing && matches!(seen.state, EngineState::Starting | EngineState::Unknown)
         });
         if !may_come || since.elapsed() > until_found || cx.is_cancelled() {
@@ -262,13 +263,17 @@ async fn is_served(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     }
 }
 
-/// Stops what runs without the others: it serves nobody, and its last position is known only then.
-async fn newest<'a>(cx: &StepContext<App>, topology: &'a Topology) -> Result<&'a Node> {
+/// Returns the node with the newest data. Stops all nodes first: a node that runs alone serves no
+/// clients, and its last position is known only once it is stopped.
+async fn node_with_newest_data<'a>(
+    cx: &StepContext<App>,
+    topology: &'a Topology,
+) -> Result<&'a Node> {
     node_steps::stop_nodes(cx, topology.replicas_first()).await?;
-    let mut found = vec![];
+    let mut positions = vec![];
     for node in topology.primary_first() {
-        found
+        positions
             .push((node, cx.app.agent.call(&GetLastPosition { plan: topology.plan(node)? }).await));
     }
-    multi_primary::newest(topology.cluster.name.as_str(), &found)
+    multi_primary::newest(topology.cluster.name.as_str(), &positions)
 }

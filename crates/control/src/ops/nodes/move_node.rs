@@ -47,7 +47,7 @@ pub struct Move {
 }
 
 impl State {
-    /// What becomes the primary, if the primary moves.
+    /// The node that becomes the primary, if the primary moves.
     fn successor(&self) -> Option<&NodeId> {
         self.moves.iter().find(|m| m.old == self.primary).map(|m| &m.new)
     }
@@ -82,7 +82,7 @@ impl Operation for MoveNode {
         match (step, s.successor()) {
             (Effect::Add, _) => add(cx, s).await,
             (Effect::Check, _) if topology.cluster.has_own_failover() => {
-                check_own(cx, s, &topology).await
+                require_removable(cx, s, &topology).await
             }
             (Effect::Promote, _) if topology.cluster.is_sharded() => {
                 for one in s.moves.iter().filter(|one| {
@@ -141,13 +141,13 @@ impl Operation for MoveNode {
     }
 }
 
-/// Where the engine decides the roles: an error unless the old nodes can go.
-async fn check_own(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<()> {
+/// For an engine that elects its own primary, returns an error unless the old nodes can be removed.
+async fn require_removable(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<()> {
     if topology.cluster.is_sharded() {
-        return shard_steps::settled(cx, &s.cluster).await.map(drop);
+        return shard_steps::wait_until_settled(cx, &s.cluster).await.map(drop);
     }
-    for one in &s.moves {
-        multi_primary::may_leave(&cx.app, topology, topology.node(&one.old)?).await?;
+    for node_move in &s.moves {
+        multi_primary::may_leave(&cx.app, topology, topology.node(&node_move.old)?).await?;
     }
     Ok(())
 }

@@ -91,7 +91,8 @@ pub async fn wait_for(
         for (node, lag) in missing.iter().filter_map(|one| one.node.clone().zip(one.lag_bytes)) {
             let lowest = lowest_lags.entry(node).or_insert(lag);
             if lag < *lowest {
-                (*lowest, moved) = (lag, Instant::now());
+                *lowest = lag;
+                moved = Instant::now();
             }
         }
         // A server that recovers its data reports no position meanwhile.
@@ -125,7 +126,7 @@ async fn not_running(
     wanted: &(dyn Fn(&Node, &NodeObservation) -> bool + Sync),
 ) -> Result<Vec<AwaitedNode>> {
     let mut topology = topology::load(&cx.app, cluster).await?;
-    let looks = probe::probe_cluster(&cx.app, &topology).await?;
+    let observations = probe::probe_cluster(&cx.app, &topology).await?;
     topology.cluster = shards::as_seen(&cx.app, topology.cluster);
     let now = cx.app.now();
     let mut missing = Vec::new();
@@ -136,7 +137,7 @@ async fn not_running(
     let counts =
         |n: &Node| !n.is_fenced() && (topology.cluster.is_sole_primary(&n.id) || !is_lost(n));
     for (node, seen) in
-        topology.nodes.iter().zip(&looks).filter(|(n, seen)| counts(n) && wanted(n, seen))
+        topology.nodes.iter().zip(&observations).filter(|(n, seen)| counts(n) && wanted(n, seen))
     {
         let (status, why) = status::node_status(
             node,
@@ -201,8 +202,8 @@ pub async fn set_wanted(
     Ok(before)
 }
 
-/// As [`lead_past`], for a node whose data is to go. It may have taken over since that was asked
-/// for.
+/// Like [`lead_past`], for a node whose data is to be deleted. The node may have become the primary
+/// since the request.
 pub async fn lead_past_replica(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -221,12 +222,12 @@ pub async fn lead_past_replica(
 /// Sends clients to the other nodes. If `node` is the only primary, new connections wait.
 pub async fn lead_past(cx: &StepContext<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
-    let waits =
+    let is_only_primary =
         topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.has_own_failover();
-    let lead = if waits {
+    let mode = if is_only_primary {
         RoutingMode::HoldAndCut
     } else {
         RoutingMode::ByRole { without: vec![node.clone()] }
     };
-    routes::set_mode(cx, &topology, &lead).await
+    routes::set_mode(cx, &topology, &mode).await
 }

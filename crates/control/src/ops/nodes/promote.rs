@@ -47,7 +47,7 @@ pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub old: NodeId,
-    /// Where the old primary stood when its writes were stopped.
+    /// The old primary's position when its writes were stopped.
     pub position: Option<WalPosition>,
     pub held_at: Option<Time>,
     pub opened_at: Option<Time>,
@@ -223,8 +223,8 @@ async fn prepare_stop(cx: &StepContext<App>, verb: PrepareStop) {
     }
 }
 
-/// As [`may_promote`], for a step: it is tried again while the agent of another host does not
-/// answer, as when it restarts.
+/// Like [`may_promote`], for a step: the step is retried while the agent of another host does not
+/// answer, as during its restart.
 pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) -> Result<()> {
     let checked = may_promote(app, topology, node).await.map(drop);
     let unknown = topology
@@ -269,8 +269,8 @@ async fn hold(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Also closes the client connections that have not paused: an engine allows writes again after a
-/// while, or after a restart, and this operation may be interrupted for longer than that.
+/// Stops writes, and closes the client connections that have not paused: an engine allows writes
+/// again after a while or after a restart, and this operation may be interrupted for longer.
 async fn stop_writes(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &s.cluster).await?;
     routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await?;

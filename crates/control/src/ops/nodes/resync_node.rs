@@ -46,7 +46,7 @@ pub struct State {
     /// Whether the node was fenced. A fenced node may not serve its old data.
     #[serde(default)]
     pub was_fenced: bool,
-    /// Of its old data, as judged before the node was stopped.
+    /// Whether the node's old data exists elsewhere, as judged before the node was stopped.
     #[serde(default)]
     pub coverage: Option<Coverage>,
     /// Whether a rewind is tried before a full copy.

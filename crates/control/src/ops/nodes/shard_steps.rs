@@ -19,20 +19,20 @@ use mainstay_rpc::verbs::{AssignSlots, ForgetNodes, MeetNodes, ShardSource, Star
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Longer than several elections.
+/// The timeout is longer than several elections take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `hindrance` finds nothing, and returns the cluster as it is then.
-pub async fn until(
+pub async fn wait_until(
     cx: &StepContext<App>,
     cluster: &ClusterId,
-    hindrance: fn(&Cluster, &Looks) -> Option<String>,
+    find_obstacle: fn(&Cluster, &Looks) -> Option<String>,
 ) -> Result<Topology> {
     let deadline = Instant::now() + TIMEOUT;
     let mut pause = Duration::from_millis(10);
     loop {
         let topology = services::nodes::shards::load(&cx.app, cluster).await?;
-        let Some(why) = hindrance(
+        let Some(why) = find_obstacle(
             &topology.cluster,
             &services::nodes::shards::latest_probes(&cx.app, &topology.nodes),
         ) else {
@@ -50,11 +50,11 @@ pub async fn until(
 }
 
 /// Waits until all shards serve, and all running nodes agree.
-pub async fn settled(cx: &StepContext<App>, cluster: &ClusterId) -> Result<Topology> {
-    until(cx, cluster, shards::unsettled).await
+pub async fn wait_until_settled(cx: &StepContext<App>, cluster: &ClusterId) -> Result<Topology> {
+    wait_until(cx, cluster, shards::unsettled).await
 }
 
-/// Makes a cluster of primaries that know no other node.
+/// Starts primaries that know no other node, assigns their slots, and joins them into a cluster.
 pub async fn form(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -68,7 +68,7 @@ pub async fn form(
     for plan in plans {
         call_agent(cx, MeetNodes { plan }).await?;
     }
-    settled(cx, &topology.cluster.id).await.map(drop)
+    wait_until_settled(cx, &topology.cluster.id).await.map(drop)
 }
 
 /// Starts the nodes at once, as none depends on another. An error if none starts.
@@ -82,7 +82,8 @@ pub async fn start_any<'a>(
     started.into_iter().reduce(Result::or).transpose().map(drop)
 }
 
-/// On all other nodes. One that does not hear it is told by the task `shards` when it is back.
+/// Makes all other nodes forget the leaving ones. The task `shards` repeats that for a node that is
+/// unreachable now.
 pub async fn forget(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -104,19 +105,20 @@ pub async fn forget(
 }
 
 /// Waits until a backup can read all shards.
-pub async fn readable(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+pub async fn wait_until_readable(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.desired_state != DesiredState::Running {
         return Err(Error::conflict(
             ErrorCode::ClusterStopped,
             format!("cluster {} is not running; start it to make a backup", topology.cluster.name),
         ));
     }
-    let Topology { cluster, nodes, .. } = until(cx, &topology.cluster.id, shards::down).await?;
+    let Topology { cluster, nodes, .. } =
+        wait_until(cx, &topology.cluster.id, shards::down).await?;
     shards::unfinished_move(&cluster, &services::nodes::shards::latest_probes(&cx.app, &nodes))
         .map_or(Ok(()), |why| Err(Error::conflict(ErrorCode::SlotsMoving, why)))
 }
 
-/// Empty without shards.
+/// The primary of each shard, for a backup to read from. Empty if the cluster has no shards.
 pub fn sources(topology: &Topology) -> Result<Vec<ShardSource>> {
     let source = |shard: &Shard| {
         let primary = topology.node(&shard.primary)?;

@@ -33,7 +33,7 @@ pub struct State {
     pub until: Option<Time>,
     /// The temporary node.
     pub node: NodeId,
-    /// Where that runs: beside the primary of the target.
+    /// The host of the temporary node: that of the target's primary.
     #[serde(default)]
     pub host: Option<HostId>,
     /// The cluster that gets the copy.
@@ -63,7 +63,8 @@ impl Operation for Extract {
         Wording::new("Restore one table", "could not restore the chosen data into {}")
             .named("restore of one table")
             .progress("Restoring a table to {}", "Restored a table to {}");
-    /// As for a backup: a failover does not wait for it.
+    /// The lock is shared like that of a backup, so that a failover does not wait for this
+    /// operation.
     const LOCK: LockMode = LockMode::Shared;
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
@@ -71,15 +72,15 @@ impl Operation for Extract {
             Effect::Restore => restore(cx, s).await,
             Effect::Copy => copy(cx, s).await,
             Effect::Remove => remove(cx, s).await,
-            Effect::Publish => place(cx, s, ExtractAction::Publish).await,
-            Effect::Finish => place(cx, s, ExtractAction::Finish).await,
+            Effect::Publish => apply_action(cx, s, ExtractAction::Publish).await,
+            Effect::Finish => apply_action(cx, s, ExtractAction::Finish).await,
         }
     }
 
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Restore => remove(cx, s).await,
-            UndoEffect::Copy => place(cx, s, ExtractAction::Withdraw).await,
+            UndoEffect::Copy => apply_action(cx, s, ExtractAction::Withdraw).await,
         }
     }
 
@@ -95,7 +96,7 @@ impl Operation for Extract {
 async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.app, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
-    let plan = temporary(cx, s).await?;
+    let plan = temporary_plan(cx, s).await?;
     call_agent_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
     let restore = StageRestore {
@@ -119,12 +120,12 @@ async fn remove(cx: &StepContext<App>, s: &State) -> Result<()> {
 
 /// A node without an address. It has the accounts of the target, so that owners have the same names
 /// on both sides.
-async fn temporary(cx: &StepContext<App>, s: &State) -> Result<NodePlan> {
+async fn temporary_plan(cx: &StepContext<App>, s: &State) -> Result<NodePlan> {
     Ok(temporary_node(&topology::load(&cx.app, &s.target).await?, &s.node, &s.version, "extract"))
 }
 
 async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let plan = temporary(cx, s).await?;
+    let plan = temporary_plan(cx, s).await?;
     let target = topology::load(&cx.app, &s.target).await?.primary_plan()?;
     let copy =
         CopyExtract { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
@@ -132,7 +133,7 @@ async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-async fn place(cx: &StepContext<App>, s: &State, placing: ExtractAction) -> Result<()> {
+async fn apply_action(cx: &StepContext<App>, s: &State, placing: ExtractAction) -> Result<()> {
     let target = topology::load(&cx.app, &s.target).await?.primary_plan()?;
     call_agent(cx, ApplyExtractAction { target, part: s.part.clone(), placing }).await.map(drop)
 }

@@ -116,7 +116,7 @@ impl<O: RestoresBackup> Operation for WithFreshBackup<O> {
     ) -> Result<()> {
         match step {
             ChainedSteps::Own(UndoEffect::BackUp) => match &s.backup_operation {
-                Some(operation) => group_barrier::end(cx, operation).await.map(drop),
+                Some(operation) => group_barrier::cancel_and_wait(cx, operation).await.map(drop),
                 None => Ok(()),
             },
             ChainedSteps::Then(step) => self.0.undo(step, cx, &mut s.then).await,

@@ -20,25 +20,25 @@ pub const MEET: &str = "meet";
 const SWAP: &str = "swap";
 const GO: &str = "go";
 const ABORT: &str = "abort";
-const LOOK_EVERY: Duration = Duration::from_millis(25);
-/// How many checks there are between two progress messages: one message a second.
-const SAY_EVERY: u64 = 40;
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The number of polls between two progress messages, which makes one message a second.
+const POLLS_PER_MESSAGE: u64 = 40;
 
 fn key(group: &str) -> String {
     format!("group_restore/{group}")
 }
 
 /// The group's latest decision.
-async fn decided(app: &App, group: &str) -> Result<Option<String>> {
+async fn latest_decision(app: &App, group: &str) -> Result<Option<String>> {
     app.stored_value(&key(group)).await
 }
 
 /// Waits until the member may leave `step`. Returns at once if it is not restored with a group.
 pub async fn wait(cx: &StepContext<App>, group: Option<&str>, step: &str) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
-    let mut looks = 0u64;
+    let mut polls = 0u64;
     loop {
-        match decided(&cx.app, group).await?.as_deref() {
+        match latest_decision(&cx.app, group).await?.as_deref() {
             Some(GO) => return Ok(()),
             Some(SWAP) if step == GATHER => return Ok(()),
             Some(ABORT) => {
@@ -49,24 +49,27 @@ pub async fn wait(cx: &StepContext<App>, group: Option<&str>, step: &str) -> Res
             }
             _ => {}
         }
-        if looks.is_multiple_of(SAY_EVERY) {
+        if polls.is_multiple_of(POLLS_PER_MESSAGE) {
             cx.progress(
                 None,
-                &format!("waiting for the other members of the group ({} s)", looks / SAY_EVERY),
+                &format!(
+                    "waiting for the other members of the group ({} s)",
+                    polls / POLLS_PER_MESSAGE
+                ),
             );
         }
-        looks += 1;
+        polls += 1;
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
 }
 
 /// An error if the other members have already continued: an undone member would have older data.
-pub async fn may_turn_back(cx: &StepContext<App>, group: Option<&str>) -> Result<()> {
+pub async fn require_undoable(cx: &StepContext<App>, group: Option<&str>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
-    match decided(&cx.app, group).await?.as_deref() {
+    match latest_decision(&cx.app, group).await?.as_deref() {
         Some(GO) => Err(Error::failed(
             ErrorCode::GroupWentOn,
             "the other members of the group have already continued; retry this operation to continue too",
@@ -76,29 +79,33 @@ pub async fn may_turn_back(cx: &StepContext<App>, group: Option<&str>) -> Result
 }
 
 /// Waits until every member has reached `step`.
-pub async fn all_at(cx: &StepContext<App>, members: &[OperationId], step: &str) -> Result<()> {
-    for looks in 0u64.. {
+pub async fn wait_for_all(
+    cx: &StepContext<App>,
+    members: &[OperationId],
+    step: &str,
+) -> Result<()> {
+    for polls in 0u64.. {
         let mut waiting = 0;
         for member in members {
             let view = cx.app.runner.get(member).await?;
-            alive(&view)?;
-            waiting += usize::from(!is_at(&view, step));
+            require_not_failed(&view)?;
+            waiting += usize::from(!has_reached(&view, step));
         }
         if waiting == 0 {
             break;
         }
-        if looks.is_multiple_of(SAY_EVERY) {
+        if polls.is_multiple_of(POLLS_PER_MESSAGE) {
             cx.progress(
                 None,
                 &format!(
                     "{waiting} of {} members are still running ({} s)",
                     members.len(),
-                    looks / SAY_EVERY
+                    polls / POLLS_PER_MESSAGE
                 ),
             );
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
@@ -106,13 +113,16 @@ pub async fn all_at(cx: &StepContext<App>, members: &[OperationId], step: &str) 
 }
 
 /// Cancels the operation if it can still be cancelled, and waits until it has ended.
-pub async fn end(cx: &StepContext<App>, operation: &OperationId) -> Result<OperationView> {
+pub async fn cancel_and_wait(
+    cx: &StepContext<App>,
+    operation: &OperationId,
+) -> Result<OperationView> {
     // Refused if the operation has ended or is past its point of no return.
     let _ = cx.app.runner.cancel(operation, cx.operation.as_str()).await;
     cx.app.runner.wait(operation).await
 }
 
-fn alive(view: &OperationView) -> Result<()> {
+fn require_not_failed(view: &OperationView) -> Result<()> {
     if matches!(
         view.status,
         ExecutionStatus::Queued | ExecutionStatus::Running | ExecutionStatus::Succeeded
@@ -129,19 +139,20 @@ fn alive(view: &OperationView) -> Result<()> {
     ))
 }
 
-/// A restore to a new cluster has only the second of the two steps.
-fn is_at(view: &OperationView, step: &str) -> bool {
-    let begun =
+/// Whether the member has reached `step`. A restore to a new cluster has only the step `MEET`.
+fn has_reached(view: &OperationView, step: &str) -> bool {
+    let has_started =
         |s: &StepView| (s.name == step || s.name == MEET) && s.status != StepStatus::Pending;
-    view.status == ExecutionStatus::Succeeded || view.steps.iter().any(begun)
+    view.status == ExecutionStatus::Succeeded || view.steps.iter().any(has_started)
 }
 
-pub async fn may_swap(tx: &mut Tx, group: &str) -> Result<()> {
+/// Lets the members switch to their restored data.
+pub async fn allow_swap(tx: &mut Tx, group: &str) -> Result<()> {
     store::kv::put(tx, &key(group), SWAP).await
 }
 
 /// Reports once a second how many members are still running, until `done` ends.
-pub async fn waiting<T>(
+pub async fn report_progress_until<T>(
     cx: &StepContext<App>,
     members: &[OperationId],
     done: impl Future<Output = T>,
@@ -149,14 +160,15 @@ pub async fn waiting<T>(
     tokio::pin!(done);
     let mut seconds = 0u64;
     loop {
-        let mut left = 0;
+        let mut running = 0;
         for member in members {
-            let over = cx.app.runner.get(member).await.is_ok_and(|view| view.status.is_final());
-            left += usize::from(!over);
+            let has_ended =
+                cx.app.runner.get(member).await.is_ok_and(|view| view.status.is_final());
+            running += usize::from(!has_ended);
         }
         cx.progress(
             None,
-            &format!("{left} of {} members are still running ({seconds} s)", members.len()),
+            &format!("{running} of {} members are still running ({seconds} s)", members.len()),
         );
         tokio::select! {
             outcome = &mut done => return outcome,
@@ -165,8 +177,9 @@ pub async fn waiting<T>(
     }
 }
 
-/// An error if the restore was abandoned: members may have returned to their old data.
-pub async fn must_go_on(tx: &mut Tx, group: &str) -> Result<()> {
+/// Lets all members continue. An error if the restore was abandoned, as members may have returned
+/// to their old data.
+pub async fn decide_to_continue(tx: &mut Tx, group: &str) -> Result<()> {
     match store::kv::get(tx, &key(group)).await?.as_deref() {
         Some(ABORT) => {
             Err(Error::failed(ErrorCode::GroupGivenUp, "the group restore was abandoned"))
@@ -175,8 +188,8 @@ pub async fn must_go_on(tx: &mut Tx, group: &str) -> Result<()> {
     }
 }
 
-/// Does nothing if the members have already continued.
-pub async fn give_up(tx: &mut Tx, group: &str) -> Result<()> {
+/// Makes all members roll back. Does nothing if they have already continued.
+pub async fn decide_to_abort(tx: &mut Tx, group: &str) -> Result<()> {
     match store::kv::get(tx, &key(group)).await?.as_deref() {
         Some(GO) => Ok(()),
         _ => store::kv::put(tx, &key(group), ABORT).await,

@@ -30,7 +30,7 @@ pub struct State {
     pub storage: StorageId,
     /// The point in time to restore to.
     pub until: Option<Time>,
-    /// What it is opened for; `None` is everything.
+    /// The part of the backup that is opened. `None` means all of it.
     #[serde(default)]
     pub subset: Option<RestoreSubset>,
     /// How long it stays open.
@@ -86,12 +86,15 @@ pub(crate) fn opened(
     version: &str,
     operation: &OperationId,
 ) -> Result<(NodePlan, String)> {
-    Ok((temporary_node(topology, &node(operation)?, version, "browse"), label("browse", operation)))
+    Ok((
+        temporary_node(topology, &temporary_node_id(operation)?, version, "browse"),
+        label("browse", operation),
+    ))
 }
 
-fn node(operation: &OperationId) -> Result<NodeId> {
-    let same = operation.as_str().replacen(OperationId::PREFIX, NodeId::PREFIX, 1);
-    NodeId::parse(&same)
+fn temporary_node_id(operation: &OperationId) -> Result<NodeId> {
+    let node_id = operation.as_str().replacen(OperationId::PREFIX, NodeId::PREFIX, 1);
+    NodeId::parse(&node_id)
         .ok_or_else(|| Error::internal(format!("operation {operation} has an unusual ID")))
 }
 
@@ -130,5 +133,5 @@ async fn open(cx: &StepContext<App>, s: &State) -> Result<()> {
 }
 
 async fn remove(cx: &StepContext<App>) -> Result<()> {
-    destroy::remove_own_node(cx, &node(&cx.operation)?).await
+    destroy::remove_own_node(cx, &temporary_node_id(&cx.operation)?).await
 }

@@ -50,7 +50,7 @@ pub struct State {
     pub cluster: ClusterId,
     /// Whether to restore exactly the backup in `new`, not the latest good one.
     pub exactly: bool,
-    /// With `exactly`: whether the WAL that continues that backup is replayed.
+    /// Whether the WAL that continues the backup is replayed, if `exactly` is set.
     #[serde(default)]
     pub replays_wal: bool,
     pub found: Option<DiscoveredRepository>,

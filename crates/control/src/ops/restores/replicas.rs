@@ -74,7 +74,7 @@ impl Coverages {
         if topology.cluster.is_multi_primary() { self.judge(cx, topology).await } else { Ok(()) }
     }
 
-    /// For a request that has accepted the loss of all present data.
+    /// Records that the request has accepted the loss of all present data.
     pub(crate) fn give_up(&mut self, topology: &Topology) {
         self.0 =
             topology.replicas().map(|replica| (replica.id.clone(), Coverage::Covered)).collect();
@@ -129,9 +129,9 @@ pub(crate) async fn reseed(
     Ok(())
 }
 
-/// Where the primary was restored by its differences, the replicas fetch theirs from a new backup
-/// of it. The restored backup would not do: recovery, a point in time or a script have changed the
-/// data since. A replica for which that fails is copied.
+/// Rebuilds the replicas. After a delta restore of the primary, they fetch their differences from a
+/// new backup of it. The restored backup would not do: recovery, a point in time or a script have
+/// changed the data since. A replica for which that fails is copied in full.
 pub(crate) async fn reseed_by_delta(
     cx: &StepContext<App>,
     topology: &Topology,

@@ -130,7 +130,7 @@ impl Operation for DeltaRestore {
                     return backing.allow_overwrite();
                 }
                 let done = in_place::restore(cx, s, &topology, Some(&backing)).await;
-                return done.map_err(|e| e.with_hint(way_out(cx, s, &topology)));
+                return done.map_err(|e| e.with_hint(recovery_hint(cx, s, &topology)));
             }
             Effect::Swap => {
                 let plan = topology.plan_of(&s.node)?;
@@ -231,7 +231,7 @@ impl Operation for DeltaRestore {
                 destroy::keep_aside(&cx.app, tx, &node, label, &Coverage::Covered).await?;
             }
         }
-        in_place::end_row(end, cx, tx, &s.base).await?;
+        in_place::record_outcome(end, cx, tx, &s.base).await?;
         if matches!(end, OperationOutcome::Stuck(_)) && s.base.away_until.is_none() {
             // Retention keeps the backup and the WAL of a running restore, and a retry needs them.
             let row = store::restores::get(tx, &s.base.restore).await?;
@@ -371,7 +371,7 @@ async fn require_space(
     .map(drop)
 }
 
-fn way_out(cx: &StepContext<App>, s: &in_place::State, topology: &Topology) -> Message {
+fn recovery_hint(cx: &StepContext<App>, s: &in_place::State, topology: &Topology) -> Message {
     let name = &topology.cluster.name;
     let operation = &cx.operation;
     let (goal, backup) = s

@@ -56,19 +56,19 @@ impl Operation for RestoreGroup {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::Beside => group_barrier::all_at(cx, &operations(s), GATHER).await,
-            Effect::Swapped => group_barrier::all_at(cx, &operations(s), MEET).await,
+            Effect::Beside => group_barrier::wait_for_all(cx, &operations(s), GATHER).await,
+            Effect::Swapped => group_barrier::wait_for_all(cx, &operations(s), MEET).await,
             Effect::Members => {
                 let all = try_join_all(s.restores.iter().map(|one| outcome(cx, one)));
-                group_barrier::waiting(cx, &operations(s), all).await.map(drop)
+                group_barrier::report_progress_until(cx, &operations(s), all).await.map(drop)
             }
         }
     }
 
     async fn db(&self, step: Db, _: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::MaySwap => group_barrier::may_swap(tx, &s.group).await,
-            Db::GoOn => group_barrier::must_go_on(tx, &s.group).await,
+            Db::MaySwap => group_barrier::allow_swap(tx, &s.group).await,
+            Db::GoOn => group_barrier::decide_to_continue(tx, &s.group).await,
         }
     }
 
@@ -92,7 +92,7 @@ impl Operation for RestoreGroup {
             OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
-            | OperationOutcome::Abandoned => group_barrier::give_up(tx, &s.group).await,
+            | OperationOutcome::Abandoned => group_barrier::decide_to_abort(tx, &s.group).await,
         }
     }
 
@@ -119,7 +119,7 @@ async fn outcome(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
 }
 
 async fn turn_back(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
-    let view = group_barrier::end(cx, &one.operation).await?;
+    let view = group_barrier::cancel_and_wait(cx, &one.operation).await?;
     if view.status != ExecutionStatus::Stuck {
         return Ok(());
     }

@@ -89,16 +89,17 @@ pub struct State {
     /// The counts that differ, if a user accepts such differences.
     #[serde(default)]
     pub accepted: Option<Vec<String>>,
-    /// What the user should know of the restored data, a sentence each.
+    /// Notes for the user about the restored data, one sentence each.
     #[serde(default)]
     pub notes: Vec<String>,
-    /// From and to, if a copy gets the newer version of its source together with the data.
+    /// The old and the new version, if a copy gets the newer version of its source together with
+    /// the data.
     #[serde(default)]
     pub upgrade: Option<(VersionConfig, VersionConfig)>,
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
-    /// Of a sharded cluster: the nodes that get the data in place of `node`, with their slots. All
+    /// The nodes that get the data of a sharded cluster in place of `node`, with their slots. All
     /// shards switch, or none.
     #[serde(default)]
     pub shards: Vec<(NodeId, HashSlots)>,
@@ -260,7 +261,7 @@ impl Operation for RestoreInPlace {
         let new = label("restored", &cx.operation);
         let old = label("previous", &cx.operation);
         match step {
-            UndoEffect::Meet => group_barrier::may_turn_back(cx, s.group.as_deref()).await,
+            UndoEffect::Meet => group_barrier::require_undoable(cx, s.group.as_deref()).await,
             UndoEffect::Restore => {
                 if s.upgrade.is_some() {
                     // The agent has recorded the new version for the node.
@@ -327,7 +328,7 @@ impl Operation for RestoreInPlace {
         if end == OperationOutcome::Abandoned {
             abandon(cx, tx, s).await?;
         }
-        end_row(end, cx, tx, s).await
+        record_outcome(end, cx, tx, s).await
     }
 
     fn needs_step(&self, step: Steps, s: &State) -> bool {
@@ -343,7 +344,7 @@ impl Operation for RestoreInPlace {
     }
 }
 
-pub(super) async fn end_row(
+pub(super) async fn record_outcome(
     end: OperationOutcome<'_>,
     cx: &StepContext<App>,
     tx: &mut Tx,
@@ -426,7 +427,7 @@ async fn safety_backup(cx: &StepContext<App>, s: &mut State, topology: &Topology
     Ok(())
 }
 
-/// With `overwrites`, the data of the node is overwritten, instead of restoring next to it.
+/// Restores the backup next to the node's data, or over that data if `overwrites` is set.
 pub(super) async fn restore(
     cx: &StepContext<App>,
     s: &mut State,
@@ -463,7 +464,7 @@ pub(super) async fn restore(
         call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
         let restore = StageRestore { plan, slots, ..verb.clone() };
         let done = match overwrites {
-            Some(backing) => destroy::overwrite(cx, restore, backing).await,
+            Some(permit) => destroy::overwrite(cx, restore, permit).await,
             // A success clears the doubt about this copy of the backup, so all of it has to be
             // read.
             None if backup.may_have_intact_copy() => call_agent(cx, restore).await,
@@ -485,7 +486,7 @@ pub(super) async fn restore(
     Ok(())
 }
 
-/// The node as it is with the restored data.
+/// The node's plan with the version and settings of the restored data.
 fn restored_plan(s: &State, topology: &Topology, node: &NodeId) -> Result<NodePlan> {
     let plan = topology.plan_of(node)?;
     Ok(match &s.upgrade {
@@ -548,20 +549,20 @@ async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-/// The other nodes, where nodes vote or form shards. The previous data of one is of no use without
-/// theirs, so they keep it too.
+/// The other nodes of a cluster whose nodes vote or form shards. One node's previous data is
+/// useless without theirs, so they keep it too.
 async fn voters(
     cx: &StepContext<App>,
     topology: &Topology,
     except: &[NodeId],
 ) -> Result<Vec<NodeId>> {
-    let vote = topology.cluster.is_sharded()
+    let has_voters = topology.cluster.is_sharded()
         || crate::services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await?;
     Ok(topology
         .nodes
         .iter()
         .map(|n| n.id.clone())
-        .filter(|id| vote && !except.contains(id))
+        .filter(|id| has_voters && !except.contains(id))
         .collect())
 }
 

@@ -59,7 +59,7 @@ pub struct State {
     /// The counts that differ, if a user accepts such differences.
     #[serde(default)]
     pub accepted: Option<Vec<String>>,
-    /// What the user should know of the restored data, a sentence each.
+    /// Notes for the user about the restored data, one sentence each.
     #[serde(default)]
     pub notes: Vec<String>,
     /// The primaries of a sharded cluster, with the slots that they got.
@@ -68,7 +68,8 @@ pub struct State {
     /// `None` unless a copy began with the files of its source.
     #[serde(default)]
     pub delta: Option<DeltaBytes>,
-    /// For the notification, which is written when the row of a failed copy is gone.
+    /// Whether the new cluster is a copy. The notification needs this, as the row of a failed copy
+    /// is gone by then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
     /// The running node whose files a copy starts from. `backup` is then not restored.
@@ -136,7 +137,7 @@ impl Operation for RestoreNew {
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::PrepareNode => create_cluster::remove_nodes(cx, &s.create).await,
-            UndoEffect::Meet => group_barrier::may_turn_back(cx, s.group.as_deref()).await,
+            UndoEffect::Meet => group_barrier::require_undoable(cx, s.group.as_deref()).await,
             UndoEffect::OpenEndpoint => routes::close(cx, &s.create.cluster).await,
         }
     }
@@ -186,9 +187,9 @@ pub(crate) async fn end_restore(
     match refused
         .filter(|_| matches!(end, OperationOutcome::Failed(_) | OperationOutcome::Abandoned))
     {
-        Some(refused) => restore_test::refused(cx, tx, &row.backup, refused).await,
+        Some(refused) => restore_test::record_refused_restore(cx, tx, &row.backup, refused).await,
         None if end == OperationOutcome::Succeeded && row.differences.is_empty() => {
-            restore_test::restored(tx, &row.backup, storage).await
+            restore_test::record_good_restore(tx, &row.backup, storage).await
         }
         None => Ok(()),
     }
@@ -204,7 +205,8 @@ async fn record_end(
     let mut row = store::restores::get(tx, id).await?;
     row.differences = accepted.unwrap_or_default();
     row.finished_at = Some(cx.app.now());
-    (row.error, row.error_actions) = (end.failure(), end.failure_actions());
+    row.error = end.failure();
+    row.error_actions = end.failure_actions();
     row.status = if row.error.is_none() { RestoreStatus::Completed } else { RestoreStatus::Failed };
     store::restores::update(tx, &row).await?;
     Ok(row)
@@ -260,7 +262,8 @@ impl State {
     }
 }
 
-/// With new passwords. On a masked copy they are disabled: it is meant for other people.
+/// Gives the new cluster the source's database users, with new passwords. On a masked copy they are
+/// disabled, as it is meant for other people.
 async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
     let backup = store::backups::get(tx, &s.backup).await?;
     let cluster = store::clusters::get(tx, &s.create.cluster).await?;

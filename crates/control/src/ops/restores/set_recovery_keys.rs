@@ -45,7 +45,7 @@ impl Operation for SetRecoveryKeys {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        bring(cx, s).await
+        apply_keys(cx, s).await
     }
 
     async fn db(
@@ -63,23 +63,23 @@ impl Operation for SetRecoveryKeys {
     }
 }
 
-async fn bring(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+async fn apply_keys(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     s.mark = recovery_keys::current_mark(&cx.app, &s.project).await?;
     s.repositories = 0;
     let wanted = recovery_keys::recovery_keys(&cx.app, &s.project).await?;
     let mut failed: Vec<(String, Error)> = Vec::new();
-    let mut all = Vec::new();
+    let mut targets = Vec::new();
     for repository in repositories(&cx.app, &s.project).await? {
-        all.push((
+        targets.push((
             RepositoryKeys { own: repository.keys.own.clone(), recovery: wanted.clone() },
             repository,
         ));
     }
     // Mainstay's own backups are in the project's storages, but do not get its keys.
     for repository in self_backup::repositories(&cx.app, &s.project).await? {
-        all.push((repository.keys.clone(), repository));
+        targets.push((repository.keys.clone(), repository));
     }
-    for (keys, repository) in all {
+    for (keys, repository) in targets {
         let storage = repository.storage.name.clone();
         match call_agent(cx, EnsureKeys { repository, keys }).await {
             Ok(_) => s.repositories += 1,
@@ -101,22 +101,25 @@ async fn bring(cx: &StepContext<App>, s: &mut State) -> Result<()> {
 
 /// The repositories of the project's clusters.
 pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
-    let mut of: BTreeMap<(String, String), (Backup, mainstay_model::StorageId)> = BTreeMap::new();
+    let mut backup_by_repository: BTreeMap<(String, String), (Backup, mainstay_model::StorageId)> =
+        BTreeMap::new();
     let mut paging = Paging::default();
     let filter = BackupFilter { project: Some(project.clone()), ..BackupFilter::default() };
     loop {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
         for backup in page.items {
             for copy in backup.copies.iter().filter(|c| c.snapshot.is_some()) {
-                let at = (backup.cluster.to_string(), copy.storage.to_string());
-                of.entry(at).or_insert_with(|| (backup.clone(), copy.storage.clone()));
+                let repository_key = (backup.cluster.to_string(), copy.storage.to_string());
+                backup_by_repository
+                    .entry(repository_key)
+                    .or_insert_with(|| (backup.clone(), copy.storage.clone()));
             }
         }
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
     let mut all = Vec::new();
-    for (backup, storage) in of.into_values() {
+    for (backup, storage) in backup_by_repository.into_values() {
         all.push(repositories::repository_of(app, &backup, &storage).await?);
     }
     Ok(all)

@@ -155,7 +155,8 @@ async fn rename(tx: &mut Tx, cluster: &Cluster) -> Result<()> {
 async fn wake_schedules(tx: &mut Tx, cluster: &ClusterId, now: Time) -> Result<()> {
     for mut schedule in store::schedules::of_cluster(tx, cluster).await? {
         if schedule.enabled {
-            (schedule.done_until, schedule.next_at) = (now, Some(now));
+            schedule.done_until = now;
+            schedule.next_at = Some(now);
             store::schedules::update(tx, &schedule).await?;
         }
     }

@@ -122,7 +122,7 @@ impl Operation for UndoRestore {
             }
             Effect::Serve => {
                 if topology.cluster.is_sharded() {
-                    shard_steps::settled(cx, &s.cluster).await?;
+                    shard_steps::wait_until_settled(cx, &s.cluster).await?;
                 }
                 replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await
             }

@@ -128,11 +128,11 @@ pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
 
 /// The new name of the old storage, for example `cloud-edition-1`. Long names are shortened.
 pub(crate) fn old_name(row: &StorageRow) -> Result<Name> {
-    const MOST: usize = 40;
-    let end = format!("{EDITION}{}", row.edition);
+    const MAX_NAME_LENGTH: usize = 40;
+    let suffix = format!("{EDITION}{}", row.edition);
     let name = row.name.as_str();
-    let kept = &name[..name.len().min(MOST - end.len())];
-    Name::parse(&format!("{}{end}", kept.trim_end_matches('-')))
+    let stem = &name[..name.len().min(MAX_NAME_LENGTH - suffix.len())];
+    Name::parse(&format!("{}{suffix}", stem.trim_end_matches('-')))
 }
 
 /// Renames the old storage, gives its name to the new one, and moves everything that uses the old

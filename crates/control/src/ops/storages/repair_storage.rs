@@ -41,10 +41,10 @@ use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 
-/// So many losses are named in the error.
-const NAMED: usize = 50;
-/// More than there are at a time.
-const ACTIVE_COPIES: usize = 1000;
+/// The error names at most this many losses.
+const MAX_NAMED_LOSSES: usize = 50;
+/// This is more than the number of copy operations that are active at one time.
+const MAX_ACTIVE_COPIES: usize = 1000;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -53,11 +53,11 @@ pub struct State {
     pub files: BTreeSet<String>,
     /// The backups and parts of archives that were found damaged.
     pub damaged: BTreeSet<BackupId>,
-    /// Which of them are parts.
+    /// The entries of `damaged` that are parts of WAL archives.
     pub parts: BTreeSet<BackupId>,
-    /// Those of them that still are, each with a description.
+    /// The entries of `damaged` that could not be repaired, each with a description.
     pub lost: Vec<(BackupId, String)>,
-    /// What could not be checked or repaired for another reason.
+    /// The errors that prevented a check or a repair for another reason.
     pub failures: Vec<String>,
 }
 
@@ -74,12 +74,12 @@ impl State {
     }
 
     fn note(&mut self, damaged: &[SnapshotHealth]) {
-        self.damaged.extend(damaged.iter().map(|found| found.backup.clone()));
+        self.damaged.extend(damaged.iter().map(|snapshot| snapshot.backup.clone()));
         self.parts.extend(
             damaged
                 .iter()
-                .filter(|found| found.part_of.is_some())
-                .map(|found| found.backup.clone()),
+                .filter(|snapshot| snapshot.part_of.is_some())
+                .map(|snapshot| snapshot.backup.clone()),
         );
     }
 }
@@ -102,7 +102,7 @@ impl Operation for RepairStorage {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Repair => repair_all(cx, s).await,
-            Effect::Conclude => conclude(s),
+            Effect::Conclude => report_remaining_damage(s),
         }
     }
 
@@ -124,7 +124,8 @@ impl Operation for RepairStorage {
 }
 
 async fn repair_all(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    (s.lost, s.failures) = (vec![], vec![]);
+    s.lost = vec![];
+    s.failures = vec![];
     wait_for_own_copy(cx).await?;
     let ids = store::clusters::ids(&mut *cx.app.store.read().await?).await?;
     for id in ids {
@@ -134,10 +135,12 @@ async fn repair_all(cx: &StepContext<App>, s: &mut State) -> Result<()> {
             note_failure(s, &cluster, repaired)?;
         }
         copy_missing(cx, &cluster, s).await?;
-        for found in damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::Damaged).await? {
-            match describe(&cx.app, &cluster, &found).await? {
-                Some(what) => s.lost.push((found.backup, what)),
-                None => drop(s.damaged.remove(&found.backup)),
+        for snapshot in
+            damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::Damaged).await?
+        {
+            match describe_loss(&cx.app, &cluster, &snapshot).await? {
+                Some(description) => s.lost.push((snapshot.backup, description)),
+                None => drop(s.damaged.remove(&snapshot.backup)),
             }
         }
     }
@@ -146,7 +149,7 @@ async fn repair_all(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     store::commit(tx).await
 }
 
-/// One failure does not keep the rest from being repaired.
+/// Records a permanent failure, so that the repair can go on with the rest.
 fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
     match result {
         Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => {
@@ -161,32 +164,36 @@ fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<
 async fn repair(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
     let app = &cx.app;
     let storage = s.storage.clone();
-    let damaged = || damage::in_storage(app, &cluster.id, &storage, SnapshotFilter::Damaged);
-    s.note(&damaged().await?);
+    let list_damaged = || damage::in_storage(app, &cluster.id, &storage, SnapshotFilter::Damaged);
+    s.note(&list_damaged().await?);
     let scrubbed = scrub(cx, cluster, &storage, SnapshotFilter::All, ScrubDepth::Data).await?;
     count_as_scrub(app, cluster, &storage, scrubbed.damaged.is_empty()).await?;
-    let found = damaged().await?;
-    if scrubbed.damaged_files.is_empty() && found.is_empty() {
+    let damaged_before = list_damaged().await?;
+    if scrubbed.damaged_files.is_empty() && damaged_before.is_empty() {
         return Ok(());
     }
     s.files.extend(scrubbed.damaged_files);
-    s.note(&found);
-    for one in &found {
-        acquit(app, one).await?;
+    s.note(&damaged_before);
+    for snapshot in &damaged_before {
+        acquit(app, snapshot).await?;
     }
-    let mended = mend(cx, cluster, &storage).await;
-    note_failure(s, cluster, mended)?;
-    let left = damaged().await?;
-    for one in &left {
-        let copied = if one.part_of.is_some() {
-            copy_part(cx, cluster, one).await
+    let repaired = repair_repository(cx, cluster, &storage).await;
+    note_failure(s, cluster, repaired)?;
+    let still_damaged = list_damaged().await?;
+    for snapshot in &still_damaged {
+        let copied = if snapshot.part_of.is_some() {
+            copy_part(cx, cluster, snapshot).await
         } else {
-            copy_backup(cx, one).await
+            copy_backup(cx, snapshot).await
         };
         note_failure(s, cluster, copied)?;
     }
     // The damaged packs that the new copies have replaced are removed.
-    if damaged().await?.len() < left.len() { mend(cx, cluster, &storage).await } else { Ok(()) }
+    if list_damaged().await?.len() < still_damaged.len() {
+        repair_repository(cx, cluster, &storage).await
+    } else {
+        Ok(())
+    }
 }
 
 /// All data was read, which ends the alert about a scrub that failed. The read budget may not allow
@@ -216,10 +223,10 @@ async fn scrub(
     cx: &StepContext<App>,
     cluster: &Cluster,
     storage: &StorageId,
-    which: SnapshotFilter,
+    filter: SnapshotFilter,
     depth: ScrubDepth,
 ) -> Result<ScrubReport> {
-    let scrub = Scrub::new(&cx.app, &cluster.id, storage, which, depth).await?;
+    let scrub = Scrub::new(&cx.app, &cluster.id, storage, filter, depth).await?;
     let scrubbed = match call_agent(cx, scrub.verb.clone()).await {
         // The whole repository is gone, and copies from other storages begin a new one.
         Err(e) if e.kind == ErrorKind::NotFound => ScrubReport {
@@ -236,8 +243,12 @@ async fn scrub(
     scrub.record(&cx.app, &scrubbed).await.map(|()| scrubbed)
 }
 
-/// Lets the storage repair what it can without others.
-async fn mend(cx: &StepContext<App>, cluster: &Cluster, storage: &StorageId) -> Result<()> {
+/// Lets the storage repair what it can without copies from other storages.
+async fn repair_repository(
+    cx: &StepContext<App>,
+    cluster: &Cluster,
+    storage: &StorageId,
+) -> Result<()> {
     call_agent(
         cx,
         RepairRepository { repository: repositories::repository(&cx.app, cluster, storage).await? },
@@ -290,7 +301,7 @@ async fn wait_for_own_copy(cx: &StepContext<App>) -> Result<()> {
         copy.parent.as_ref() == Some(&cx.operation) && copy.status != ExecutionStatus::Stuck
     };
     while !cx.is_cancelled() {
-        let active = cx.app.runner.list(copies(), None, ACTIVE_COPIES).await?.items;
+        let active = cx.app.runner.list(copies(), None, MAX_ACTIVE_COPIES).await?.items;
         let Some(copy) = active.into_iter().find(is_own) else { break };
         cx.progress(None, &copy.sentence);
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -369,8 +380,12 @@ async fn copy_part(
     store::commit(tx).await
 }
 
-/// `None` for a backup that has expired, which is no loss.
-async fn describe(app: &App, cluster: &Cluster, lost: &SnapshotHealth) -> Result<Option<String>> {
+/// Describes a damaged backup or WAL part. `None` for a backup that has expired, which is no loss.
+async fn describe_loss(
+    app: &App,
+    cluster: &Cluster,
+    lost: &SnapshotHealth,
+) -> Result<Option<String>> {
     let mut conn = app.store.read().await?;
     if let Some(part) = store::wal::parts(&mut conn, &cluster.id)
         .await?
@@ -400,7 +415,8 @@ async fn describe(app: &App, cluster: &Cluster, lost: &SnapshotHealth) -> Result
     )))
 }
 
-fn conclude(s: &State) -> Result<()> {
+/// An error that lists the remaining damage and the failures, if there are any.
+fn report_remaining_damage(s: &State) -> Result<()> {
     let failures = s.failures.join("; ");
     if s.lost.is_empty() {
         let incomplete = Error::failed(
@@ -409,8 +425,12 @@ fn conclude(s: &State) -> Result<()> {
         );
         return if failures.is_empty() { Ok(()) } else { Err(incomplete) };
     }
-    let mut lost: Vec<String> = s.lost.iter().take(NAMED).map(|(_, what)| what.clone()).collect();
-    lost.extend((s.lost.len() > NAMED).then(|| format!("and {} more", s.lost.len() - NAMED)));
+    let mut lost: Vec<String> =
+        s.lost.iter().take(MAX_NAMED_LOSSES).map(|(_, description)| description.clone()).collect();
+    lost.extend(
+        (s.lost.len() > MAX_NAMED_LOSSES)
+            .then(|| format!("and {} more", s.lost.len() - MAX_NAMED_LOSSES)),
+    );
     let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
     let why =
         if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };

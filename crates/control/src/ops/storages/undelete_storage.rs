@@ -114,7 +114,8 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
     Ok(())
 }
 
-/// Also the other editions in the same place. Without a last check, the next one is due at once.
+/// Reopens the storage and its other editions in the same place. Without a last check, the next one
+/// is due at once.
 async fn reopen(tx: &mut Tx, s: &State) -> Result<()> {
     let row = store::storages::get(tx, &s.storage).await?;
     let place = serde_json::to_value(location::place_of(&row)?.with_as_of(None)?)

@@ -261,7 +261,8 @@ async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
         store::nodes::delete(tx, node).await?;
     }
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    (cluster.primary, cluster.deleted_at) = (None, Some(cx.app.now()));
+    cluster.primary = None;
+    cluster.deleted_at = Some(cx.app.now());
     cluster.bin = into_bin(cx, tx, s).await?;
     // A cluster in the recycle bin keeps the addresses of its endpoints, so that clients find it
     // again.
@@ -273,7 +274,8 @@ async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
         None if s.keep_backups => "it had no backup to restore it from".into(),
         None => "its backups were deleted too".into(),
     };
-    (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Deleted), Some(why));
+    cluster.phase = Some(ClusterStatus::Deleted);
+    cluster.phase_reason = Some(why);
     store::clusters::update(tx, &cluster).await
 }
 

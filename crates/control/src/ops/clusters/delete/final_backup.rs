@@ -83,7 +83,7 @@ fn may_make(app: &App, topology: &Topology) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoFinalBackup, message).with_action(skip))
 }
 
-/// Also checks it, before the deletion is submitted.
+/// Checks the final backup's preconditions before the deletion is submitted.
 pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
     let topology = shards::load(app, cluster).await?;
     probe::probe_cluster(app, &topology).await?;
@@ -119,8 +119,8 @@ async fn close_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()
     routes::set_mode(cx, topology, &RoutingMode::Closed).await
 }
 
-/// Only stopped nodes of such an engine give all their data. They stay stopped, so that the backup
-/// needs no space for copies.
+/// Stops the nodes of an engine whose data can be read completely only then. They stay stopped, so
+/// that the backup needs no space for copies.
 async fn stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     cold::check(&cx.app, topology, false)
         .await
@@ -154,7 +154,7 @@ pub(super) async fn open(cx: &StepContext<App>, cluster: &ClusterId) -> Result<(
     set_phase(cx, cluster, None).await
 }
 
-/// Where all nodes are primaries, one that does not run has no clients either.
+/// If all nodes are primaries, a node that does not run has no clients, and so is not needed.
 fn is_needed(cx: &StepContext<App>, topology: &Topology, node: &Node) -> bool {
     topology.is_primary(node) || multi_primary::serves(&cx.app, node)
 }

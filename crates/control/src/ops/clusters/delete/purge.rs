@@ -25,9 +25,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// Only if the cluster has been in the recycle bin long enough when this starts.
+    /// Whether the cluster is purged only if its time in the recycle bin has ended.
     pub due_only: bool,
-    /// Its entry in the recycle bin, for an undo.
+    /// The cluster's entry in the recycle bin, for an undo.
     #[serde(default)]
     pub bin: Option<RecycleBinEntry>,
     /// Storages that refused the deletion, and why.
@@ -64,7 +64,7 @@ impl Operation for PurgeCluster {
 
     async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::Take => take(cx, tx, s).await,
+            Db::Take => take_from_bin(cx, tx, s).await,
             Db::Forget => forget(cx, tx, s).await,
         }
     }
@@ -86,9 +86,9 @@ impl Operation for PurgeCluster {
     }
 }
 
-async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn take_from_bin(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let over = |b: &RecycleBinEntry| b.until.is_some_and(|t| t <= cx.app.now());
+    let is_expired = |b: &RecycleBinEntry| b.until.is_some_and(|t| t <= cx.app.now());
     let pinned = store::backups::of_cluster(tx, &s.cluster).await?.iter().any(|b| b.pinned);
     if s.due_only && pinned {
         return Err(Error::conflict(
@@ -96,7 +96,7 @@ async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             format!("a backup of the deleted cluster {} is pinned", cluster.name),
         ));
     }
-    if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(over) {
+    if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(is_expired) {
         return Err(not_in_bin(cluster.name.as_str()));
     }
     backups::require_none_in_use(tx, &s.cluster).await?;

@@ -37,8 +37,8 @@ pub struct State {
     /// Whether a limit is lowered that the primary must have before its replicas.
     #[serde(default)]
     pub primary_first: bool,
-    /// Of a sharded cluster, in place of `primary` and `next`: each primary, and the replica that
-    /// takes over meanwhile.
+    /// Each shard's primary, and the replica that takes over during its restart. A sharded cluster
+    /// uses this in place of `primary` and `next`.
     #[serde(default)]
     pub shards: Vec<(NodeId, Option<NodeId>)>,
 }
@@ -83,7 +83,7 @@ impl Operation for RestartCluster {
         match step {
             Effect::Replicas => replicas(cx, s).await,
             Effect::HandOver => hand_over(cx, s).await,
-            Effect::Primary => primary(cx, s).await,
+            Effect::Primary => restart_primaries(cx, s).await,
         }
     }
 
@@ -139,15 +139,17 @@ async fn restart(cx: &StepContext<App>, s: &State, why: &str, node: &NodeId) -> 
 
 async fn replicas(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &s.cluster).await?;
-    let looks = probe::probe_cluster(&cx.app, &topology).await?;
+    let observations = probe::probe_cluster(&cx.app, &topology).await?;
     let primary =
-        topology.nodes.iter().zip(&looks).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
+        topology.nodes.iter().zip(&observations).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
     s.primary_first = s.next.is_some()
-        && primary.is_some_and(|(_, seen)| seen.pending_settings.iter().any(|w| w.primary_first));
+        && primary.is_some_and(|(_, observation)| {
+            observation.pending_settings.iter().any(|w| w.primary_first)
+        });
     restart_replicas(cx, s, &topology, "restart").await?;
     keep_unlogged_rows(cx, s, &topology).await;
     if let Some(next) = s.next.as_ref().filter(|_| !s.primary_first)
-        && let Some(why) = slots_stay(cx, &topology, next).await
+        && let Some(why) = slot_loss_reason(cx, &topology, next).await
     {
         cx.progress(None, &format!("no replica is promoted during the restart: {why}"));
         s.next = None;
@@ -186,7 +188,11 @@ async fn keep_unlogged_rows(cx: &StepContext<App>, s: &mut State, topology: &Top
 }
 
 /// Why a promotion would cost a consumer its replication slot.
-async fn slots_stay(cx: &StepContext<App>, topology: &Topology, next: &NodeId) -> Option<String> {
+async fn slot_loss_reason(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    next: &NodeId,
+) -> Option<String> {
     match slots::wait_for_copies(&cx.app, topology, next).await {
         Ok(()) => slots::lost_by_promotion(&cx.app, topology).await,
         Err(e) => Some(e.message),
@@ -233,7 +239,7 @@ async fn promote(
     child::<promote::Promote>(cx, key, &state).await.map(drop)
 }
 
-async fn primary(cx: &StepContext<App>, s: &State) -> Result<()> {
+async fn restart_primaries(cx: &StepContext<App>, s: &State) -> Result<()> {
     for (primary, next) in &s.shards {
         if let Some(next) = next {
             in_shard::as_child(cx, &s.cluster, next).await?;
@@ -246,22 +252,22 @@ async fn primary(cx: &StepContext<App>, s: &State) -> Result<()> {
     }
     let Some(node) = &s.primary else { return Ok(()) };
     restart(cx, s, "restart", node).await?;
-    if s.primary_first { lower_replicas(cx, s, node).await } else { Ok(()) }
+    if s.primary_first { lower_replica_limits(cx, s, node).await } else { Ok(()) }
 }
 
 /// How long a replica may take to replay what its primary wrote when it started.
 const REPLAY_MS: u64 = 60_000;
 
 /// Restarts the replicas once more, after they have replayed the primary's lower limit.
-async fn lower_replicas(cx: &StepContext<App>, s: &State, primary: &NodeId) -> Result<()> {
+async fn lower_replica_limits(cx: &StepContext<App>, s: &State, primary: &NodeId) -> Result<()> {
     let topology = topology::load(&cx.app, &s.cluster).await?;
-    let looks = probe::probe_cluster(&cx.app, &topology).await?;
+    let observations = probe::probe_cluster(&cx.app, &topology).await?;
     let position = topology
         .nodes
         .iter()
-        .zip(looks)
+        .zip(observations)
         .find(|(n, _)| &n.id == primary)
-        .and_then(|(_, seen)| seen.position);
+        .and_then(|(_, observation)| observation.position);
     if let Some(position) = position {
         for replica in topology.replicas() {
             let plan = topology.plan(replica)?;

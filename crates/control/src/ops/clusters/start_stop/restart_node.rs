@@ -113,11 +113,14 @@ async fn wait_running(cx: &StepContext<App>, s: &State) -> Result<()> {
         routes::route_by_role(cx, &s.cluster).await?;
         reconnect_replicas(cx, &topology, &s.node).await?;
     }
-    let can_follow = |seen: &NodeObservation| {
-        is_primary && seen.is_serving() && seen.apply_error.is_none() && !seen.is_ahead
+    let can_follow = |observation: &NodeObservation| {
+        is_primary
+            && observation.is_serving()
+            && observation.apply_error.is_none()
+            && !observation.is_ahead
     };
-    node_steps::wait_for(cx, &s.cluster, &|node, seen| {
-        !s.is_alone || node.id == s.node || can_follow(seen)
+    node_steps::wait_for(cx, &s.cluster, &|node, observation| {
+        !s.is_alone || node.id == s.node || can_follow(observation)
     })
     .await
 }
@@ -132,12 +135,12 @@ async fn reconnect_replicas(
     let seen_primary = cx.app.observed(primary);
     let Some(position) = &seen_primary.position else { return Ok(()) };
     for replica in topology.replicas() {
-        let seen = cx.app.observed(&replica.id);
+        let observation = cx.app.observed(&replica.id);
         let has_other_history =
-            seen.position.as_ref().is_some_and(|own| own.history != position.history);
+            observation.position.as_ref().is_some_and(|own| own.history != position.history);
         let has_crashed_since = seen_primary.crash.as_ref().map(|crash| crash.at)
             > cx.app.probes.connected_at(&replica.id);
-        if seen.link_up == Some(false) && has_other_history && !has_crashed_since {
+        if observation.link_up == Some(false) && has_other_history && !has_crashed_since {
             call_agent(
                 cx,
                 FollowPrimary {
@@ -155,10 +158,10 @@ async fn reconnect_replicas(
 /// task `settings` then makes the previous ones the cluster's settings again.
 async fn check_settings(cx: &StepContext<App>, s: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &s.cluster).await?;
-    let looks = probe::probe_cluster(&cx.app, &topology).await?;
-    let seen = topology.nodes.iter().zip(looks).find(|(n, _)| n.id == s.node);
-    let refused = seen
-        .and_then(|(_, seen)| seen.refused)
+    let observations = probe::probe_cluster(&cx.app, &topology).await?;
+    let observation = topology.nodes.iter().zip(observations).find(|(n, _)| n.id == s.node);
+    let refused = observation
+        .and_then(|(_, observation)| observation.refused)
         .filter(|r| r.refused.settings == topology.cluster.settings);
     match refused {
         Some(refused) => Err(Error::failed(

@@ -82,7 +82,8 @@ pub(super) async fn from_running(
     queue_copies(app, cluster, &backup).await
 }
 
-/// For an engine whose nodes give all their data only while they are stopped.
+/// Backs up the last writes of an engine whose data can be read completely only while its nodes are
+/// stopped.
 pub(super) async fn from_stopped(
     cx: &StepContext<App>,
     topology: &Topology,

@@ -32,7 +32,7 @@ steps! {
 
 /// A cluster can be stopped whatever its storages do. The alert `offsite_behind` reports last
 /// writes that were not saved.
-fn go_on(cx: &StepContext<App>, saved: Result<()>) -> Result<()> {
+fn ignore_backup_failure(cx: &StepContext<App>, saved: Result<()>) -> Result<()> {
     match saved {
         Err(e) if !cx.is_cancelled() => {
             tracing::warn!(
@@ -65,12 +65,14 @@ impl Operation for StopCluster {
         let topology = topology::load(&cx.app, &s.cluster).await?;
         let was_stopped = s.wanted_before == Some(DesiredState::Stopped);
         match step {
-            Effect::SaveWrites => {
-                go_on(cx, save_writes::from_running(cx, &topology, was_stopped).await)
-            }
-            Effect::ColdBackup => {
-                go_on(cx, save_writes::from_stopped(cx, &topology, was_stopped).await)
-            }
+            Effect::SaveWrites => ignore_backup_failure(
+                cx,
+                save_writes::from_running(cx, &topology, was_stopped).await,
+            ),
+            Effect::ColdBackup => ignore_backup_failure(
+                cx,
+                save_writes::from_stopped(cx, &topology, was_stopped).await,
+            ),
             Effect::CloseEndpoint => routes::set_mode(cx, &topology, &RoutingMode::Closed).await,
             Effect::StopReplicas => node_steps::stop_nodes(cx, topology.replicas()).await,
             Effect::StopPrimary => node_steps::stop_nodes(cx, topology.primaries()).await,

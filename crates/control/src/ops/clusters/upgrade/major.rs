@@ -49,7 +49,7 @@ pub struct State {
     pub away_from: Option<Time>,
     pub away_until: Option<Time>,
     pub warnings: Vec<String>,
-    /// What the rehearsal found not to work with the new version.
+    /// The things that did not work with the new version in the rehearsal.
     #[serde(default)]
     pub broken: Vec<String>,
     /// The first backup of the new version.
@@ -148,12 +148,12 @@ impl Operation for UpgradeCluster {
                 node_steps::set_phase(
                     tx,
                     &s.cluster,
-                    Some((ClusterStatus::Updating, sentence(s).as_str())),
+                    Some((ClusterStatus::Updating, phase_reason(s).as_str())),
                 )
                 .await
             }
             Db::Record => record(tx, &s.cluster, &s.to).await,
-            Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
+            Db::Finish => keep(cx, tx, &s.cluster, replaced_data(cx, s)).await,
         }
     }
 
@@ -240,7 +240,7 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &State, is_recorded: boo
     }
     if is_recorded {
         replace_steps::begin_history(cx, tx, &s.cluster, Replacement::Upgrade).await?;
-        keep(cx, tx, &s.cluster, replaced(cx, s)).await
+        keep(cx, tx, &s.cluster, replaced_data(cx, s)).await
     } else if cx.may_have_run(Steps::Swap) {
         let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());
         destroy::keep_aside(&cx.app, tx, &node, label("previous", &cx.operation), &coverage).await
@@ -249,7 +249,7 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &State, is_recorded: boo
     }
 }
 
-fn replaced<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
+fn replaced_data<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
     PreUpgradeData {
         release: &s.from,
         node: &s.node,
@@ -258,7 +258,7 @@ fn replaced<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
     }
 }
 
-fn sentence(s: &State) -> String {
+fn phase_reason(s: &State) -> String {
     format!("being upgraded to version {}; client connections are paused", s.to.version)
 }
 
@@ -292,7 +292,8 @@ async fn check(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Res
         );
         return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
     }
-    (s.node, s.from) = (node, release_of(&topology.cluster));
+    s.node = node;
+    s.from = release_of(&topology.cluster);
     s.to = VersionConfig { version: found.version, settings: found.settings };
     Ok(())
 }

@@ -47,10 +47,10 @@ pub struct State {
     /// Whether the cluster keeps `to` once a node runs it.
     #[serde(default)]
     pub is_one_way: bool,
-    /// What the cluster waits for afterwards, if `to` is another minor version.
+    /// The cluster's pending upgrade afterwards, if `to` is another minor version.
     #[serde(default)]
     pub pending: Option<Box<PendingUpgrade>>,
-    /// What `pending` has replaced.
+    /// The pending upgrade that `pending` has replaced.
     #[serde(default)]
     pub pending_before: Option<Box<PendingUpgrade>>,
 }
@@ -163,7 +163,7 @@ impl Operation for UpdateCluster {
         cx: &StepContext<App>,
         s: &mut State,
     ) -> Result<()> {
-        if s.goes_back { go_back(cx, s).await } else { Ok(()) }
+        if s.goes_back { return_to_old_version(cx, s).await } else { Ok(()) }
     }
 
     async fn undo_db(
@@ -207,7 +207,7 @@ impl Operation for UpdateCluster {
 }
 
 /// Restarts the nodes that run the new version, as replicas where that is possible.
-async fn go_back(cx: &StepContext<App>, s: &State) -> Result<()> {
+async fn return_to_old_version(cx: &StepContext<App>, s: &State) -> Result<()> {
     if s.keeps_new_version(&topology::load(&cx.app, &s.cluster).await?.cluster) {
         return Ok(());
     }

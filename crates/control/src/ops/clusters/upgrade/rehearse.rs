@@ -122,7 +122,7 @@ impl Operation for RehearseUpgrade {
     }
 }
 
-/// What the checks found that does not stand in the way.
+/// The findings of the checks that do not prevent the upgrade.
 pub(super) fn warnings(checks: &[Check]) -> Vec<&str> {
     checks.iter().filter(|c| !c.ok && c.optional).map(|c| c.detail.as_str()).collect()
 }
@@ -167,21 +167,21 @@ async fn upgrade(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     s.checks = [done.checks, done.test_checks].concat();
     first_failure(&s.checks)?;
     match &s.window {
-        Some(window) => refuse_short(window, done.seconds),
+        Some(window) => require_window_fits(window, done.seconds),
         None => Ok(()),
     }
 }
 
-fn refuse_short(window: &RecurringWindow, seconds: f64) -> Result<()> {
+fn require_window_fits(window: &RecurringWindow, seconds: f64) -> Result<()> {
     if seconds <= (window.minutes * 60) as f64 {
         return Ok(());
     }
-    let takes = (seconds / 60.0).ceil();
-    let has = window.minutes;
+    let needed_minutes = (seconds / 60.0).ceil();
+    let window_minutes = window.minutes;
     Err(Error::conflict(
         ErrorCode::WindowTooShort,
         format!(
-            "clients would wait for {takes} minutes, but the window has only {has}; choose a longer one"
+            "clients would wait for {needed_minutes} minutes, but the window has only {window_minutes}; choose a longer one"
         ),
     ))
 }

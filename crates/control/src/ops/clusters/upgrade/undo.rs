@@ -33,9 +33,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// What returns.
+    /// The version and data that the cluster returns to.
     pub old: PreviousVersion,
-    /// What it replaces.
+    /// The version that the cluster leaves.
     pub new: VersionConfig,
     #[serde(default)]
     pub away_from: Option<Time>,

@@ -58,9 +58,9 @@ pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub old: NodeId,
-    /// What may be lost, as estimated before the promotion.
+    /// The data loss that was estimated before the promotion.
     pub expected: DataLoss,
-    /// What is lost, measured after the old primary was fenced.
+    /// The data loss that was measured after the old primary was fenced.
     pub lost: Option<DataLoss>,
     /// Whether the old primary was running.
     pub ran: bool,
@@ -407,7 +407,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
         };
         let outcome =
             failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
-        store::audit::append(tx, &event(now, &cluster, s, &outcome)).await?;
+        store::audit::append(tx, &audit_entry(now, &cluster, s, &outcome)).await?;
         cluster.failover = Some(LastFailover { at: now, from: old.id, outcome: Some(outcome) });
     }
     store::clusters::update(tx, &cluster).await?;
@@ -432,7 +432,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     Ok(())
 }
 
-fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
+fn audit_entry(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
     leaders::entry(
         at,
         cluster,

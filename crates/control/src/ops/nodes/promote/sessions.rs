@@ -17,7 +17,10 @@ const FOR_TRANSACTIONS_MS: u64 = 3_000;
 
 /// `None` if the sessions cannot be kept.
 pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<PasswordVerifiers> {
-    logged(&primary.cluster.clone(), app.agent.call(&GetSessionVerifiers { plan: primary }).await)?
+    ok_or_log(
+        &primary.cluster.clone(),
+        app.agent.call(&GetSessionVerifiers { plan: primary }).await,
+    )?
 }
 
 /// Returns the hosts that will count their sessions: all that answer, or none.
@@ -30,7 +33,7 @@ pub(super) async fn pause(
     let verb =
         PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS };
     let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&verb))).await;
-    logged(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
+    ok_or_log(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
 }
 
 /// `None` unless all hosts tell their numbers.
@@ -42,10 +45,10 @@ pub(super) async fn count(
     let verb = CountMovedSessions { cluster: cluster.clone() };
     let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&verb))).await;
     let counts: Option<Vec<_>> =
-        answers.into_iter().map(|answer| logged(cluster, answer).flatten()).collect();
+        answers.into_iter().map(|answer| ok_or_log(cluster, answer).flatten()).collect();
     counts?.into_iter().reduce(MovedSessions::merge)
 }
 
-fn logged<T>(cluster: &ClusterId, answer: Result<T>) -> Option<T> {
+fn ok_or_log<T>(cluster: &ClusterId, answer: Result<T>) -> Option<T> {
     answer.inspect_err(|e| tracing::warn!(%cluster, error = %e, "open connections may not be kept through the promotion")).ok()
 }

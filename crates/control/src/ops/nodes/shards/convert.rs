@@ -202,7 +202,8 @@ impl Operation for ConvertToShards {
             store::nodes::update(tx, node).await?;
         }
         let mut cluster = store::clusters::get(tx, &s.reshard.cluster).await?;
-        (cluster.mode, cluster.read_only) = (mode, read_only);
+        cluster.mode = mode;
+        cluster.read_only = read_only;
         (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) =
             Default::default();
         store::clusters::update(tx, &cluster).await
@@ -235,8 +236,8 @@ impl Operation for ConvertToShards {
     }
 }
 
-/// What a user chose stays. So does everything if the data of a shard would not fit, as no key may
-/// be evicted.
+/// Lowers the size settings, except those that a user chose. Changes nothing if the data of a shard
+/// would not fit, as no key may be evicted.
 async fn lower_sizes(cx: &StepContext<App>, s: &State) -> Result<()> {
     let cluster = topology::load(&cx.app, &s.reshard.cluster).await?.cluster;
     let mut wanted = configure::State::of(&cluster);

@@ -68,7 +68,7 @@ impl Operation for PromoteInShard {
             Effect::Record => {
                 // After a forced promotion, other shards may still be down.
                 if !s.force {
-                    shard_steps::settled(cx, &s.cluster).await?;
+                    shard_steps::wait_until_settled(cx, &s.cluster).await?;
                 }
                 services::nodes::shards::record(&cx.app, &s.cluster, true).await
             }
@@ -80,7 +80,8 @@ impl Operation for PromoteInShard {
     }
 }
 
-/// By the latest probes. Without `force`, returns how many bytes the node lags behind.
+/// Checks the promotion against the latest probes. Without `force`, returns how many bytes the node
+/// lags behind.
 pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
     let candidate = topology.node(node)?;
     let primary = topology.primary_of(node)?;

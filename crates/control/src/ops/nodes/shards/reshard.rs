@@ -106,7 +106,7 @@ impl Operation for Reshard {
             Effect::Plan => {
                 let states = services::nodes::shards::states(
                     &cx.app,
-                    &shard_steps::settled(cx, &s.cluster).await?,
+                    &shard_steps::wait_until_settled(cx, &s.cluster).await?,
                 )?;
                 s.before = slot_map::of(&states);
                 s.wanted = slot_map::balanced(&s.before, &s.numbers);
@@ -321,7 +321,7 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
 /// Each slot that has begun to move goes on in that direction, as some of its keys may be at the
 /// target.
 async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = shard_steps::until(cx, cluster, shards::down).await?;
+    let topology = shard_steps::wait_until(cx, cluster, shards::down).await?;
     let states = services::nodes::shards::states(&cx.app, &topology)?;
     for (to, target) in &states {
         let incoming = call_agent(
@@ -363,7 +363,7 @@ async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -
     finish_moves(cx, cluster).await?;
     // Once more than is needed to find nothing left.
     for _ in 0..3 {
-        let topology = shard_steps::settled(cx, cluster).await?;
+        let topology = shard_steps::wait_until_settled(cx, cluster).await?;
         let moves = slot_map::moves(
             &slot_map::of(&services::nodes::shards::states(&cx.app, &topology)?),
             wanted,
