@@ -11,6 +11,9 @@ pub struct Operation {
     pub id: String,
     /// Kind of the operation, such as `create_cluster` or `back_up`.
     pub kind: String,
+    /// Texts for people about the operation. Absent if the server does not know its kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wording: Option<OperationWording>,
     /// Name of the cluster. `null` if the operation belongs to no cluster.
     pub cluster: Option<String>,
     /// Current status of the operation.
@@ -68,7 +71,30 @@ pub struct Operation {
     pub remedies: Vec<crate::Remedy>,
 }
 
+/// Texts for people about an operation. They may change in any release.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OperationWording {
+    /// Name of the operation within a sentence, such as `backup`.
+    pub name: String,
+    /// Heading of the operation, such as `Back up`.
+    pub title: String,
+    /// Phrase for the running operation, such as `Backing up shop`. Absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doing: Option<String>,
+    /// Phrase for the operation after its success, such as `Backed up shop`. Absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub done: Option<String>,
+}
+
 impl Operation {
+    /// The operation's name within a sentence. An older server sends only the kind.
+    pub fn name(&self) -> String {
+        match &self.wording {
+            Some(wording) => wording.name.clone(),
+            None => mainstay_model::text::kind_in_words(&self.kind),
+        }
+    }
+
     /// Whether the operation ended or waits for a decision. With a status of a later version, only
     /// the time of its end shows that.
     pub fn is_over(&self) -> bool {

@@ -236,6 +236,12 @@ pub fn dry_run_plan(kind: &str, summary: Vec<Message>, warnings: Vec<Message>) -
 }
 
 pub fn operation(view: OperationView) -> dto::Operation {
+    let wording = view.title().map(|title| dto::OperationWording {
+        name: view.name(),
+        title: title.into(),
+        doing: view.doing_phrase(),
+        done: view.done_phrase(),
+    });
     let (failure, failure_actions, failure_times) = optional_text(view.failure_message());
     // A migration's progress advises its cutover.
     let mut advised = view.actions();
@@ -243,6 +249,7 @@ pub fn operation(view: OperationView) -> dto::Operation {
     let Message { text: sentence, actions, times } =
         Message::quoting(view.sentence, &advised).with_times();
     dto::Operation {
+        wording,
         failure,
         failure_actions,
         failure_times,

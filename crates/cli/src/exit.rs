@@ -2,7 +2,7 @@
 
 use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, error::sanitize, open_enum::OpenEnum, text::operation_title,
+    Error, ErrorCode, ErrorKind, error::sanitize, open_enum::OpenEnum,
 };
 
 /// The exit codes. Scripts depend on these numbers.
@@ -87,7 +87,7 @@ impl Failure {
     /// Describes an operation that did not succeed. Its errors are not the caller's mistakes, so
     /// most of them get the exit code 1 whatever their kind.
     pub fn from_operation(operation: &Operation) -> Self {
-        let title = operation_title(&operation.kind);
+        let title = operation.name();
         let reason = operation.error.as_ref().map_or(&operation.sentence, |e| &e.message);
         // An older server does not send the whole sentence.
         let failure = operation

@@ -15,7 +15,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::Actor;
-use mainstay_model::{Error, ErrorCode, ErrorKind, Message, OperationId, text::operation_title};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Message, OperationId};
 use mainstay_operations::{LockMode, Operation, OperationView, Step};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -124,13 +124,13 @@ impl<'a> DryRunPlan<'a> {
             let warning = match shared.app.runner.can_preempt(&h.id).await? {
                 true => format!(
                     "the operation \"{}\" ({}) is stuck and will be abandoned",
-                    operation_title(&h.kind),
+                    h.name(),
                     h.id
                 ),
                 false => format!(
                     "the operation \"{}\" ({}) is running; this request will be refused until it \
                      ends",
-                    operation_title(&h.kind),
+                    h.name(),
                     h.id
                 ),
             };

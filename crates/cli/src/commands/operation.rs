@@ -8,7 +8,6 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Operation, OperationStatus, request::Request, routes};
-use mainstay_model::text::operation_title;
 
 pub(crate) async fn run(session: &Session, verb: OperationVerb) -> Outcome {
     match verb {
@@ -138,7 +137,7 @@ impl Show for Operation {
     fn to_text(&self) -> String {
         let mut fields = vec![
             ("id", self.id.clone()),
-            ("kind", operation_title(&self.kind)),
+            ("kind", self.name()),
             ("cluster", self.cluster.clone().unwrap_or_else(|| "-".into())),
             ("status", format!("{} ({} %)", variant_name(&self.status), self.percent)),
             ("requested by", self.requested_by.clone()),

@@ -1,7 +1,7 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_operations::{
+use mainstay_operations::{Wording, 
     Operation, OperationOutcome, OperationRegistry, Step, StepContext, StepTable, Tx, Undo,
 };
 use serde::{Deserialize, Serialize};
@@ -142,6 +142,7 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     type State = State;
     type Steps = build::Steps;
     const KIND: &'static str = KINDS[RETURN as usize][FAULT as usize];
+    const WORDING: Wording = Wording::new("Test", "could not test {}");
     const STEPS: &'static [Step] = if RETURN { build::Steps::ALL } else { BUILD_WITHOUT_RETURN };
     const PREEMPTIBLE: bool = RETURN;
 
@@ -275,6 +276,7 @@ impl Operation for Late {
     type State = State;
     type Steps = late::Steps;
     const KIND: &'static str = "late";
+    const WORDING: Wording = Wording::new("Test", "could not test {}");
 
     async fn effect(
         &self,
@@ -314,6 +316,7 @@ impl Operation for Family {
     type State = State;
     type Steps = family::Steps;
     const KIND: &'static str = "family";
+    const WORDING: Wording = Wording::new("Test", "could not test {}");
 
     async fn effect(
         &self,
@@ -360,6 +363,7 @@ impl Operation for Raze {
     type State = State;
     type Steps = raze::Steps;
     const KIND: &'static str = "raze";
+    const WORDING: Wording = Wording::new("Test", "could not test {}");
 
     async fn effect(
         &self,

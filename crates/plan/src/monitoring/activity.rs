@@ -5,7 +5,6 @@ use mainstay_model::{
     alert::Alert,
     error::sanitize,
     output::{DatabaseSet, DbUserChange, DbUserSet, ExtensionSet},
-    text::operation_title,
 };
 use mainstay_operations::{ExecutionStatus, OperationView};
 
@@ -63,7 +62,7 @@ fn operation_event(operation: &OperationView) -> Event {
     let sentence = operation
         .failure_message()
         .or_else(|| named_result(operation).map(Message::from))
-        .unwrap_or_else(|| format!("{} {state}", operation_title(&operation.kind)).into());
+        .unwrap_or_else(|| format!("{} {state}", operation.name()).into());
     Event {
         at: operation.finished_at.unwrap_or(operation.created_at),
         noun: "operation",
@@ -148,6 +147,9 @@ mod tests {
         mainstay_model::AuditId, mainstay_model::AuditResult, mainstay_model::ClusterId,
         mainstay_model::OperationId, mainstay_model::ProjectId, mainstay_model::alert::AlertKind,
     };
+    use mainstay_operations::Wording;
+
+    const BACK_UP: Wording = Wording::new("Back up", "could not back up {}").named("backup");
 
     fn at(seconds: i64) -> Time {
         Time::from_micros(0).plus_seconds(seconds)
@@ -179,6 +181,7 @@ mod tests {
             output: json!(null),
             steps: vec![],
             point_of_no_return_passed: false,
+            wording: (kind == "back_up").then_some(&BACK_UP),
         }
     }
 

@@ -383,7 +383,7 @@ fn stuck_condition(operation: &OperationView) -> Option<AlertCondition> {
         .filter(|name| !name.is_empty())
         .map(|name| format!(" of {name}"))
         .unwrap_or_default();
-    let kind = mainstay_model::text::operation_title(&operation.kind);
+    let kind = operation.name();
     let cluster = operation.cluster_key.as_deref().and_then(ClusterId::parse);
     let Message { text: sentence, actions, .. } = Message::join(
         &[operation.failure_message()?, mainstay_operations::stuck_hint(&operation.id)],
@@ -409,6 +409,9 @@ pub(crate) mod tests {
     use mainstay_operations::ExecutionStatus;
     use serde_json::json;
     use {mainstay_model::NodeId, mainstay_model::OperationId};
+    use mainstay_operations::Wording;
+
+    const RESTART: Wording = Wording::new("Restart", "could not restart {}");
 
     pub fn at(seconds: i64) -> Time {
         Time::from_micros(0).plus_seconds(seconds)
@@ -639,6 +642,7 @@ pub(crate) mod tests {
             output: json!(null),
             steps: vec![],
             point_of_no_return_passed: false,
+            wording: Some(&RESTART),
         }
     }
 

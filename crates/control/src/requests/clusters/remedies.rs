@@ -248,8 +248,8 @@ async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
         is_rolling_back: operation.status == ExecutionStatus::RollingBack,
         replaces_data: REPLACING.contains(&operation.kind.as_str()),
         only_starts: [StartCluster::KIND, RestartNode::KIND].contains(&operation.kind.as_str()),
+        name: operation.name(),
         id: operation.id,
-        kind: operation.kind,
         is_exclusive,
         deadline: app.now().plus_seconds(app.runner.stall_timeout().as_secs_f64().ceil() as i64),
     }))

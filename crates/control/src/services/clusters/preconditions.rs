@@ -6,7 +6,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result, cluster::Cluster, node::Node, text::operation_title,
+    ClusterId, Error, ErrorCode, Result, cluster::Cluster, node::Node, text::kind_in_words,
 };
 
 /// The usual precondition: the records are right, and the hosts of all nodes answer, except those
@@ -42,6 +42,16 @@ pub fn refuse_interrupted(cluster: &Cluster) -> Result<()> {
 pub fn interruption(kind: &str) -> String {
     match kind {
         "migrate" => "a migration was abandoned halfway; the data may be incomplete, and the source may still be read-only if the migration stopped its writes".into(),
-        _ => format!("the operation \"{}\" was abandoned halfway, so it is unknown which node has the right data", operation_title(kind)),
+        _ => format!("the operation \"{}\" was abandoned halfway, so it is unknown which node has the right data", abandoned_name(kind)),
+    }
+}
+
+/// A closed cluster stores only the kind of the abandoned operation. Of the operations that can
+/// close a cluster, only these two are not named after their kind.
+fn abandoned_name(kind: &str) -> String {
+    match kind {
+        "refresh_latest" => "refresh copy".into(),
+        "restore_delta" => "delta restore".into(),
+        _ => kind_in_words(kind),
     }
 }

@@ -44,7 +44,8 @@ pub struct SilentHost {
 /// The operation that has the cluster's lock.
 pub struct Holder {
     pub id: OperationId,
-    pub kind: String,
+    /// The name within a sentence, such as "backup".
+    pub name: String,
     pub is_stuck: bool,
     pub is_rolling_back: bool,
     /// Whether it keeps a start of the cluster waiting, unlike a backup.

@@ -4,7 +4,6 @@ use super::facts::{Holder, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
 use mainstay_model::{
     Action, ActionKind,
     remedy::{Remedy, RemedyAction},
-    text::operation_title,
 };
 
 pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
@@ -60,7 +59,7 @@ pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
 }
 
 fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: Action) -> Remedy {
-    let title = operation_title(&holder.kind);
+    let title = &holder.name;
     let state = match holder {
         Holder { is_stuck: true, .. } => "stuck",
         Holder { is_rolling_back: true, .. } => "being rolled back",

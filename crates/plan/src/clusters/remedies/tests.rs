@@ -87,7 +87,7 @@ impl Case {
         };
         let holder = |(is_stuck, choices)| Holder {
             id: OperationId::new(),
-            kind: "resize".into(),
+            name: "resize".into(),
             is_stuck,
             is_rolling_back: self.is_rolling_back,
             is_exclusive: true,

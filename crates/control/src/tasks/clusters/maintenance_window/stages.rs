@@ -30,7 +30,6 @@ use mainstay_model::{
     build::{build_ids, compare_versions, is_pinned, plain_version},
     cluster::{Cluster, VersionConfig},
     maintenance::{MaintenanceRun, MaintenanceStage},
-    text::operation_title,
 };
 use mainstay_operations::{LockMode, Operation, Submission};
 use mainstay_rpc::verbs::PlanUpgrade;
@@ -138,7 +137,7 @@ pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
 async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
     if let Some(other) = app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await? {
         let why =
-            format!("the cluster is busy with {} ({})", operation_title(&other.kind), other.id);
+            format!("the cluster is busy with {} ({})", other.name(), other.id);
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
     let view = requests::clusters::show(app, cluster).await?;
