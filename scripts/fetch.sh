@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fetches a program that tests use and unpacks it into DIR, beside the system, which stays as it is.
 #
-# Usage: scripts/fetch.sh NAME DIR     then, for an engine: MAINSTAY_ENGINE_DIRS=DIR cargo test ...
+# Usage: scripts/fetch.sh NAME DIR     then, for an engine: MAINSTAY_ENGINE_DIRS=DIR scripts/test.sh ...
 set -euo pipefail
 
 # Every program is one row: where its packages are, their names, and what of them is kept. DIR has the

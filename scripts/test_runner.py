@@ -118,6 +118,7 @@ class Assignment(unittest.TestCase):
             ("crates/model/src/allow_list.rs", "model/unit::allow_list"),
             ("./crates/control/src/ops/mod.rs", "control/unit::ops"),
             ("crates/mainstay/tests/e2e/basics/tls.rs", "mainstay/e2e::basics::tls"),
+            ("crates/control/tests/all/loops/mod.rs", "control/all::loops"),
             ("crates/gateway/", "gateway/"),
             ("web/e2e/story.test.ts", "web/e2e::story"),
         ]:
@@ -126,13 +127,13 @@ class Assignment(unittest.TestCase):
     def test_only_the_named_suites_are_built(self):
         for words, wanted in [
             (["mainstay/e2e::basics::tls::one"], "-p mainstay --test e2e"),
-            (["control/unit::ops", "control/loops"], "-p mainstay -p mainstay-control --lib --test loops"),
+            (["control/unit::ops", "control/all::loops"], "-p mainstay -p mainstay-control --lib --test all"),
             (["crates/mainstay/src/server/up.rs"], "-p mainstay --bins"),
             (["support/unit"], "-p mainstay -p mainstay-engine-support --lib"),
             (["web/e2e::story"], "-p mainstay --test cli"),
         ]:
             self.assertEqual(" ".join(suites.targets(words)), wanted)
-        for words in [[], ["main_job"], ["gateway/"], ["control/lo"], ["mainstay/e2e::sql", "backups::*@mysql"]]:
+        for words in [[], ["main_job"], ["gateway/"], ["control/al"], ["mainstay/e2e::sql", "backups::*@mysql"]]:
             self.assertEqual(suites.targets(words), suites.EVERYTHING)
 
     def test_a_whole_name_selects_one_test_once(self):

@@ -76,7 +76,7 @@ jobs:
       - if: matrix.server
         run: |
           scripts/install_server.sh "$SERVER"
-          scripts/test.sh --soak --only experimental "engines/conformance::*@$SERVER"
+          scripts/test.sh --soak --only experimental "engines/all::conformance::*@$SERVER"
           grep -rq '^SERVER .*: the real server$' target/tests
         env:
           SERVER: ${{ matrix.server }}

@@ -8,6 +8,7 @@ import sys
 import tomllib
 from collections.abc import Iterator
 from dataclasses import replace
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 from manual import plan
@@ -16,8 +17,10 @@ from . import outputs
 from .model import ROOT, RunError, Test
 from .tiers import name_from_path
 
-# Each case of this suite is one test for each engine.
-CONFORMANCE = "engines/conformance"
+# Each case in a module below this one is one test for each engine.
+CONFORMANCE = "engines/all::conformance::"
+# These tests need cgroup v2, so `machine::all` runs their program in its guest.
+LIMITS = "runtimes/all::limits::"
 EVERYTHING = ["--workspace", "--lib", "--bins", "--tests", "--examples"]
 # These tests need only the program, which is built with its smallest suite.
 NOT_IN_RUST = ("web/", "manual::", "released::", "terraform::", "scripts/")
@@ -74,7 +77,7 @@ def rust(engines: list[str], selection: list[str]) -> Iterator[Test]:
         for name in list_program(program):
             command = [program, "--exact", name, "--include-ignored", "--nocapture"]
             test = Test(f"{suite}::{name}", command, outputs.libtest, package, ignored=name in ignored)
-            if suite == CONFORMANCE and "::" in name:
+            if fnmatchcase(test.name, f"{CONFORMANCE}*::*"):
                 yield from (replace(test, name=f"{test.name}@{engine}", env={"MAINSTAY_ENGINE": engine}) for engine in engines)
             else:
                 yield test
@@ -121,7 +124,7 @@ def terraform() -> Iterator[Test]:
 
 
 def machine(compiled: list[Test]) -> Iterator[Test]:
-    if limits := next((test.command[0] for test in compiled if test.suite == "runtimes/limits"), None):
+    if limits := next((test.command[0] for test in compiled if test.name.startswith(LIMITS)), None):
         yield Test("machine::all", ["make", "test-machine"], outputs.cases, env={"MAINSTAY_LIMITS_TEST": limits})
 
 

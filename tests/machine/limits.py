@@ -8,9 +8,9 @@ from server import Server
 
 
 def of_the_runtime(server: Server) -> None:
-    """The test program runtimes/limits, which skips on a machine without cgroup v2."""
-    expect(server.guest.succeeds("[ -e /srv/limits ]"), "MAINSTAY_LIMITS_TEST does not name the test program runtimes/limits")
-    output = server.guest.run("/srv/limits --nocapture 2>&1")
+    """The tests runtimes/all::limits, which skip on a machine without cgroup v2."""
+    expect(server.guest.succeeds("[ -e /srv/limits ]"), "MAINSTAY_LIMITS_TEST does not name the test program runtimes/all")
+    output = server.guest.run("/srv/limits limits:: --nocapture 2>&1")
     expect(re.search(r"test result: ok\. [1-9]\d* passed; 0 failed; 0 ignored", output), f"no test passed: {output}")
     expect(not re.search("SKIPPED|MISSING", output), f"the test skipped: {output}")
 

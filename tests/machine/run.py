@@ -2,7 +2,7 @@
 """Tests the package on a Debian server in QEMU. The cases share one guest, and each ends with a line PASSED or FAILED.
 
   MAINSTAY_BINARY        the program to pack [default: target/release/mainstay]
-  MAINSTAY_LIMITS_TEST   the test program runtimes/limits; scripts/test.sh sets it
+  MAINSTAY_LIMITS_TEST   the test program runtimes/all; scripts/test.sh sets it
 
 It needs root, and what the part `machine` of tests/tiers.toml lists.
 """

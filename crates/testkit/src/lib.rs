@@ -50,7 +50,7 @@ pub fn pause_after_write(n: u64) -> std::time::Duration {
 static CLOCK_OFFSET_MICROS: AtomicI64 = AtomicI64::new(0);
 
 /// Sets the clock of [`now`], which keeps running from there. The whole process shares this clock,
-/// so the test needs its own test binary.
+/// so the test relies on the runner to give it a process of its own.
 pub fn set_now(to: mainstay_model::Time) {
     CLOCK_OFFSET_MICROS.fetch_add(to.micros() - now().micros(), Ordering::SeqCst);
 }

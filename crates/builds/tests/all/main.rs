@@ -1,0 +1,4 @@
+//! Tests of finding, downloading and installing builds of engines.
+
+mod installs;
+mod updates;

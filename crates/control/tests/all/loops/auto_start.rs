@@ -1,0 +1,213 @@
+//! A cluster that should be running is started again, even if an operation was interrupted or is
+//! stuck.
+
+use crate::loops::scene::Shop;
+use async_trait::async_trait;
+use mainstay_control::{
+    requests::{self, clusters, nodes},
+    services::{self, backups::new_backup::NewBackup, monitoring::probe},
+    tasks::clusters::keep_running,
+};
+use mainstay_model::{
+    Error, OperationId, backup::BackupStatus, cluster::Cluster, node::EngineState,
+};
+use mainstay_operations::{
+    ExecutionStatus, FaultAction, FaultInjector, FaultPoint, FaultTiming, RunnerOptions,
+};
+use mainstay_world::{Desk, World, ended, hasty, patient, test_actor, topology};
+use std::sync::Arc;
+
+/// The process dies in this step of an operation of this kind.
+pub struct DiesAt(pub &'static str, pub &'static str);
+
+#[async_trait]
+impl FaultInjector for DiesAt {
+    async fn fault_at(&self, p: FaultPoint) -> FaultAction {
+        let here = p.kind == self.0
+            && p.step == self.1
+            && !p.undo
+            && p.when == FaultTiming::AfterEffectBeforeRecord;
+        if here { FaultAction::Crash } else { FaultAction::Proceed }
+    }
+}
+
+struct Stand {
+    world: World,
+    cluster: Cluster,
+}
+
+impl Stand {
+    async fn new(engine: &'static str, replicas: u32) -> Stand {
+        let world = World::new().await.unwrap();
+        world.clients.stay_away(true);
+        let desk = world.desk().await.unwrap();
+        let (cluster, _) = Shop { engine, replicas }.open(&world, &desk).await.unwrap();
+        world.clients.stay_away(false);
+        desk.close().await;
+        Stand { world, cluster }
+    }
+
+    /// What `begin` asked for is under way when all power goes, in this step of it.
+    async fn power_cut(
+        &self,
+        kind: &'static str,
+        step: &'static str,
+        begin: impl AsyncFnOnce(&Desk) -> OperationId,
+    ) -> OperationId {
+        let desk = self
+            .world
+            .desk_with(RunnerOptions { faults: Arc::new(DiesAt(kind, step)), ..hasty() })
+            .await
+            .unwrap();
+        let id = begin(&desk).await;
+        desk.app.runner.fatal_error().await;
+        desk.app.runner.stopped().await;
+        self.world.kill_agent().await;
+        self.world.outside.runtime.reboot();
+        self.world.start_agent().await.unwrap();
+        id
+    }
+
+    /// Mainstay starts: its runner and the task work at the same time.
+    async fn boot(&self) -> Desk {
+        let desk = self.world.desk_with(patient()).await.unwrap();
+        tokio::spawn(keep_running::run(desk.app.clone(), Default::default()));
+        desk
+    }
+
+    async fn runs(&self, desk: &Desk) -> bool {
+        let shop = topology(&desk.app, "shop").await.unwrap();
+        let runs =
+            |n: &&mainstay_model::node::Node| desk.app.observed(&n.id).state == EngineState::Ready;
+        probe::probe_cluster(&desk.app, &shop).await.unwrap();
+        shop.nodes.iter().filter(runs).count() == shop.nodes.len()
+    }
+
+    async fn comes_up(&self, desk: &Desk) {
+        for _ in 0..400 {
+            if self.runs(desk).await {
+                return;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(25)).await;
+        }
+        panic!("it does not come up");
+    }
+
+    async fn is_sound(&self) {
+        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
+    for (engine, replicas) in [("ledger", 0), ("memo", 1)] {
+        let s = Stand::new(engine, replicas).await;
+        let cluster = s.cluster.clone();
+        let begun = async |desk: &Desk| {
+            requests::backups::create(&desk.app, &test_actor(), &cluster, NewBackup::default())
+                .await
+                .unwrap()
+                .1
+        };
+        let id = s.power_cut("back_up", "choose_source", begun).await;
+        let desk = s.boot().await;
+        assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
+        s.comes_up(&desk).await;
+        s.is_sound().await;
+    }
+}
+
+/// Operations that hold the cluster for themselves are no reason to keep it down either.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
+    for step in [
+        "check",
+        "hold",
+        "stop_writes",
+        "wait_for_position",
+        "promote",
+        "open_endpoint",
+        "follow",
+        "back_up",
+    ] {
+        for engine in ["memo", "ledger"] {
+            let s = Stand::new(engine, 1).await;
+            let cluster = s.cluster.clone();
+            let begun = async |desk: &Desk| {
+                nodes::promote(&desk.app, &test_actor(), &cluster, "shop-2", false, Some("shop-2"))
+                    .await
+                    .unwrap()
+            };
+            let id = s.power_cut("promote", step, begun).await;
+            let desk = s.boot().await;
+            let end = ended(&desk.app.runner, &id).await.unwrap();
+            assert!(end.status.is_final(), "{engine} {step}: {end:?}");
+            s.comes_up(&desk).await;
+            s.is_sound().await;
+        }
+    }
+}
+
+/// The replica may have been promoted, so a start of the old primary could leave two writable
+/// nodes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in() {
+    for engine in ["memo", "ledger"] {
+        let s = Stand::new(engine, 1).await;
+        let desk = s.world.desk().await.unwrap();
+        s.world.outside.faults.fail(
+            "engine.promote",
+            20,
+            Error::failed("broken".into(), "it is broken"),
+        );
+        let id =
+            nodes::promote(&desk.app, &test_actor(), &s.cluster, "shop-2", false, Some("shop-2"))
+                .await
+                .unwrap();
+        assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+        keep_running::once(&desk.app).await.unwrap();
+        assert_eq!(
+            desk.app.runner.lock_holder(s.cluster.id.as_str()).await.unwrap().unwrap().id,
+            id
+        );
+        s.world.outside.faults.clear();
+        desk.app.runner.retry(&id, "test").await.unwrap();
+        desk.done(&id).await.unwrap();
+        let before = s.world.clients.acks(&s.cluster.id).len();
+        s.world.clients.turn("afterwards");
+        assert!(
+            s.world.clients.acks(&s.cluster.id).len() > before,
+            "{engine}: clients write again"
+        );
+        s.comes_up(&desk).await;
+        s.is_sound().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
+    let s = Stand::new("ledger", 1).await;
+    let desk = s.world.desk().await.unwrap();
+    s.world.outside.faults.fail(
+        "runtime.ensure",
+        1_000,
+        Error::failed("broken".into(), "it does not start"),
+    );
+    let id = nodes::reboot(&desk.app, &test_actor(), &s.cluster, "shop-1").await.unwrap();
+    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+    let (backup, made) =
+        requests::backups::create(&desk.app, &test_actor(), &s.cluster, NewBackup::default())
+            .await
+            .unwrap();
+    assert_eq!(ended(&desk.app.runner, &made).await.unwrap().status, ExecutionStatus::Succeeded);
+    let backup = services::backups::get(&desk.app, &backup.id).await.unwrap();
+    assert_eq!(
+        (backup.status, backup.metadata.unwrap().node.as_str()),
+        (BackupStatus::Completed, "shop-2")
+    );
+    // And so does what mends it.
+    s.world.outside.faults.clear();
+    let id = clusters::start(&desk.app, &test_actor(), &s.cluster).await.unwrap();
+    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
+    s.is_sound().await;
+}

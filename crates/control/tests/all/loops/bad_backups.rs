@@ -1,0 +1,175 @@
+//! Backups that stop being good: damaged in their storage, or failed in a restore test.
+
+use crate::loops::retention_fixture::{DAY, HOUR, Stand, stand};
+use mainstay_control::{
+    requests::{self, backups::retention},
+    services,
+    tasks::{backups::restore_tests, storages::scrub},
+};
+use mainstay_model::{
+    BackupId,
+    alert::AlertKind,
+    backup::{Backup, BackupStatus, Verification},
+    retention::Retention,
+};
+use mainstay_operations::ExecutionStatus;
+use mainstay_world::test_actor;
+
+#[tokio::test]
+async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() {
+    let mut s = stand().await;
+    let mut made = Vec::new();
+    for _ in 0..4 {
+        made.push(s.scheduled(&Retention::from_days(1)).await);
+        s.clock.pass(HOUR);
+    }
+    let drilled = made.pop().unwrap();
+    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.drill(&drilled, ExecutionStatus::Failed).await;
+    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    let failed = services::backups::get(s.app(), &drilled.id).await.unwrap();
+    assert_eq!((failed.status, failed.is_restorable()), (BackupStatus::Failed, false));
+    let alerts = s.alerts().await;
+    assert!(alerts.contains(&AlertKind::DrillFailed), "{alerts:?}");
+
+    for _ in 0..2 {
+        restore_tests::replace_failed(s.app()).await.unwrap();
+        s.calm().await;
+    }
+    let all = s.all().await;
+    let new = all.last().unwrap().clone();
+    assert_eq!(
+        (all.len(), new.is_good(), new.copies[0].storage == drilled.copies[0].storage),
+        (5, true, true),
+        "one, not two"
+    );
+    assert!(new.description.contains(drilled.id.as_str()));
+
+    s.clock.pass(30 * HOUR);
+    s.look().await;
+    assert!(s.all().await.iter().all(|b| b.deleting.is_none()), "all that might restore stays");
+    let said = s.warnings().await;
+    assert!(said.len() == 1, "{said:?}");
+    assert!(said[0].contains("until a restore test passes"), "{said:?}");
+    assert_eq!(
+        retention::apply(s.app(), &s.shop).await.unwrap().backups,
+        0,
+        "not even at a person's word"
+    );
+
+    s.drill(&new, ExecutionStatus::Succeeded).await;
+    s.clock.pass(HOUR);
+    s.look().await;
+    let going: Vec<BackupId> =
+        s.all().await.into_iter().filter(|b| b.deleting.is_some()).map(|b| b.id).collect();
+    assert!(going.contains(&made[0].id), "{going:?}");
+    assert!(going.contains(&made[1].id), "{going:?}");
+    assert!(!going.contains(&made[2].id), "{going:?}");
+    assert_eq!(
+        (s.warnings().await, s.alerts().await.contains(&AlertKind::DrillFailed)),
+        (vec![], false)
+    );
+}
+
+/// Stored data is read again every week without a request.
+#[tokio::test]
+async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
+    let mut s = stand().await;
+    let read = async |s: &Stand| {
+        let before = s.world.outside.faults.visits("storage.verify");
+        scrub::all(s.app()).await.unwrap();
+        s.world.outside.faults.visits("storage.verify") - before
+    };
+    let told = async |s: &Stand| s.alerts().await.contains(&AlertKind::CopyUnreadable);
+    let old = s.scheduled(&Retention::from_days(90)).await;
+    s.scheduled(&Retention::from_days(90)).await;
+    assert_eq!(read(&s).await, 0, "it is young");
+    s.clock.pass(8 * DAY);
+    assert_eq!((read(&s).await, read(&s).await, told(&s).await), (2, 0, false), "both, once");
+    s.clock.pass(6 * DAY);
+    assert_eq!(read(&s).await, 0);
+
+    // Away: nothing is known of it, and that is said until it can be read.
+    s.clock.pass(2 * DAY);
+    s.world.outside.faults.switch("storage.gone.local", true);
+    assert_eq!((read(&s).await, told(&s).await), (0, true));
+    assert!(s.all().await.iter().all(Backup::is_good));
+    s.world.outside.faults.switch("storage.gone.local", false);
+    assert_eq!(read(&s).await, 0, "not at once");
+    s.clock.pass(DAY);
+    assert_eq!((read(&s).await, told(&s).await), (2, false));
+
+    // Damaged: it stops counting, and the next day the one before it is the newest good one.
+    let newest = s.all().await.pop().unwrap();
+    s.world.outside.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
+    s.clock.pass(8 * DAY);
+    assert_eq!((read(&s).await, told(&s).await), (2, true));
+    assert_eq!(
+        services::backups::get(s.app(), &newest.id).await.unwrap().status,
+        BackupStatus::Failed
+    );
+    s.clock.pass(DAY);
+    assert_eq!((read(&s).await, told(&s).await), (2, false));
+    assert!(
+        services::backups::get(s.app(), &old.id)
+            .await
+            .unwrap()
+            .checks
+            .iter()
+            .any(|c| c.name == "verify" && c.ok)
+    );
+}
+
+/// What was taken over from a backup that does not restore is in doubt, and what replaces it takes
+/// nothing over.
+#[tokio::test]
+async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
+    let mut s = stand().await;
+    // What nobody writes to is taken over.
+    s.world.clients.stay_away(true);
+    let base = |b: &Backup| b.metadata.as_ref().unwrap().incremental.as_ref().unwrap().base.clone();
+    let mut made = vec![];
+    for _ in 0..3 {
+        let id = s.scheduled(&Retention::from_days(30)).await.id;
+        made.push(services::backups::get(s.app(), &id).await.unwrap());
+        s.clock.pass(60);
+    }
+    assert_eq!(
+        made.iter().map(base).collect::<Vec<_>>(),
+        [None, Some(made[0].id.clone()), Some(made[1].id.clone())]
+    );
+    s.drill(&made[2], ExecutionStatus::Succeeded).await;
+    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.drill(&made[0], ExecutionStatus::Failed).await;
+    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    let proofs = async || {
+        s.world
+            .backups()
+            .await
+            .unwrap()
+            .iter()
+            .map(|b| (b.status, b.verification))
+            .collect::<Vec<_>>()
+    };
+    let kept = BackupStatus::Completed;
+    let expected = [
+        (BackupStatus::Failed, Verification::None),
+        (kept, Verification::Suspicious),
+        (kept, Verification::Drilled),
+    ];
+    assert_eq!(proofs().await, expected, "one that passed its own drill stands");
+
+    restore_tests::replace_failed(s.app()).await.unwrap();
+    s.calm().await;
+    let all = s.all().await;
+    let new = all.last().unwrap();
+    assert!(all.len() == 4, "{new:?}");
+    assert!(new.is_good(), "{new:?}");
+    assert!(base(new).is_none(), "{new:?}");
+    let id = requests::backups::drill(s.app(), &test_actor(), &all[1]).await.unwrap();
+    s.desk.done(&id).await.unwrap();
+    assert_eq!(
+        services::backups::get(s.app(), &made[1].id).await.unwrap().verification,
+        Verification::Drilled
+    );
+}

@@ -1,0 +1,248 @@
+//! Creating, attaching, stopping, starting, restarting and deleting a cluster.
+
+use crate::loops::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::clusters::{
+        attach::AttachCluster,
+        create_cluster::CreateCluster,
+        delete::cluster::DeleteCluster,
+        start_stop::{restart::RestartCluster, start::StartCluster, stop::StopCluster},
+    },
+    requests::{
+        backups,
+        clusters::{self, Deletion, attach, create},
+    },
+    services::backups::new_backup::NewBackup,
+};
+use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
+use mainstay_operations::Operation;
+use mainstay_testkit::fake_engine::attached::ATTACHED;
+use mainstay_world::{Desk, World, cluster, project, test_actor, wish};
+
+pub struct Attach;
+
+#[async_trait(?Send)]
+impl Story for Attach {
+    fn kind(&self) -> &'static str {
+        AttachCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        world.outside.faults.switch(ATTACHED, true);
+        desk.deploy("other", "ledger", 0).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let wish =
+            attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
+        Ok(attach::attach(app, &test_actor(), &project(app).await?, wish).await?.1)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        if cluster(app, "shop").await.is_ok_and(|shop| shop.setup.attached) != succeeded {
+            return wrong("its row is there if and only if it succeeded");
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+pub struct Create(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Create {
+    fn kind(&self) -> &'static str {
+        CreateCluster::KIND
+    }
+    /// Beside another one, which must not notice.
+    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+        desk.deploy("other", self.0.engine, 0).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        Ok(create::create(
+            app,
+            &test_actor(),
+            &project(app).await?,
+            wish("shop", self.0.engine, self.0.replicas),
+        )
+        .await?
+        .1)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        if cluster(app, "shop").await.is_ok() != succeeded {
+            return wrong("its row is there if and only if it succeeded");
+        }
+        Ok(())
+    }
+}
+
+/// What a cluster is before.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Is {
+    Running,
+    Stopped,
+}
+
+async fn prepare(shop: Shop, is: Is, world: &World, desk: &Desk) -> Result<()> {
+    match is {
+        Is::Running => shop.open(world, desk).await.map(drop),
+        Is::Stopped => shop.close(world, desk).await,
+    }
+}
+
+#[derive(Clone)]
+pub struct Stop(pub Shop, pub Is);
+
+#[async_trait(?Send)]
+impl Story for Stop {
+    fn kind(&self) -> &'static str {
+        StopCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        prepare(self.0, self.1, world, desk).await
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::stop(app, &test_actor(), &cluster(app, "shop").await?).await
+    }
+}
+
+#[derive(Clone)]
+pub struct Start(pub Shop, pub Is);
+
+#[async_trait(?Send)]
+impl Story for Start {
+    fn kind(&self) -> &'static str {
+        StartCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        prepare(self.0, self.1, world, desk).await
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::start(app, &test_actor(), &cluster(app, "shop").await?).await
+    }
+}
+
+#[derive(Clone)]
+pub struct Restart(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Restart {
+    fn kind(&self) -> &'static str {
+        RestartCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::restart(app, &test_actor(), &cluster(app, "shop").await?).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Promotion)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Backups {
+    /// A final one is made, all are kept.
+    Final,
+    /// A final one is made, the earlier ones go.
+    OnlyFinal,
+    Kept,
+    GivenUp,
+}
+
+#[derive(Clone)]
+pub struct Delete(pub Shop, pub Is, pub Backups);
+
+#[async_trait(?Send)]
+impl Story for Delete {
+    fn kind(&self) -> &'static str {
+        DeleteCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        world.clients.go_to_nodes();
+        prepare(self.0, self.1, world, desk).await
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let how = Deletion {
+            skip_final_backup: !matches!(self.2, Backups::Final | Backups::OnlyFinal),
+            delete_backups: matches!(self.2, Backups::GivenUp | Backups::OnlyFinal),
+            confirm: Some("shop".into()),
+            ..Deletion::default()
+        };
+        clusters::delete(app, &test_actor(), &cluster(app, "shop").await?, how).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        matches!(self.2, Backups::Final | Backups::OnlyFinal).then_some(BackupKind::Final)
+    }
+    async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
+        let all = world.backups().await?;
+        let good = all.iter().filter(|b| b.is_good()).count();
+        let wanted = match self.2 {
+            _ if !succeeded => 1,
+            Backups::Final => 2,
+            Backups::Kept | Backups::OnlyFinal => 1,
+            Backups::GivenUp => 0,
+        };
+        let published = world.outside.storages.published();
+        if good < wanted
+            || self.2 == Backups::GivenUp && succeeded && !(all.is_empty() && published.is_empty())
+        {
+            return wrong(format!("{good} good backups of {all:?}, and {published:?}"));
+        }
+        if self.2 == Backups::OnlyFinal && succeeded && published.len() != 1 {
+            return wrong(format!("{published:?} are left beside the final backup"));
+        }
+        let Some(last) = all.iter().find(|b| b.kind == BackupKind::Final && b.is_good()) else {
+            return Ok(());
+        };
+        let held = world.rows_in(last);
+        let taken = ["a".to_string(), "b".into()]
+            .into_iter()
+            .chain(world.clients.acks(&last.cluster).into_iter().map(|a| a.row));
+        let taken: Vec<String> = taken.collect();
+        // After a deletion that was undone, clients go on.
+        let good =
+            if succeeded { taken == held } else { held.len() >= 2 && taken.starts_with(&held) };
+        if good {
+            Ok(())
+        } else {
+            wrong(format!("the final backup holds {held:?}, acknowledged were {taken:?}"))
+        }
+    }
+}
+
+/// There is nothing to wait for, and a way out.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_final_backup_is_begun_without_data() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
+    world.kill_agent().await;
+    std::fs::remove_dir_all(world.outside.data_dir().join("agent/nodes")).unwrap();
+    world.start_agent().await.unwrap();
+    let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
+    let refused = clusters::delete(&desk.app, &test_actor(), &shop, how).await.unwrap_err();
+    assert!(refused.code == "no_final_backup", "{refused:?}");
+    assert!(refused.message.contains("--skip-final-backup"), "{refused:?}");
+    desk.close().await;
+}
+
+/// Somebody can be locked out at any time, also during the nightly backup.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_keeps_out_only_what_would_disturb_it() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
+    let app = &desk.app;
+    let by = test_actor();
+    world.outside.faults.hold("engine.capture");
+    let (_, backup) = backups::create(app, &by, &shop, NewBackup::default()).await.unwrap();
+    world.outside.faults.reached("engine.capture").await;
+    let list = vec![AllowEntry::parse("127.0.0.0/8", "", 0).unwrap()];
+    desk.done(&clusters::set_allow_list(app, &by, &shop, list).await.unwrap()).await.unwrap();
+    desk.done(&clusters::rotate(app, &by, &shop).await.unwrap()).await.unwrap();
+    assert_eq!(clusters::stop(app, &by, &shop).await.unwrap_err().code, "operation_in_progress");
+    world.outside.faults.release("engine.capture");
+    desk.done(&backup).await.unwrap();
+    desk.close().await;
+}

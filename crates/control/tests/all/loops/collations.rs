@@ -1,0 +1,81 @@
+//! After a collation change, a cluster is degraded and has an alert until it is reindexed.
+
+use crate::loops::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
+use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
+use mainstay_operations::Operation;
+use mainstay_store as store;
+use mainstay_world::{Desk, World, cluster, test_actor};
+
+const CHANGED: &str = "engine.collation_changed";
+
+#[derive(Clone)]
+pub struct Reindex(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Reindex {
+    fn kind(&self) -> &'static str {
+        reindex::Reindex::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::reindex(app, &test_actor(), &cluster(app, "shop").await?).await
+    }
+    async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
+        let phase = cluster(app, "shop").await?.phase;
+        if phase.is_none() { Ok(()) } else { wrong(format!("the cluster is {phase:?}")) }
+    }
+}
+
+async fn status_and_alerts(desk: &Desk) -> (ClusterStatus, Vec<String>) {
+    let app = &desk.app;
+    tasks::monitoring::observe::all(app).await.unwrap();
+    desk.run_task("health").await.unwrap();
+    let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
+    let alerts = open
+        .into_iter()
+        .filter(|a| a.condition.kind == AlertKind::CollationChanged)
+        .map(|a| a.condition.sentence);
+    (
+        clusters::show(app, &cluster(app, "shop").await.unwrap()).await.unwrap().status,
+        alerts.collect(),
+    )
+}
+
+#[tokio::test]
+async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let app = &desk.app;
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
+
+    world.outside.faults.switch(CHANGED, true);
+    desk.done(&clusters::restart(app, &test_actor(), &shop).await.unwrap()).await.unwrap();
+    let (status, alerts) = status_and_alerts(&desk).await;
+    assert!(status == ClusterStatus::Degraded, "{status:?} {alerts:?}");
+    assert!(alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
+
+    desk.done(
+        &clusters::stop(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+    )
+    .await
+    .unwrap();
+    assert_eq!(status_and_alerts(&desk).await.1, alerts, "a stop resolves nothing");
+    desk.done(
+        &clusters::start(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+    )
+    .await
+    .unwrap();
+
+    desk.done(
+        &clusters::reindex(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+    )
+    .await
+    .unwrap();
+    assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
+    desk.close().await;
+}

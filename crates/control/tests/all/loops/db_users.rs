@@ -1,0 +1,172 @@
+//! Database users and databases.
+
+use crate::loops::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::clusters::{
+        set_database::SetDatabase,
+        set_db_user::{Change, SetDbUser},
+    },
+    requests::clusters::db_users,
+    tasks::clusters::keep_running,
+};
+use mainstay_model::{
+    Error, OperationId, Result,
+    backup::BackupKind,
+    db_user::{DbAccess, DbUser},
+};
+use mainstay_operations::{ExecutionStatus, Operation};
+use mainstay_world::{Desk, World, cluster, ended, test_actor, topology};
+
+const NAME: &str = "reports";
+
+#[derive(Clone)]
+pub struct User(pub Shop, pub Change);
+
+async fn set_user(app: &App, change: Change) -> Result<OperationId> {
+    let shop = cluster(app, "shop").await?;
+    let user = DbUser::new(NAME.into(), DbAccess::ReadOnly, shop.created_at);
+    let state = match change {
+        Change::Create => db_users::plan_create(app, &shop, user).await?,
+        Change::Set => {
+            db_users::plan_set(app, &shop, NAME, |user| DbUser { access: DbAccess::Owner, ..user })
+                .await?
+                .0
+        }
+        _ => db_users::plan_change(app, &shop, NAME, change).await?.0,
+    };
+    db_users::set(app, &test_actor(), &shop, &state, Some(NAME)).await
+}
+
+#[async_trait(?Send)]
+impl Story for User {
+    fn kind(&self) -> &'static str {
+        SetDbUser::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        if self.1 == Change::Create {
+            Ok(())
+        } else {
+            desk.done(&set_user(&desk.app, Change::Create).await?).await.map(drop)
+        }
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        set_user(app, self.1).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = topology(app, "shop").await?;
+        let account = shop.accounts.find(NAME);
+        if account.is_none() != (self.1 == if succeeded { Change::Delete } else { Change::Create })
+        {
+            return wrong(format!("the user is {account:?}"));
+        }
+        let Some(account) = account else { return Ok(()) };
+        if (account.user.access == DbAccess::Owner) != (self.1 == Change::Set && succeeded) {
+            return wrong(format!("the user is {account:?}"));
+        }
+        for node in &shop.nodes {
+            if !world.outside.engine(self.0.engine).log_in(
+                &node.id,
+                NAME,
+                account.password.reveal(),
+            )? {
+                return wrong(format!("the password that is shown does not open {}", node.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
+    for story in [
+        User(crate::loops::LEDGER, Change::Create),
+        User(crate::loops::MEMOS, Change::Create),
+        User(crate::loops::MEMOS, Change::Rotate),
+    ] {
+        let case = format!("{} {:?}", story.0.engine, story.1);
+        let world = World::new().await.unwrap();
+        let desk = world.desk().await.unwrap();
+        world.clients.stay_away(true);
+        story.prepare(&world, &desk).await.unwrap();
+        // The step fails and so does its undo, which leaves the new password stored.
+        world.outside.faults.fail(
+            "engine.user",
+            20,
+            Error::failed("broken".into(), "it is broken"),
+        );
+        let id = story.submit(&desk.app).await.unwrap();
+        assert_eq!(
+            ended(&desk.app.runner, &id).await.unwrap().status,
+            ExecutionStatus::Stuck,
+            "{case}"
+        );
+        world.outside.faults.clear();
+        desk.app.runner.abandon(&id, "somebody").await.unwrap();
+        assert!(
+            story.check(&world, &desk.app, true).await.is_err(),
+            "{case}: the password works before the start"
+        );
+
+        keep_running::once(&desk.app).await.unwrap();
+        let shop = cluster(&desk.app, "shop").await.unwrap();
+        if let Some(start) = desk.app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
+            desk.done(&start.id).await.unwrap();
+        }
+        story.check(&world, &desk.app, true).await.expect(&case);
+        desk.close().await;
+    }
+}
+
+#[derive(Clone)]
+pub struct Database(pub Shop, pub bool);
+
+async fn set_database(app: &App, wanted: bool) -> Result<OperationId> {
+    let shop = cluster(app, "shop").await?;
+    match wanted {
+        true => db_users::create_database(app, &test_actor(), &shop, NAME).await,
+        false => {
+            db_users::delete_database(app, &test_actor(), &shop, NAME, false, Some(NAME)).await
+        }
+    }
+}
+
+#[async_trait(?Send)]
+impl Story for Database {
+    fn kind(&self) -> &'static str {
+        SetDatabase::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        if self.1 {
+            Ok(())
+        } else {
+            desk.done(&set_database(&desk.app, true).await?).await.map(drop)
+        }
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        set_database(app, self.1).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::PreRestore)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let is_there = db_users::databases(app, &cluster(app, "shop").await?)
+            .await?
+            .iter()
+            .any(|database| database.name == NAME);
+        let is_backed_up = world
+            .backups()
+            .await?
+            .iter()
+            .any(|backup| backup.kind == BackupKind::PreRestore && backup.is_good());
+        let is_right = is_there == (self.1 == succeeded) && (self.1 || is_there || is_backed_up);
+        if is_right {
+            Ok(())
+        } else {
+            wrong(format!("succeeded {succeeded}, there {is_there}, backed up {is_backed_up}"))
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Extracting one row from a backup leaves all other data unchanged. Also opening a backup.
+
+use crate::loops::{
+    backups::oldest,
+    scene::{Shop, Story, wrong},
+};
+use async_trait::async_trait;
+use futures::TryStreamExt;
+use mainstay_control::{
+    App,
+    ops::restores::{extract, open_backup},
+    requests::restores::{
+        RestoreRequest,
+        extract::{ExtractRequest, plan, run},
+        open::{open, opened},
+    },
+};
+use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};
+use mainstay_operations::{ExecutionStatus, Operation};
+use mainstay_world::{Desk, World, ended, project, test_actor, topology};
+
+const COPY: &str = "copy-of-a";
+
+fn request(backup: &str, name: &str) -> ExtractRequest {
+    let source = RestoreRequest {
+        backup: Some(backup.into()),
+        to: Some("shop".into()),
+        ..RestoreRequest::default()
+    };
+    ExtractRequest {
+        source,
+        name: Some(name.into()),
+        rename: Some(COPY.into()),
+        ..ExtractRequest::default()
+    }
+}
+
+#[derive(Clone)]
+pub struct Extract(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Extract {
+    fn kind(&self) -> &'static str {
+        extract::Extract::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let request = request(oldest(app).await?.id.as_str(), "a");
+        Ok(run(app, &test_actor(), &project(app).await?.id, &request).await?.1)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = topology(app, "shop").await?;
+        let (copies, rows): (Vec<_>, Vec<_>) =
+            world.rows(&shop.primary()?.id).into_iter().partition(|row| row == COPY);
+        let wanted: Vec<String> = ["a", "b"]
+            .map(String::from)
+            .into_iter()
+            .chain(world.clients.acks(&shop.cluster.id).into_iter().map(|ack| ack.row))
+            .collect();
+        if rows == wanted && copies.len() == usize::from(succeeded) {
+            Ok(())
+        } else {
+            wrong(format!("{copies:?} beside {rows:?}"))
+        }
+    }
+}
+
+/// A backup that is closed as soon as it is open.
+#[derive(Clone)]
+pub struct Open(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Open {
+    fn kind(&self) -> &'static str {
+        open_backup::OpenBackup::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        Ok(open(
+            app,
+            &test_actor(),
+            &project(app).await?.id,
+            &backup(oldest(app).await?.id.as_str()),
+            None,
+            0,
+        )
+        .await?
+        .1)
+    }
+}
+
+fn backup(id: &str) -> RestoreRequest {
+    RestoreRequest { backup: Some(id.into()), ..RestoreRequest::default() }
+}
+
+#[tokio::test]
+async fn an_opened_backup_is_read_until_it_is_closed() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
+    let app = &desk.app;
+    let project = project(&desk.app).await.unwrap().id;
+    let (_, id) =
+        open(app, &test_actor(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
+    let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
+
+    let contents = loop {
+        match look().await.contents(app).await {
+            Ok(contents) => break contents,
+            Err(e) => assert!(e.code == "not_open", "{e:?}"),
+        }
+        assert!(!app.runner.get(&id).await.unwrap().status.is_final());
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    };
+    assert_eq!(
+        contents.items.iter().map(|i| i.name.as_str()).collect::<Vec<_>>(),
+        ["a"],
+        "b was written after the backup"
+    );
+    assert_eq!(look().await.query(app, "count".into()).await.unwrap(), "1");
+    let file: Vec<_> = look()
+        .await
+        .export(app, "a".into(), ExportFormat::Csv)
+        .await
+        .unwrap()
+        .try_collect()
+        .await
+        .unwrap();
+    assert_eq!(file.concat(), b"a\n");
+
+    app.runner.cancel(&id, "somebody").await.unwrap();
+    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Cancelled);
+    assert_eq!(look().await.contents(app).await.unwrap_err().code, "not_open");
+    assert!(world.faults(|_| false).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn what_cannot_be_copied_changes_nothing() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
+    let project = project(&desk.app).await.unwrap().id;
+
+    let planned = plan(&desk.app, &project, &request(backup.id.as_str(), "a")).await.unwrap();
+    assert_eq!((planned.rows, planned.target.id), (Some(1), shop.id.clone()));
+    let taken = ExtractRequest { rename: None, ..request(backup.id.as_str(), "a") };
+    assert_eq!(plan(&desk.app, &project, &taken).await.map(drop).unwrap_err().code, "table_exists");
+    let unconfirmed = ExtractRequest { replace: true, ..taken };
+    assert_eq!(
+        run(&desk.app, &test_actor(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
+        "confirmation_mismatch"
+    );
+
+    // Written after the backup.
+    let (_, id) =
+        run(&desk.app, &test_actor(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
+    let end = ended(&desk.app.runner, &id).await.unwrap();
+    assert!(end.status == ExecutionStatus::Failed, "{end:?}");
+    assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");
+    let rows = world.rows(&topology(&desk.app, "shop").await.unwrap().primary().unwrap().id);
+    assert!(rows.starts_with(&["a".into(), "b".into()]), "{rows:?}");
+    assert!(!rows.iter().any(|row| row == COPY), "{rows:?}");
+    assert!(world.faults(|_| false).await.unwrap().is_empty());
+}

@@ -1,0 +1,238 @@
+//! Migrations: either all data arrives, or none does and the source is unchanged.
+
+use crate::loops::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::clusters::migrate::Migrate,
+    requests::clusters::migrations::{self, MigrationRequest, NewSource},
+};
+use mainstay_model::{
+    Error, ErrorCode, OperationId, Result, Secret,
+    backup::BackupKind,
+    migration::{MigrationMethod, SourceTls},
+};
+use mainstay_operations::{ExecutionStatus, Operation};
+use mainstay_testkit::fake_engine::migration::{MOVED, QUEUE, READ_ONLY};
+use mainstay_world::{Desk, World, cluster, ended, project, test_actor};
+use std::path::{Path, PathBuf};
+
+/// From a running source.
+#[derive(Clone)]
+pub struct Migration(pub Shop, pub MigrationMethod);
+
+const ROWS: &str = "one\ntwo\n";
+
+/// Beside the storage, and no part of Mainstay's data.
+fn place(app: &App) -> PathBuf {
+    app.options.default_storage.with_file_name("elsewhere")
+}
+
+fn request(source: &Path, method: MigrationMethod) -> MigrationRequest {
+    let source = NewSource {
+        host: "127.0.0.1".into(),
+        port: Some(5432),
+        database: source.to_string_lossy().into_owned(),
+        user: "app".into(),
+        password: Secret::new("of the source"),
+        tls: Some(SourceTls::Off),
+        ca: None,
+        max_retained: None,
+        scheme: None,
+        options: Default::default(),
+    };
+    MigrationRequest {
+        cluster: "shop".into(),
+        source: Some(source),
+        trusts_source: false,
+        method: Some(method),
+        cuts_over: true,
+    }
+}
+
+async fn migrated_rows(world: &World, app: &App) -> Result<String> {
+    let node = cluster(app, "shop").await?.primary.unwrap_or_default();
+    let rows = world.rows(&node);
+    Ok(rows.iter().filter_map(|row| Some(format!("{}\n", row.strip_prefix(MOVED)?))).collect())
+}
+
+#[async_trait(?Send)]
+impl Story for Migration {
+    fn kind(&self) -> &'static str {
+        Migrate::KIND
+    }
+
+    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+        desk.deploy("shop", self.0.engine, self.0.replicas).await?;
+        let source = place(&desk.app);
+        std::fs::create_dir_all(&source)?;
+        Ok(std::fs::write(source.join("log"), ROWS)?)
+    }
+
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let project = project(app).await?.id;
+        let request = request(&place(app), self.1);
+        let hash = migrations::check(app, &project, &request).await?.hash;
+        Ok(migrations::start(app, &test_actor(), &project, &request, &hash).await?.1)
+    }
+
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Scheduled)
+    }
+
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let moved = migrated_rows(world, app).await?;
+        let is_read_only = place(app).join(READ_ONLY).exists();
+        let left = std::fs::read_dir(place(app))?
+            .flatten()
+            .filter(|e| e.file_name() != "log" && e.file_name() != READ_ONLY)
+            .count();
+        let wanted = if succeeded { ROWS } else { "" };
+        match (moved == wanted, is_read_only == succeeded, left) {
+            (true, true, 0) => Ok(()),
+            _ => wrong(format!(
+                "succeeded {succeeded}, copied {moved:?}, source read-only {is_read_only}, {left} files left there"
+            )),
+        }
+    }
+}
+
+/// From a source whose messages are moved to the cluster.
+#[derive(Clone)]
+pub struct Drain(pub Shop);
+
+const MESSAGES: &str = "three\nfour\n";
+
+#[async_trait(?Send)]
+impl Story for Drain {
+    fn kind(&self) -> &'static str {
+        Migrate::KIND
+    }
+
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        Migration(self.0, MigrationMethod::Once).prepare(world, desk).await?;
+        Ok(std::fs::write(place(&desk.app).join(QUEUE), MESSAGES)?)
+    }
+
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        Migration(self.0, MigrationMethod::Once).submit(app).await
+    }
+
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Scheduled)
+    }
+
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let moved = migrated_rows(world, app).await?;
+        let left = std::fs::read_to_string(place(app).join(QUEUE))?;
+        let is_right = match succeeded {
+            true => moved == format!("{ROWS}{MESSAGES}") && left.is_empty(),
+            false => moved.is_empty() && left == MESSAGES,
+        };
+        match is_right {
+            true => Ok(()),
+            false => wrong(format!("succeeded {succeeded}, moved {moved:?}, left {left:?}")),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failed_move_of_messages_is_not_undone_and_can_be_skipped() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let app = &desk.app;
+    let story = Drain(Shop { engine: "ledger", replicas: 0 });
+    story.prepare(&world, &desk).await.unwrap();
+    let gone = Error::failed(ErrorCode::SourceRefused, "nobody answers");
+    world.outside.faults.fail("engine.drain_source", 20, gone);
+    let id = story.submit(app).await.unwrap();
+    let stuck = ended(&app.runner, &id).await.unwrap();
+    assert_eq!(stuck.status, ExecutionStatus::Stuck);
+    assert!(stuck.sentence.contains("still at the source"), "{}", stuck.sentence);
+    assert!(app.runner.cancel(&id, "somebody").await.is_err());
+    assert_eq!(migrated_rows(&world, app).await.unwrap(), ROWS);
+    app.runner.skip(&id, "somebody").await.unwrap();
+    let done = ended(&app.runner, &id).await.unwrap();
+    assert_eq!(done.status, ExecutionStatus::Succeeded);
+    assert!(done.output.to_string().contains("was skipped"), "{}", done.output);
+    assert_eq!(std::fs::read_to_string(place(app).join(QUEUE)).unwrap(), MESSAGES);
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
+    story.prepare(&world, &desk).await.unwrap();
+    for point in ["engine.copy_source", "engine.allow_source"] {
+        world.outside.faults.fail(point, 20, Error::failed("source_gone".into(), "nobody answers"));
+    }
+    let id = story.submit(&desk.app).await.unwrap();
+    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+    desk.app.runner.abandon(&id, "somebody").await.unwrap();
+    let closed = cluster(&desk.app, "shop").await.unwrap();
+    assert!(
+        closed
+            .phase_reason
+            .as_ref()
+            .is_some_and(|reason| reason.contains("the source may still be read-only")),
+        "{closed:?}"
+    );
+    let kept = mainstay_control::requests::nodes::promote(
+        &desk.app,
+        &test_actor(),
+        &closed,
+        "shop-1",
+        true,
+        Some("shop-1"),
+    )
+    .await
+    .unwrap();
+    desk.done(&kept).await.unwrap();
+    assert_eq!(cluster(&desk.app, "shop").await.unwrap().phase, None);
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let app = &desk.app;
+    let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live);
+    story.prepare(&world, &desk).await.unwrap();
+    let project = project(app).await.unwrap().id;
+    let request = MigrationRequest { cuts_over: false, ..request(&place(app), story.1) };
+    let hash = migrations::check(app, &project, &request).await.unwrap().hash;
+    let (shop, id) =
+        migrations::start(app, &test_actor(), &project, &request, &hash).await.unwrap();
+    let says = async |words: &str| {
+        for _ in 0..3000 {
+            let sentence = app.runner.get(&id).await.unwrap().sentence;
+            if sentence.contains(words) {
+                return sentence;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        panic!("it never said {words:?}");
+    };
+    says("follows the source").await;
+    world.outside.faults.fail(
+        "engine.stop_source",
+        1,
+        Error::failed(ErrorCode::SourceRefused, "somebody is in the way"),
+    );
+    migrations::cut_over(app, &shop).await.unwrap();
+    let sentence = says("somebody is in the way; now the cluster follows").await;
+    let facts = app.runner.get(&id).await.unwrap().facts;
+    assert!(facts["failed_at"].is_string(), "{facts}");
+    assert!(facts["is_offered"] == true, "{facts}");
+    assert!(sentence.starts_with("the cutover at "), "{facts}");
+    assert!(!place(app).join(READ_ONLY).exists(), "{sentence}");
+    migrations::cut_over(app, &shop).await.unwrap();
+    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
+    desk.close().await;
+}

@@ -1,0 +1,322 @@
+//! Multi-primary clusters: the other modules' scenarios in this mode, and tests that are specific
+//! to it.
+
+use crate::loops::{
+    THREE,
+    auto_start::DiesAt,
+    clusters::{Backups, Delete, Is},
+    restores::InPlace,
+    scene::Story,
+};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    requests::{backups::pitr, clusters, nodes},
+    tasks::{clusters::keep_running, monitoring::observe},
+};
+use mainstay_drivers::runtime::InstanceId;
+use mainstay_model::{
+    Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster,
+    node::NodeRole,
+};
+use mainstay_operations::{ExecutionStatus, OperationView, RunnerOptions};
+use mainstay_testkit::fake_engine::voters::VOTES;
+use mainstay_world::{Ack, Desk, World, cluster, ended, hasty, patient, test_actor, topology};
+use std::sync::{Arc, atomic::Ordering};
+
+/// The same story with nodes that all take writes.
+#[derive(Clone)]
+pub struct Equals<S>(S, bool);
+
+#[async_trait(?Send)]
+impl<S: Story> Story for Equals<S> {
+    fn kind(&self) -> &'static str {
+        self.0.kind()
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        desk.equals.store(true, Ordering::Relaxed);
+        world.outside.faults.switch(VOTES, self.1);
+        self.0.prepare(world, desk).await
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        self.0.submit(app).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        self.0.leaves()
+    }
+    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+        self.0.gives_up(world, ack)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        self.0.check(world, app, succeeded).await
+    }
+}
+
+/// The same story with nodes that vote.
+pub fn voting<S: Story>(story: S) -> Equals<S> {
+    Equals(story, true)
+}
+
+pub fn equals<S: Story>(story: S) -> Equals<S> {
+    Equals(story, false)
+}
+
+struct Stand {
+    world: World,
+    desk: Desk,
+    shop: Cluster,
+    nodes: Vec<NodeId>,
+}
+
+impl Stand {
+    async fn new() -> Stand {
+        Stand::of(false).await
+    }
+
+    async fn of(votes: bool) -> Stand {
+        let world = World::new().await.unwrap();
+        world.outside.faults.switch(VOTES, votes);
+        world.clients.stay_away(true);
+        let desk = world.desk().await.unwrap();
+        desk.equals.store(true, Ordering::Relaxed);
+        let (shop, _) = THREE.open(&world, &desk).await.unwrap();
+        let nodes =
+            topology(&desk.app, "shop").await.unwrap().nodes.into_iter().map(|n| n.id).collect();
+        Stand { world, desk, shop, nodes }
+    }
+
+    fn app(&self) -> &App {
+        &self.desk.app
+    }
+
+    fn rows(&self, node: usize) -> Vec<String> {
+        self.world.outside.memo.read(&self.nodes[node]).unwrap()
+    }
+
+    /// It crashes as often as it is started again.
+    fn lose(&self, node: &NodeId) {
+        let instance = InstanceId(node.to_string());
+        while self.world.outside.runtime.processes()[&instance].runs() {
+            self.world.outside.runtime.crash(&instance);
+        }
+    }
+
+    async fn now(&self) -> Cluster {
+        cluster(self.app(), "shop").await.unwrap()
+    }
+
+    /// Waits until no operation is working on the cluster.
+    async fn settled(&self) -> Cluster {
+        while let Some(holder) = self.app().runner.lock_holder(self.shop.id.as_str()).await.unwrap()
+        {
+            self.desk.done(&holder.id).await.unwrap();
+        }
+        self.now().await
+    }
+
+    async fn is_sound(&self) {
+        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+    }
+}
+
+#[tokio::test]
+async fn each_takes_writes_and_all_have_them() {
+    let s = Stand::new().await;
+    for (n, node) in s.nodes.iter().enumerate() {
+        s.world.outside.memo.write(node, &format!("from {n}")).unwrap();
+    }
+    for node in 0..3 {
+        assert_eq!(s.rows(node), ["a", "b", "from 0", "from 1", "from 2"]);
+    }
+    let view = clusters::show(s.app(), &s.shop).await.unwrap();
+    assert!(
+        view.nodes.iter().all(|n| n.role == NodeRole::Primary && n.observed.replicas.len() == 2),
+        "{view:?}"
+    );
+    s.is_sound().await;
+    s.desk.close().await;
+}
+
+#[tokio::test]
+async fn clients_go_to_another_node_at_once() {
+    let s = Stand::new().await;
+    observe::all(s.app()).await.unwrap();
+    let first = s.shop.primary.clone().unwrap();
+    s.lose(&first);
+    // Before anybody noticed: the endpoint knows the others.
+    s.world.clients.stay_away(false);
+    s.world.clients.turn("a crash");
+    assert_eq!(s.world.clients.acks(&s.shop.id).len(), 1);
+    observe::all(s.app()).await.unwrap();
+    s.desk.run_task("fail_over").await.unwrap();
+    let now = s.settled().await;
+    assert_ne!(now.primary, Some(first));
+    s.is_sound().await;
+    s.desk.close().await;
+}
+
+/// After a power failure the node that has most begins, wherever clients were sent before.
+#[tokio::test]
+async fn the_newest_data_starts_first() {
+    let s = Stand::new().await;
+    let last = &s.nodes[2];
+    for (n, node) in s.nodes.iter().enumerate() {
+        s.world.outside.memo.write(last, &format!("while {} run", 3 - n)).unwrap();
+        if node != last {
+            s.lose(node);
+        }
+    }
+    s.world.outside.runtime.reboot();
+    observe::all(s.app()).await.unwrap();
+    keep_running::once(s.app()).await.unwrap();
+    s.settled().await;
+    for node in 0..3 {
+        assert_eq!(s.rows(node).last().map(String::as_str), Some("while 1 run"), "{node}");
+    }
+    s.is_sound().await;
+    s.desk.close().await;
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_be_asked_is_named() {
+    let s = Stand::new().await;
+    s.desk.done(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap()).await.unwrap();
+    s.world.outside.faults.fail(
+        "engine.last_position",
+        1,
+        Error::failed(ErrorCode::Io, "its disk is missing"),
+    );
+    let id = clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap();
+    let refused = s.desk.done(&id).await.unwrap_err();
+    assert!(refused.message.contains("its disk is missing"), "{refused}");
+    assert!(refused.message.contains("shop-1"), "{refused}");
+    let unasked = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
+        .await
+        .unwrap_err();
+    assert_eq!(unasked.code, ErrorCode::CoverageUnknown);
+    let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
+    let id =
+        nodes::remove_with(s.app(), &test_actor(), &s.now().await, "shop-1", how).await.unwrap();
+    s.desk.done(&id).await.unwrap();
+    s.desk
+        .done(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
+        .await
+        .unwrap();
+    assert_eq!(s.rows(1), s.rows(2));
+    s.is_sound().await;
+    s.desk.close().await;
+}
+
+#[tokio::test]
+async fn what_does_not_apply_says_what_to_do() {
+    let s = Stand::new().await;
+    let refused = nodes::promote(s.app(), &test_actor(), &s.shop, "shop-2", false, Some("shop-2"))
+        .await
+        .unwrap_err();
+    assert!(refused.code == "multi_primary", "{refused}");
+    assert!(refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
+    let wanted = pitr::Wanted { on: true, ..pitr::Wanted::default() };
+    assert_eq!(pitr::wanted(s.app(), &s.shop, &wanted).await.unwrap_err().code, "no_point_in_time");
+    let all = ["shop-1", "shop-2", "shop-3"].map(String::from);
+    let refused =
+        nodes::resync(s.app(), &test_actor(), &s.shop, &all, Some("shop")).await.unwrap_err();
+    assert_eq!(refused.code, "nothing_to_copy", "{refused}");
+    // The one that clients are sent to may go as well.
+    let id =
+        nodes::remove(s.app(), &test_actor(), &s.shop, "shop-1", Some("shop-1")).await.unwrap();
+    s.desk.done(&id).await.unwrap();
+    assert_eq!(s.now().await.primary.as_ref(), Some(&s.nodes[1]));
+    s.is_sound().await;
+    s.desk.close().await;
+}
+
+/// What is running may be a restore, which has the others copy the node that clients are sent to.
+#[tokio::test]
+async fn a_refused_request_sends_clients_nowhere_else() {
+    let Stand { world, desk, shop, .. } = Stand::new().await;
+    desk.close().await;
+    let app = world.open(hasty()).await.unwrap();
+    // It stays in the queue, as nobody works.
+    clusters::restart(&app, &test_actor(), &shop).await.unwrap();
+    for refused in [
+        nodes::remove(&app, &test_actor(), &shop, "shop-1", Some("shop-1")).await,
+        nodes::resync(&app, &test_actor(), &shop, &["shop-1".into()], Some("shop")).await,
+    ] {
+        assert_eq!(refused.unwrap_err().code, "operation_in_progress");
+    }
+    assert_eq!(cluster(&app, "shop").await.unwrap().primary, shop.primary);
+}
+
+/// All power goes in this step of the story's operation. Returns how that ends after the next
+/// start.
+async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str) -> OperationView {
+    let dies = RunnerOptions { faults: Arc::new(DiesAt(story.kind(), step)), ..hasty() };
+    let desk = world.desk_with(dies).await.unwrap();
+    let id = story.submit(&desk.app).await.unwrap();
+    desk.app.runner.fatal_error().await;
+    desk.app.runner.stopped().await;
+    world.kill_agent().await;
+    world.outside.runtime.reboot();
+    world.start_agent().await.unwrap();
+    let desk = world.desk_with(patient()).await.unwrap();
+    tokio::spawn(keep_running::run(desk.app.clone(), Default::default()));
+    ended(&desk.app.runner, &id).await.unwrap()
+}
+
+/// The others have not copied the restored data yet, and their old data has more rows.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_outlives_a_power_cut() {
+    for (votes, step) in [
+        (false, "serve"),
+        (false, "reseed"),
+        (true, "swap"),
+        (true, "start"),
+        (true, "serve"),
+        (true, "reseed"),
+    ] {
+        let Stand { world, desk, nodes, .. } = Stand::of(votes).await;
+        desk.close().await;
+        let end = after_a_power_cut(&world, InPlace(THREE, "shop"), step).await;
+        assert_eq!(end.status, ExecutionStatus::Succeeded, "{step}: {end:?}");
+        for node in &nodes {
+            assert_eq!(world.rows(node), ["a"], "{step}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_outlives_a_power_cut() {
+    let Stand { world, desk, .. } = Stand::new().await;
+    desk.close().await;
+    let end =
+        after_a_power_cut(&world, Delete(THREE, Is::Running, Backups::Final), "final_backup").await;
+    assert_eq!(end.status, ExecutionStatus::Succeeded, "{end:?}");
+}
+
+/// One of two has no majority to remove the other, and a stopped cluster has none at all.
+#[tokio::test]
+async fn nodes_that_vote_leave_until_one_is_left() {
+    let s = Stand::of(true).await;
+    s.desk.done(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap()).await.unwrap();
+    let refused = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
+        .await
+        .unwrap_err();
+    assert!(refused.message.contains("a majority of the nodes must run"), "{refused}");
+    s.desk
+        .done(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
+        .await
+        .unwrap();
+    for node in ["shop-1", "shop-3"] {
+        s.desk
+            .done(
+                &nodes::remove(s.app(), &test_actor(), &s.now().await, node, Some(node))
+                    .await
+                    .unwrap(),
+            )
+            .await
+            .unwrap();
+    }
+    s.world.outside.memo.write(&s.nodes[1], "alone").unwrap();
+    s.is_sound().await;
+    s.desk.close().await;
+}

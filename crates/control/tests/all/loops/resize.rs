@@ -1,0 +1,59 @@
+//! A new size for all nodes.
+
+use crate::loops::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App, ops,
+    plan::clusters::resize::SizeRequest,
+    requests::clusters::{self, resize},
+};
+use mainstay_model::{OperationId, Result, backup::BackupKind};
+use mainstay_operations::Operation;
+use mainstay_world::{Desk, World, cluster, test_actor, topology};
+
+const MEMORY_BYTES: u64 = 512 << 20;
+
+#[derive(Clone)]
+pub struct Resize(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Resize {
+    fn kind(&self) -> &'static str {
+        ops::clusters::resize::Resize::KIND
+    }
+    /// With a setting that waits for a restart, so that the resize has one.
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (shop, _) = self.0.open(world, desk).await?;
+        let changes = [("shelves".to_string(), Some("50".to_string()))].into();
+        desk.done(&clusters::configure(&desk.app, &test_actor(), &shop, changes).await?)
+            .await
+            .map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let shop = cluster(app, "shop").await?;
+        let wish = SizeRequest {
+            plan: None,
+            cpus: Some(1),
+            memory_bytes: Some(MEMORY_BYTES),
+            storage_bytes: Some(1 << 30),
+        };
+        let planned = resize::plan(app, &shop, resize::choose(app, &shop, &wish).await?).await?;
+        resize::resize(app, &test_actor(), &shop, planned).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Promotion)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = topology(app, "shop").await?;
+        if succeeded && shop.primary()?.name != "shop-2" {
+            return wrong("no replica was promoted");
+        }
+        let setup = shop.cluster.setup;
+        let memory = setup.plan.as_ref().map(|plan| plan.memory_bytes);
+        if memory == succeeded.then_some(MEMORY_BYTES) && !setup.is_resizing {
+            Ok(())
+        } else {
+            wrong(format!("{setup:?}"))
+        }
+    }
+}

@@ -1,0 +1,365 @@
+//! Changing a cluster's configuration: engine settings, allow list, TLS, endpoint, pooling and
+//! password. Also recovery keys.
+
+use crate::loops::{
+    backups::oldest,
+    clusters::Is,
+    scene::{Shop, Story, wrong},
+};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::{
+        clusters::{configure, move_endpoint, rotate_password, set_allow_list, set_tls},
+        restores::set_recovery_keys::SetRecoveryKeys,
+    },
+    requests::{self, clusters, people::projects},
+    services::{self, backups},
+};
+use mainstay_drivers::storage::RepositoryKeys;
+use mainstay_model::{AllowEntry, OperationId, Result, Secret};
+use mainstay_operations::Operation;
+use mainstay_rpc::verbs::CheckKey;
+use mainstay_world::{Desk, World, cluster, project, test_actor, topology};
+use std::sync::{Arc, Mutex};
+
+#[derive(Clone)]
+pub struct Configure(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Configure {
+    fn kind(&self) -> &'static str {
+        configure::Configure::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (cluster, _) = self.0.open(world, desk).await?;
+        let before = [("pages".to_string(), Some("50".to_string()))].into();
+        desk.done(&clusters::configure(&desk.app, &test_actor(), &cluster, before).await?)
+            .await
+            .map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let changes =
+            [("pages".to_string(), None), ("shelves".to_string(), Some("20".to_string()))].into();
+        clusters::configure(app, &test_actor(), &cluster(app, "shop").await?, changes).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        // What needs a restart is not in the file before: a server that crashes comes back as it
+        // was.
+        let wanted = if succeeded { "" } else { "pages = 50\n" };
+        for node in topology(app, "shop").await?.nodes {
+            let file =
+                world.outside.data_dir().join("nodes").join(node.id.as_str()).join("run/fake.conf");
+            let has = std::fs::read_to_string(file)?;
+            if has != wanted {
+                return wrong(format!("{} has {has:?}", node.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+pub struct SetAllowList(pub Shop, pub Is);
+
+fn entry(cidr: &str) -> AllowEntry {
+    AllowEntry::parse(cidr, "", 0).unwrap()
+}
+
+#[async_trait(?Send)]
+impl Story for SetAllowList {
+    fn kind(&self) -> &'static str {
+        set_allow_list::SetAllowList::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (cluster, _) = self.0.open(world, desk).await?;
+        desk.done(
+            &clusters::set_allow_list(
+                &desk.app,
+                &test_actor(),
+                &cluster,
+                vec![entry("10.0.0.0/8")],
+            )
+            .await?,
+        )
+        .await?;
+        if self.1 == Is::Stopped {
+            desk.done(&clusters::stop(&desk.app, &test_actor(), &cluster).await?).await?;
+        }
+        Ok(())
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let list = vec![entry("127.0.0.0/8"), entry("10.1.0.0/16")];
+        clusters::set_allow_list(app, &test_actor(), &cluster(app, "shop").await?, list).await
+    }
+}
+
+#[derive(Clone)]
+pub struct RequireTls(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for RequireTls {
+    fn kind(&self) -> &'static str {
+        set_tls::SetTls::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::tls::set(app, &test_actor(), &cluster(app, "shop").await?, true).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let saved = shop.setup.require_tls;
+        let applied = world.outside.endpoint.routes()[&shop.id].require_tls;
+        if saved == succeeded && applied == succeeded {
+            Ok(())
+        } else {
+            wrong(format!("required TLS: saved {saved}, applied {applied}"))
+        }
+    }
+}
+
+/// Deployed when endpoints were opened elsewhere.
+#[derive(Clone)]
+pub struct MoveEndpoint(pub Shop);
+
+const ELSEWHERE: &str = "192.0.2.9";
+
+#[async_trait(?Send)]
+impl Story for MoveEndpoint {
+    fn kind(&self) -> &'static str {
+        move_endpoint::MoveEndpoint::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (cluster, _) = self.0.open(world, desk).await?;
+        let cluster =
+            clusters::set_switch(&desk.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
+                .await?;
+        // Which has the gateway told.
+        desk.done(
+            &clusters::set_allow_list(
+                &desk.app,
+                &test_actor(),
+                &cluster,
+                vec![entry("127.0.0.0/8")],
+            )
+            .await?,
+        )
+        .await
+        .map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::move_endpoint(app, &test_actor(), &cluster(app, "shop").await?).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let told = world.outside.endpoint.routes()[&shop.id].read_write.listen.clone();
+        match (shop.read_write.host == ELSEWHERE) == succeeded || told != shop.read_write {
+            true => wrong(format!("it is at {}, the gateway listens at {told}", shop.read_write)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The fake engines have no pooler to turn on.
+#[derive(Clone)]
+pub struct PoolingOff(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for PoolingOff {
+    fn kind(&self) -> &'static str {
+        mainstay_control::ops::clusters::set_pooling::SetPooling::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        use mainstay_model::{
+            cluster::SocketAddress,
+            pooling::{PoolMode, PooledRoute, Pooling},
+        };
+        let (cluster, _) = self.0.open(world, desk).await?;
+        let [listen, pooler, pooler_upstream] =
+            [1, 2, 3].map(|port| SocketAddress { port, ..cluster.read_write.clone() });
+        let pooling = Pooling {
+            mode: PoolMode::Session,
+            size: 5,
+            route: PooledRoute { listen, pooler, pooler_upstream },
+        };
+        let cluster =
+            clusters::set_switch(&desk.app, &cluster, |c| c.setup.pooling = Some(pooling)).await?;
+        // Which has the gateway told.
+        desk.done(
+            &clusters::set_allow_list(
+                &desk.app,
+                &test_actor(),
+                &cluster,
+                vec![entry("127.0.0.0/8")],
+            )
+            .await?,
+        )
+        .await
+        .map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        mainstay_control::requests::clusters::pooling::set(
+            app,
+            &test_actor(),
+            &cluster(app, "shop").await?,
+            None,
+            None,
+        )
+        .await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let is_off = [
+            shop.setup.pooling.is_none(),
+            world.outside.endpoint.routes()[&shop.id].pooled.is_none(),
+        ];
+        if is_off == [succeeded; 2] {
+            Ok(())
+        } else {
+            wrong(format!("off in the store and in the gateway: {is_off:?}"))
+        }
+    }
+}
+
+/// The fake engines have no extra endpoint to turn on.
+#[derive(Clone)]
+pub struct ExtraEndpointOff(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for ExtraEndpointOff {
+    fn kind(&self) -> &'static str {
+        mainstay_control::ops::clusters::set_extra_endpoint::SetExtraEndpoint::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (cluster, _) = self.0.open(world, desk).await?;
+        let cluster =
+            clusters::set_switch(&desk.app, &cluster, |c| c.setup.extra_port = Some(1)).await?;
+        // A new allow-list sends the route to the gateway.
+        let list = vec![entry("127.0.0.0/8")];
+        let operation = clusters::set_allow_list(&desk.app, &test_actor(), &cluster, list).await?;
+        desk.done(&operation).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::extra_endpoint::set(app, &test_actor(), &cluster(app, "shop").await?, false).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let is_off = [
+            shop.setup.extra_port.is_none(),
+            world.outside.endpoint.routes()[&shop.id].extra.is_none(),
+        ];
+        if is_off == [succeeded; 2] {
+            Ok(())
+        } else {
+            wrong(format!("off in the store and in the gateway: {is_off:?}"))
+        }
+    }
+}
+
+/// Remembers the password from before.
+#[derive(Clone)]
+pub struct Rotate(pub Shop, pub Arc<Mutex<String>>);
+
+#[async_trait(?Send)]
+impl Story for Rotate {
+    fn kind(&self) -> &'static str {
+        rotate_password::Rotate::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        *self.1.lock().unwrap() =
+            topology(&desk.app, "shop").await?.accounts.user.password.reveal().into();
+        Ok(())
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::rotate(app, &test_actor(), &cluster(app, "shop").await?).await
+    }
+    /// That today's password opens the primary is true of every world.
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = topology(app, "shop").await?;
+        let before = self.1.lock().unwrap().clone();
+        for node in &shop.nodes {
+            let opens = |password: &str| {
+                world.outside.engine(self.0.engine).log_in(
+                    &node.id,
+                    &shop.accounts.user.user,
+                    password,
+                )
+            };
+            if opens(&before)? == succeeded || !opens(shop.accounts.user.password.reveal())? {
+                return wrong(format!(
+                    "the old password opens {} {}, the new one {}",
+                    node.name,
+                    opens(&before)?,
+                    !succeeded
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The first recovery key replaced, with one beside it.
+#[derive(Clone)]
+pub struct Keys(pub Shop);
+
+/// Whether the key alone opens the cluster's repository.
+async fn opens(app: &App, key: &Secret) -> Result<bool> {
+    let (mut repository, _) = backups::good_copy(app, &oldest(app).await?, None).await?;
+    repository.keys = RepositoryKeys { own: key.clone(), recovery: vec![] };
+    match app.agent.call(&CheckKey { repository }).await {
+        Ok(_) => Ok(true),
+        Err(e) if e.code == "wrong_key" => Ok(false),
+        Err(e) => Err(e),
+    }
+}
+
+#[async_trait(?Send)]
+impl Story for Keys {
+    fn kind(&self) -> &'static str {
+        SetRecoveryKeys::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        let (_, operation) = requests::restores::recovery_keys::add(
+            &desk.app,
+            &test_actor(),
+            &project(&desk.app).await?,
+            "safe",
+        )
+        .await?;
+        desk.done(&operation).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let project = project(app).await?;
+        let old = projects::recovery_key(app, &project.id).await?;
+        let mut tx = app.store.begin_write().await?;
+        mainstay_store::kv::put(&mut tx, "test/old-key", old.reveal()).await?;
+        mainstay_store::commit(tx).await?;
+        Ok(requests::restores::recovery_keys::rotate(app, &test_actor(), &project).await?.1)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let project = project(app).await?.id;
+        let old = mainstay_store::kv::get(&mut *app.store.read().await?, "test/old-key")
+            .await?
+            .unwrap_or_default();
+        let mut all = vec![];
+        for key in services::restores::recovery_keys::all(app, &project).await? {
+            all.push(opens(app, &key).await?);
+        }
+        let view = requests::restores::recovery_keys::view(app, &project).await?;
+        let old = opens(app, &Secret::new(old)).await?;
+        let wrongly = match succeeded {
+            true => all != [true, true] || old || !view.in_place,
+            // What was done of it stays done; that it is not everywhere is known.
+            false => !all[1] || view.in_place,
+        };
+        if wrongly {
+            wrong(format!("keys open {all:?}, the old one {old}, in place {}", view.in_place))
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Sharded clusters: the other modules' scenarios with shards, and scenarios that are specific to
+//! shards.
+
+use crate::loops::{
+    backups::oldest,
+    scene::{Shop, Story, wrong},
+};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::{
+        clusters::create_cluster::CreateCluster,
+        nodes::shards::{convert::ConvertToShards, promote::PromoteInShard, reshard::Reshard},
+        restores::restore_new::RestoreNew,
+    },
+    requests::{
+        clusters::create::{self, NewCluster},
+        nodes::{self, shard_count},
+        restores::{self, RestoreRequest},
+    },
+};
+use mainstay_model::{OperationId, Result, backup::BackupKind};
+use mainstay_operations::Operation;
+use mainstay_world::{Ack, Desk, World, cluster, project, test_actor, topology, wish};
+use std::sync::atomic::Ordering;
+
+/// An error unless the cluster has so many shards, and of the story's own rows exactly these.
+async fn has(world: &World, app: &App, name: &str, shards: usize, own: &str) -> Result<()> {
+    let topology = topology(app, name).await?;
+    let mut rows = world.all_of(&topology)?;
+    rows.retain(|row| !row.starts_with('w'));
+    rows.sort();
+    match (topology.cluster.setup.shards.len(), rows.concat()) {
+        (count, rows) if count == shards && rows == own => Ok(()),
+        (count, rows) => {
+            wrong(format!("{name} has {count} shards with {rows}, not {shards} with {own}"))
+        }
+    }
+}
+
+/// The same story with two shards, and the rows that they have before it and after it.
+pub struct Sharded<S>(pub S, pub [&'static str; 2]);
+
+#[async_trait(?Send)]
+impl<S: Story> Story for Sharded<S> {
+    fn kind(&self) -> &'static str {
+        self.0.kind()
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        desk.shards.store(2, Ordering::Relaxed);
+        self.0.prepare(world, desk).await
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        self.0.submit(app).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        self.0.leaves()
+    }
+    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+        self.0.gives_up(world, ack)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        has(world, app, "shop", 2, self.1[usize::from(succeeded)]).await
+    }
+}
+
+pub struct Create;
+
+#[async_trait(?Send)]
+impl Story for Create {
+    fn kind(&self) -> &'static str {
+        CreateCluster::KIND
+    }
+    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+        desk.deploy("other", "memo", 0).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let wish = NewCluster { shards: Some(2), ..wish("shop", "memo", 1) };
+        Ok(create::create(app, &test_actor(), &project(app).await?, wish).await?.1)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        if succeeded { has(world, app, "shop", 2, "").await } else { Ok(()) }
+    }
+}
+
+/// From one number of shards to another. With 0, the cluster has none.
+pub struct Set(pub Shop, pub u32, pub u32);
+
+#[async_trait(?Send)]
+impl Story for Set {
+    fn kind(&self) -> &'static str {
+        if self.1 == 0 { ConvertToShards::KIND } else { Reshard::KIND }
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        desk.shards.store(self.1, Ordering::Relaxed);
+        let (cluster, _) = self.0.open(world, desk).await?;
+        ["c", "d", "e", "f"].into_iter().try_for_each(|row| world.write(&cluster, row))
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let shop = cluster(app, "shop").await?;
+        shard_count::set(
+            app,
+            &test_actor(),
+            &shop,
+            shard_count::plan(app, &shop, self.2).await?,
+            Some("shop"),
+        )
+        .await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::PreRestore)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        has(world, app, "shop", if succeeded { self.2 } else { self.1 } as usize, "abcdef").await
+    }
+}
+
+pub struct Promote(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Promote {
+    fn kind(&self) -> &'static str {
+        PromoteInShard::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        desk.shards.store(2, Ordering::Relaxed);
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        nodes::promote(
+            app,
+            &test_actor(),
+            &cluster(app, "shop").await?,
+            "shop-2",
+            false,
+            Some("shop-2"),
+        )
+        .await
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let leads = topology(app, "shop").await?.primaries().any(|node| node.name == "shop-2");
+        if leads == succeeded { Ok(()) } else { wrong(format!("shop-2 is a primary: {leads}")) }
+    }
+}
+
+/// A backup of two shards, into three.
+pub struct RestoreAnew(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for RestoreAnew {
+    fn kind(&self) -> &'static str {
+        RestoreNew::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        desk.shards.store(2, Ordering::Relaxed);
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let project = project(app).await?.id;
+        let backup = Some(oldest(app).await?.id.to_string());
+        let request = RestoreRequest {
+            backup,
+            new: Some("copy".into()),
+            shards: Some(3),
+            ..RestoreRequest::default()
+        };
+        let hash = restores::plan(app, &project, &request).await?.hash;
+        Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        if succeeded { has(world, app, "copy", 3, "a").await } else { Ok(()) }
+    }
+}

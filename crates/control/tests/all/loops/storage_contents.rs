@@ -1,0 +1,246 @@
+//! The records follow what the storages have, in both directions.
+
+use crate::loops::{
+    copies::{add_second, into_both},
+    retention_fixture::{DAY, HOUR, Stand, stand},
+};
+use mainstay_control::{
+    App,
+    requests::{
+        backups::{self, pitr},
+        storages::{self, contents},
+    },
+    services::{self, storages::repositories},
+    tasks::{
+        backups::{archive_wal, self_backup},
+        storages::{check_storages, compare_storages},
+    },
+};
+use mainstay_drivers::{
+    engine::Chunking,
+    storage::{RepositoryKeys, RepositoryRef, Storages},
+};
+use mainstay_model::{
+    Error, ErrorCode, Secret,
+    alert::AlertKind,
+    backup::{Backup, BackupStatus, Check},
+    wal::WalPart,
+};
+use mainstay_rpc::verbs::CopySnapshot;
+use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_world::{World, project, test_actor};
+use std::sync::atomic::Ordering;
+
+async fn row(s: &Stand, name: &str) -> StorageRow {
+    services::storages::resolve(s.app(), &s.shop.project, name).await.unwrap()
+}
+
+async fn repository(s: &Stand, name: &str) -> RepositoryRef {
+    repositories::repository(s.app(), &s.shop, &row(s, name).await.id).await.unwrap()
+}
+
+async fn lose_repository(s: &Stand, name: &str) {
+    s.world.outside.storages.remove(&repository(s, name).await).await.unwrap();
+}
+
+/// Copies the snapshot behind the back of the control plane.
+async fn put_back(s: &Stand, backup: &Backup, from: &str, to: &str) {
+    let verb = CopySnapshot {
+        from: repository(s, from).await,
+        snapshot: backup.copies[0].snapshot.clone().unwrap(),
+        to: repository(s, to).await,
+        backup: backup.id.clone(),
+    };
+    s.app().agent.call(&verb).await.unwrap();
+}
+
+/// The row `contents` of `storage check`.
+async fn check(s: &Stand, name: &str) -> Check {
+    let report = storages::check_with_contents(s.app(), &row(s, name).await).await.unwrap();
+    report.rows.into_iter().find(|row| row.name == "contents").unwrap()
+}
+
+async fn statuses(s: &Stand) -> Vec<BackupStatus> {
+    s.all().await.iter().map(|backup| backup.status).collect()
+}
+
+async fn pass(s: &Stand, seconds: i64) {
+    s.clock.pass(seconds);
+    check_storages::all(s.app(), &mut Default::default()).await.unwrap();
+    compare_storages::all(s.app()).await.unwrap();
+    s.desk.run_task("offsite_copies").await.unwrap();
+    s.calm().await;
+}
+
+async fn in_both() -> (Stand, Backup) {
+    let s = stand().await;
+    add_second(&s.desk, None).await.unwrap();
+    let backup = into_both(&s.desk, &s.shop).await.unwrap();
+    (s, backup)
+}
+
+async fn forget(s: &Stand, backup: &Backup) {
+    let mut tx = s.app().store.begin_write().await.unwrap();
+    store::backups::delete(&mut tx, &backup.id).await.unwrap();
+    store::commit(tx).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_check_withdraws_what_is_missing_until_it_returns() {
+    let (s, backup) = in_both().await;
+    assert!(check(&s, "second").await.ok);
+    lose_repository(&s, "second").await;
+    let found = check(&s, "second").await;
+    assert!(found.failed() && found.detail.contains(backup.id.as_str()), "{found:?}");
+    assert_eq!(statuses(&s).await, [BackupStatus::Partial]);
+    assert!(!row(&s, "second").await.last_check.unwrap().ok);
+
+    put_back(&s, &backup, "local", "second").await;
+    assert!(check(&s, "second").await.ok);
+    assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
+    assert!(row(&s, "second").await.last_check.unwrap().ok);
+}
+
+#[tokio::test]
+async fn a_storage_that_cannot_be_listed_withdraws_nothing() {
+    let (s, _) = in_both().await;
+    let unmounted = Error::unavailable(ErrorCode::StorageEmpty, "it is not mounted");
+    s.world.outside.faults.fail("storage.open", 100, unmounted);
+    assert!(!check(&s, "second").await.ok);
+    assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
+}
+
+#[tokio::test]
+async fn a_storage_that_returns_is_compared_and_gets_its_copy_again() {
+    let (s, _) = in_both().await;
+    pass(&s, 0).await;
+    s.world.outside.faults.switch("storage.gone.second", true);
+    storages::check(s.app(), &row(&s, "second").await).await.unwrap_err();
+    lose_repository(&s, "second").await;
+    s.world.outside.faults.switch("storage.gone.second", false);
+    pass(&s, 120).await;
+    assert_eq!(statuses(&s).await, [BackupStatus::Partial]);
+    pass(&s, 600).await;
+    assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
+    assert_eq!(s.published().len(), 2);
+}
+
+#[tokio::test]
+async fn a_backup_that_is_lost_everywhere_raises_an_alert_and_is_replaced_once() {
+    let s = stand().await;
+    s.desk.back_up(&s.shop).await.unwrap();
+    pass(&s, 0).await;
+    lose_repository(&s, "local").await;
+    pass(&s, HOUR).await;
+    assert_eq!(statuses(&s).await, [BackupStatus::Completed], "it is not listed every hour");
+    pass(&s, 5 * HOUR).await;
+    assert_eq!(statuses(&s).await, [BackupStatus::Failed]);
+    assert!(s.alerts().await.contains(&AlertKind::StorageUnwell));
+    for seconds in [600, DAY] {
+        pass(&s, seconds).await;
+        let all = s.all().await;
+        assert_eq!((all.len(), all.iter().filter(|b| b.is_restorable()).count()), (2, 1));
+    }
+}
+
+#[tokio::test]
+async fn a_backup_without_a_record_is_listed_with_all_its_copies() {
+    let (s, backup) = in_both().await;
+    forget(&s, &backup).await;
+    pass(&s, 60).await;
+    let listed = services::backups::get(s.app(), &backup.id).await.unwrap();
+    assert!(listed.is_good() && listed.copies.len() == 2, "{listed:?}");
+}
+
+#[tokio::test]
+async fn a_deleted_backup_that_its_storage_keeps_stays_deleted() {
+    let (s, backup) = in_both().await;
+    s.world.outside.faults.switch("storage.append_only.second", true);
+    s.desk.done(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap()).await.unwrap();
+    assert_eq!(s.published().len(), 1);
+    pass(&s, 60).await;
+    assert!(s.all().await.is_empty());
+}
+
+#[tokio::test]
+async fn a_backup_that_was_known_before_is_declined_and_read_only_once() {
+    let (s, backup) = in_both().await;
+    pass(&s, 60).await;
+    forget(&s, &backup).await;
+    pass(&s, DAY).await;
+    let reads = s.world.outside.faults.visits("storage.facts");
+    pass(&s, DAY).await;
+    assert_eq!(s.world.outside.faults.visits("storage.facts"), reads);
+    assert!(s.all().await.is_empty());
+}
+
+async fn local(app: &App) -> StorageRow {
+    services::storages::resolve(app, &project(app).await.unwrap().id, "local").await.unwrap()
+}
+
+#[tokio::test]
+async fn parts_of_the_wal_archive_are_listed_and_withdrawn() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let app = &desk.app;
+    world.clients.stay_away(true);
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    let on = pitr::Wanted { on: true, ..pitr::Wanted::default() };
+    desk.done(&pitr::set(app, &test_actor(), &shop, &on).await.unwrap()).await.unwrap();
+    world.write(&shop, "a").unwrap();
+    let parts =
+        async || store::wal::parts(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();
+    mainstay_testkit::eventually("WAL is stored", async || {
+        archive_wal::all(app).await.unwrap();
+        !parts().await.is_empty()
+    })
+    .await;
+    mainstay_testkit::eventually("the upload ends", async || {
+        !app.wal_uploads.is_uploading(&shop.id)
+    })
+    .await;
+
+    let stored = parts().await;
+    let mut tx = app.store.begin_write().await.unwrap();
+    for part in &stored {
+        store::wal::remove_part(&mut tx, &part.id).await.unwrap();
+    }
+    store::kv::put(&mut tx, "recovered_at", &app.now().to_string()).await.unwrap();
+    store::commit(tx).await.unwrap();
+    let row = local(app).await;
+    contents::compare(app, &row).await.unwrap();
+    let ends = |all: &[WalPart]| all.iter().map(|part| part.to).max();
+    assert_eq!(ends(&parts().await), ends(&stored));
+
+    let repository = repositories::repository(app, &shop, &row.id).await.unwrap();
+    world.outside.storages.remove(&repository).await.unwrap();
+    contents::compare(app, &row).await.unwrap();
+    assert!(parts().await.iter().all(|part| part.damage.is_some()));
+}
+
+#[tokio::test]
+async fn a_missing_backup_of_mainstay_itself_is_withdrawn() {
+    let world = World::new().await.unwrap();
+    world.backs_itself_up.store(true, Ordering::Relaxed);
+    let desk = world.desk().await.unwrap();
+    let app = &desk.app;
+    let dir = app.options.self_backup_dir.clone().unwrap();
+    self_backup::check(app, &dir, &mut None, true).await.unwrap();
+    let row = local(app).await;
+    let has_last = async || {
+        contents::compare(app, &row).await.unwrap();
+        self_backup::list(app).await.unwrap()[0].last.is_some()
+    };
+    assert!(has_last().await);
+
+    let storages = &world.outside.storages;
+    let spec = services::storages::spec(&app.store, &row).await.unwrap();
+    let (project, cluster, _) = storages.discover(&spec).await.unwrap().remove(0);
+    let keys = RepositoryKeys { own: Secret::new("unused"), recovery: vec![] };
+    let chunking = Chunking::ContentDefined;
+    let repository = RepositoryRef { storage: spec, project, cluster, chunking, keys };
+    storages.remove(&repository).await.unwrap();
+    assert!(!has_last().await);
+    self_backup::check(app, &dir, &mut None, true).await.unwrap();
+    assert!(has_last().await);
+}

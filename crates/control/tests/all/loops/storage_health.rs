@@ -1,0 +1,122 @@
+//! A storage whose uploads fail is not shown as healthy, and one whose locks fail raises an alert.
+
+use crate::loops::{
+    copies::{add_second, into_both},
+    retention_fixture::{Stand, stand},
+};
+use mainstay_control::{
+    requests::{
+        backups,
+        storages::{self, health},
+    },
+    services::{self, backups::new_backup::NewBackup},
+    tasks::{backups::object_lock, storages::check_storages},
+};
+use mainstay_model::{
+    alert::AlertKind,
+    wal::{ArchiveFailure, PitrConfig, StorageArchiveState, WalArchiveState},
+};
+use mainstay_store as store;
+use mainstay_world::{ended, test_actor};
+
+/// The failed checks of `second`. The storage `local` stays healthy.
+async fn failed_checks(s: &Stand) -> Vec<String> {
+    let rows = health::with_uploads(
+        s.app(),
+        services::storages::list(s.app(), &s.shop.project).await.unwrap(),
+    )
+    .await
+    .unwrap();
+    let check = |name: &str| {
+        rows.iter().find(|row| row.name.as_str() == name).unwrap().last_check.clone().unwrap()
+    };
+    assert!(check("local").ok);
+    let failed: Vec<String> =
+        check("second").rows.into_iter().filter(|row| row.failed()).map(|row| row.name).collect();
+    assert_eq!(check("second").ok, failed.is_empty());
+    failed
+}
+
+async fn with_second() -> Stand {
+    let s = stand().await;
+    add_second(&s.desk, None).await.unwrap();
+    check_storages::all(s.app(), &mut Default::default()).await.unwrap();
+    s.clock.pass(60);
+    s
+}
+
+#[tokio::test]
+async fn a_missing_copy_shows_until_a_backup_is_stored() {
+    let s = with_second().await;
+    for (is_down, failed) in [(true, vec!["uploads"]), (false, vec![])] {
+        s.world.outside.faults.switch("storage.gone.second", is_down);
+        into_both(&s.desk, &s.shop).await.unwrap();
+        assert_eq!(failed_checks(&s).await, failed);
+        s.clock.pass(60);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
+    let s = with_second().await;
+    s.world.outside.faults.switch("storage.breaks.second", true);
+    let new = NewBackup { storages: vec!["second".into()], ..NewBackup::default() };
+    let (_, id) = backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
+    ended(&s.app().runner, &id).await.unwrap();
+    for (is_down, failed) in [(true, vec!["reach"]), (false, vec![])] {
+        s.world.outside.faults.switch("storage.gone.second", is_down);
+        s.clock.pass(120);
+        check_storages::all(s.app(), &mut Default::default()).await.unwrap();
+        assert_eq!(failed_checks(&s).await, failed);
+    }
+}
+
+#[tokio::test]
+async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
+    let s = with_second().await;
+    let second = services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap().id;
+    let last_error =
+        Some(ArchiveFailure { since: s.app().now(), sentence: "it does not answer".into() });
+    let archive = WalArchiveState {
+        storages: [(
+            second.clone(),
+            StorageArchiveState { last_error, ..StorageArchiveState::default() },
+        )]
+        .into(),
+        ..WalArchiveState::default()
+    };
+    for (storages, seconds, failed) in [
+        (vec![second.clone()], 0, vec![]),
+        (vec![second], 20, vec!["uploads"]),
+        (vec![], 0, vec![]),
+    ] {
+        let mut tx = s.app().store.begin_write().await.unwrap();
+        let mut shop = store::clusters::get(&mut tx, &s.shop.id).await.unwrap();
+        shop.pitr = Some(PitrConfig { storages, keep_days: 7 });
+        store::clusters::update(&mut tx, &shop).await.unwrap();
+        store::wal::put_archive_state(&mut tx, &shop.id, &archive).await.unwrap();
+        store::commit(tx).await.unwrap();
+        s.clock.pass(seconds);
+        assert_eq!(failed_checks(&s).await, failed);
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
+    let s = with_second().await;
+    let faults = &s.world.outside.faults;
+    faults.switch("storage.locks.second", true);
+    storages::check(
+        s.app(),
+        &services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap(),
+    )
+    .await
+    .unwrap();
+    into_both(&s.desk, &s.shop).await.unwrap();
+    for is_down in [true, false] {
+        faults.switch("storage.gone.second", is_down);
+        s.clock.pass(600);
+        object_lock::lock_all(s.app()).await.unwrap();
+        assert_eq!(s.alerts().await.contains(&AlertKind::ObjectLockFailed), is_down);
+    }
+}

@@ -1,0 +1,64 @@
+//! Storages that are low on space or full: copies that fit are still written, and the credentials
+//! can still be changed.
+
+use crate::loops::{
+    copies::{Stand, age, partial, task},
+    scene::Shop,
+};
+use mainstay_control::{
+    requests::{self, storages::Login},
+    services,
+};
+use mainstay_drivers::storage::{BorgLocation, StorageLocation};
+use mainstay_model::Secret;
+use mainstay_world::project;
+
+#[tokio::test]
+async fn what_a_storage_missed_is_completed_where_there_is_room_for_it() {
+    let s = Stand::new().await;
+    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    age(&s, &backup, 11).await;
+    s.world.outside.faults.switch("storage.full.second", true);
+    assert_eq!(task(&s, &backup).await, (0, false), "a full one costs no try");
+    s.world.outside.faults.switch("storage.full.second", false);
+    s.world.outside.faults.switch("storage.low.second", true);
+    assert_eq!(task(&s, &backup).await, (0, true), "it fails its check, and the copy fits");
+}
+
+#[tokio::test]
+async fn a_full_storage_takes_another_login_and_no_new_backups() {
+    let s = Stand::new().await;
+    let key = |n: u8| {
+        Secret::new(format!(
+            "-----BEGIN OPENSSH PRIVATE KEY-----\n{n}\n-----END OPENSSH PRIVATE KEY-----"
+        ))
+    };
+    let place = |name: &str| {
+        StorageLocation::Borg(BorgLocation {
+            repository: format!("ssh://u@h/{name}"),
+            host_key: Some("ssh-ed25519 AAAA".into()),
+        })
+    };
+    let new = |name: &str| requests::storages::NewStorage {
+        name: name.into(),
+        place: place(name),
+        region: None,
+        secret: Some(key(1)),
+        limits: Default::default(),
+        offsite: None,
+    };
+    let project = project(s.app()).await.unwrap().id;
+    let (row, _) = requests::storages::add(s.app(), &project, new("vault")).await.unwrap();
+    for state in ["storage.low.vault", "storage.full.vault"] {
+        s.world.outside.faults.switch(state, true);
+        let login = Login { secret: Some(key(2)), ..Login::default() };
+        requests::storages::set_login(s.app(), &row, login).await.unwrap();
+        s.world.outside.faults.switch(state, false);
+    }
+    assert_eq!(services::storages::spec(&s.app().store, &row).await.unwrap().secret, Some(key(2)));
+    s.world.outside.faults.switch("storage.low.other", true);
+    assert_eq!(
+        requests::storages::add(s.app(), &project, new("other")).await.unwrap_err().code,
+        "storage_unwell"
+    );
+}

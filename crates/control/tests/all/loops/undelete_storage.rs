@@ -1,0 +1,56 @@
+//! A storage that shows its bucket as of an earlier time accepts backups again if and only if its
+//! objects were undeleted.
+
+use crate::loops::scene::{Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::storages::undelete_storage::UndeleteStorage,
+    requests::storages::{self, NewStorage, deleted},
+    services,
+};
+use mainstay_model::{OperationId, Result, Secret};
+use mainstay_operations::Operation;
+use mainstay_store::storages::StorageRow;
+use mainstay_world::{Desk, World, project, test_actor};
+
+async fn cloud(app: &App) -> Result<StorageRow> {
+    services::storages::resolve(app, &project(app).await?.id, "cloud").await
+}
+
+#[derive(Clone)]
+pub struct Undelete;
+
+#[async_trait(?Send)]
+impl Story for Undelete {
+    fn kind(&self) -> &'static str {
+        UndeleteStorage::KIND
+    }
+    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+        let place = serde_json::json!({
+            "kind": "s3", "endpoint": "https://192.0.2.7", "bucket": "backups", "access_key": "AK", "as_of": "2026-01-01T00:00:00Z",
+        });
+        let place = serde_json::from_value(place).unwrap();
+        let secret = Some(Secret::new("secret"));
+        let new = NewStorage {
+            name: "cloud".into(),
+            place,
+            region: None,
+            secret,
+            limits: Default::default(),
+            offsite: None,
+        };
+        storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        deleted::undelete(app, &test_actor(), &cloud(app).await?, None).await
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let row = cloud(app).await?;
+        if services::storages::takes_backups(&row).is_ok() == succeeded {
+            Ok(())
+        } else {
+            wrong(format!("{row:?}"))
+        }
+    }
+}

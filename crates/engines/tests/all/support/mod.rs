@@ -1,0 +1,4 @@
+//! Code shared by the tests that run an engine's real server without an agent.
+
+pub mod fixture;
+pub mod runtime;
