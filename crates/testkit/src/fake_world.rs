@@ -200,7 +200,7 @@ impl FakeWorld {
     }
 
     /// Restores a saved state, and discards all faults and all later changes.
-    pub fn put_back(&self, saved: &Saved) -> std::io::Result<()> {
+    pub fn reset_to(&self, saved: &Saved) -> std::io::Result<()> {
         self.faults.clear();
         for entry in std::fs::read_dir(self.dir.path())?.flatten() {
             let is_dir = entry.file_type()?.is_dir();

@@ -18,20 +18,20 @@ use std::{
 };
 
 pub struct Clients {
-    outside: Arc<FakeWorld>,
+    fakes: Arc<FakeWorld>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    next: u64,
-    away: bool,
-    /// Whether they also write to the nodes' own ports.
-    direct: bool,
-    /// Where each cluster's open session leads.
+    next_row: u64,
+    is_idle: bool,
+    /// Whether the clients also write to the nodes' own ports.
+    bypasses_endpoint: bool,
+    /// The node to which each cluster's open session is connected.
     sessions: BTreeMap<ClusterId, NodeId>,
     acks: Vec<Ack>,
-    seen: BTreeSet<String>,
+    violations: BTreeSet<String>,
 }
 
 /// A write that was acknowledged.
@@ -44,87 +44,99 @@ pub struct Ack {
     pub at: Time,
 }
 
-/// Rows of clients, so that they can be told from a test's own.
-pub(super) fn is_clients(row: &str) -> bool {
+/// Whether the simulated clients wrote this row, and not the test itself.
+pub(super) fn is_client_row(row: &str) -> bool {
     row.strip_prefix('w').is_some_and(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))
 }
 
-struct Watching {
+/// A fault injector that lets the clients write before it passes each call on.
+struct WritingInjector {
     clients: Arc<Clients>,
     inner: Arc<dyn FaultInjector>,
 }
 
 #[async_trait::async_trait]
-impl FaultInjector for Watching {
+impl FaultInjector for WritingInjector {
     async fn fault_at(&self, point: FaultPoint) -> FaultAction {
-        // Outside of the store nothing changes between the others.
+        // At the other fault points, only the store has changed.
         if matches!(point.when, FaultTiming::BeforeStep | FaultTiming::AfterEffectBeforeRecord) {
-            self.clients.turn(&format!("{} {} {:?}", point.kind, point.step, point.when));
+            self.clients.run_round(&format!("{} {} {:?}", point.kind, point.step, point.when));
         }
         self.inner.fault_at(point).await
     }
 }
 
 impl Clients {
-    pub fn new(outside: Arc<FakeWorld>) -> Clients {
-        Clients { outside, state: Mutex::default() }
+    pub fn new(fakes: Arc<FakeWorld>) -> Clients {
+        Clients { fakes, state: Mutex::default() }
     }
 
-    /// Faults whose every question gives the clients their turn.
-    pub fn watching(self: &Arc<Self>, inner: Arc<dyn FaultInjector>) -> Arc<dyn FaultInjector> {
-        Arc::new(Watching { clients: self.clone(), inner })
+    /// Wraps a fault injector, so that the clients write before and after each step.
+    pub fn wrap_injector(
+        self: &Arc<Self>,
+        inner: Arc<dyn FaultInjector>,
+    ) -> Arc<dyn FaultInjector> {
+        Arc::new(WritingInjector { clients: self.clone(), inner })
     }
 
-    /// Clients stay away from now on, or come back.
-    pub fn stay_away(&self, away: bool) {
-        self.state.lock().away = away;
+    /// Stops or resumes the writes of the clients.
+    pub fn set_idle(&self, is_idle: bool) {
+        self.state.lock().is_idle = is_idle;
     }
 
-    /// From now on some do not go through the endpoint, but to the node's own port.
-    pub fn go_to_nodes(&self) {
-        self.state.lock().direct = true;
+    /// From now on, clients also write to the node's own port, past the endpoint.
+    pub fn bypass_endpoint(&self) {
+        self.state.lock().bypasses_endpoint = true;
     }
 
-    pub(super) fn forget(&self) {
+    pub(super) fn reset(&self) {
         let mut state = self.state.lock();
-        *state = State { away: state.away, direct: state.direct, ..State::default() };
+        *state = State {
+            is_idle: state.is_idle,
+            bypasses_endpoint: state.bypasses_endpoint,
+            ..State::default()
+        };
     }
 
-    /// Every acknowledged write of a cluster, in order.
+    /// Returns every acknowledged write of a cluster, in order.
     pub fn acks(&self, cluster: &ClusterId) -> Vec<Ack> {
         self.state.lock().acks.iter().filter(|a| &a.cluster == cluster).cloned().collect()
     }
 
-    /// What must never be seen and was.
-    pub fn seen(&self) -> Vec<String> {
-        self.state.lock().seen.iter().cloned().collect()
+    /// Describes each moment at which several nodes of a cluster wrongly accepted writes.
+    pub fn violations(&self) -> Vec<String> {
+        self.state.lock().violations.iter().cloned().collect()
     }
 
-    /// One write to each cluster, and one look at who takes writes.
-    pub fn turn(&self, place: &str) {
+    /// Checks which nodes accept writes, and writes one row to each cluster. `place` names the
+    /// moment in a violation.
+    pub fn run_round(&self, place: &str) {
         let mut state = self.state.lock();
-        let processes = self.outside.runtime.processes();
+        let processes = self.fakes.runtime.processes();
         let writable = self.writable(&processes);
-        let are_equals = |nodes: &[NodeId]| nodes.iter().all(|n| is_one_of_several(&processes, n));
+        let may_all_write =
+            |nodes: &[NodeId]| nodes.iter().all(|n| is_multi_primary_or_sharded(&processes, n));
         for (cluster, nodes) in
-            writable.iter().filter(|(_, nodes)| nodes.len() > 1 && !are_equals(nodes))
+            writable.iter().filter(|(_, nodes)| nodes.len() > 1 && !may_all_write(nodes))
         {
-            state.seen.insert(format!("{} nodes of {cluster} take writes at {place}", nodes.len()));
+            state
+                .violations
+                .insert(format!("{} nodes of {cluster} take writes at {place}", nodes.len()));
         }
-        if state.away {
+        if state.is_idle {
             return;
         }
-        if state.direct {
+        if state.bypasses_endpoint {
             for (cluster, nodes) in writable {
-                self.is_written(&mut state, &processes, &cluster, &nodes[0]);
+                self.try_write(&mut state, &processes, &cluster, &nodes[0]);
             }
         }
-        for (cluster, route) in self.outside.endpoint.routes() {
+        for (cluster, route) in self.fakes.endpoint.routes() {
             let session = match &route.read_write.target {
                 RouteTarget::To(to) => state
                     .sessions
                     .remove(&cluster)
-                    .filter(|n| to.iter().any(|a| listens(&processes, n, &a.to_string())))
+                    .filter(|n| to.iter().any(|a| listens_at(&processes, n, &a.to_string())))
                     .or_else(|| to.iter().find_map(|a| node_at(&processes, &a.to_string()))),
                 RouteTarget::Hold => state.sessions.remove(&cluster),
                 RouteTarget::HoldAndCut | RouteTarget::Closed => None,
@@ -132,22 +144,22 @@ impl Clients {
             state.sessions.remove(&cluster);
             let Some(node) = session else { continue };
             // A refused write ends the session.
-            if self.is_written(&mut state, &processes, &cluster, &node) {
+            if self.try_write(&mut state, &processes, &cluster, &node) {
                 state.sessions.insert(cluster, node);
             }
         }
     }
 
-    /// Writes one row. Whether that was acknowledged.
-    fn is_written(
+    /// Writes one row, and returns whether the write was acknowledged.
+    fn try_write(
         &self,
         state: &mut State,
         processes: &BTreeMap<InstanceId, Process>,
         cluster: &ClusterId,
         node: &NodeId,
     ) -> bool {
-        let row = format!("w{}", state.next);
-        state.next += 1;
+        let row = format!("w{}", state.next_row);
+        state.next_row += 1;
         let Ok(timeline) = self.write(processes, node, &row) else { return false };
         state.acks.push(Ack {
             cluster: cluster.clone(),
@@ -158,9 +170,9 @@ impl Clients {
         true
     }
 
-    /// Of the primary that serves the cluster.
+    /// Returns the timeline of the primary that serves the cluster.
     pub(super) fn timeline(&self, cluster: &ClusterId) -> Option<u32> {
-        let processes = self.outside.runtime.processes();
+        let processes = self.fakes.runtime.processes();
         let node = self.writable(&processes).remove(cluster)?.pop()?;
         let process = processes.get(&InstanceId(node.to_string()))?;
         Some(read_db(Path::new(process.argument("--data")?)).ok()?.timeline)
@@ -174,51 +186,51 @@ impl Clients {
     ) -> Result<u32> {
         let missing = || mainstay_model::Error::internal("no such process");
         let process = processes.get(&InstanceId(node.to_string())).ok_or_else(missing)?;
-        let engine = [&self.outside.memo, &self.outside.ledger]
+        let engine = [&self.fakes.memo, &self.fakes.ledger]
             .into_iter()
             .find(|e| process.spec.program.ends_with(e.name()));
         engine.ok_or_else(missing)?.write(node, row)?;
         Ok(read_db(Path::new(process.argument("--data").unwrap_or_default()))?.timeline)
     }
 
-    /// The nodes that accept writes, by cluster.
+    /// Returns the nodes that accept writes, by cluster.
     pub(super) fn writable(
         &self,
         processes: &BTreeMap<InstanceId, Process>,
     ) -> BTreeMap<ClusterId, Vec<NodeId>> {
-        let mut found: BTreeMap<ClusterId, Vec<NodeId>> = BTreeMap::new();
+        let mut by_cluster: BTreeMap<ClusterId, Vec<NodeId>> = BTreeMap::new();
         for (id, process) in processes {
             let Some(node) = NodeId::parse(&id.0).filter(|_| takes_writes(process)) else {
                 continue;
             };
-            if let Some(cluster) = cluster_of(&self.outside, &node) {
-                found.entry(cluster).or_default().push(node);
+            if let Some(cluster) = cluster_of(&self.fakes, &node) {
+                by_cluster.entry(cluster).or_default().push(node);
             }
         }
-        found
+        by_cluster
     }
 }
 
 fn takes_writes(process: &Process) -> bool {
     let primary =
         || read_db(Path::new(process.argument("--data")?)).ok()?.upstream.is_none().then_some(());
-    let paused = PAUSES.iter().any(|key| process.memory.contains_key(*key));
-    let found = process.argument(GROUP).is_none() || process.memory.contains_key(MEMBER);
+    let is_paused = PAUSES.iter().any(|key| process.memory.contains_key(*key));
+    let has_joined = process.argument(GROUP).is_none() || process.memory.contains_key(MEMBER);
     process.runs()
         && !loops(process)
         && process.argument("--listen").is_some()
-        && !paused
-        && found
+        && !is_paused
+        && has_joined
         && primary().is_some()
 }
 
-fn is_one_of_several(processes: &BTreeMap<InstanceId, Process>, node: &NodeId) -> bool {
+fn is_multi_primary_or_sharded(processes: &BTreeMap<InstanceId, Process>, node: &NodeId) -> bool {
     processes
         .get(&InstanceId(node.to_string()))
         .is_some_and(|p| p.argument(GROUP).or(p.argument(SHARD_OF)).is_some())
 }
 
-fn listens(processes: &BTreeMap<InstanceId, Process>, node: &NodeId, address: &str) -> bool {
+fn listens_at(processes: &BTreeMap<InstanceId, Process>, node: &NodeId, address: &str) -> bool {
     processes
         .get(&InstanceId(node.to_string()))
         .is_some_and(|p| p.runs() && p.argument("--listen") == Some(address))
@@ -230,12 +242,11 @@ fn node_at(processes: &BTreeMap<InstanceId, Process>, address: &str) -> Option<N
     NodeId::parse(&id.0)
 }
 
-/// As the agent recorded it.
-fn cluster_of(outside: &FakeWorld, node: &NodeId) -> Option<ClusterId> {
-    let text = std::fs::read_to_string(
-        outside.data_dir().join("agent/nodes").join(format!("{node}.json")),
-    )
-    .ok()?;
+/// Reads the node's cluster from the agent's record.
+fn cluster_of(fakes: &FakeWorld, node: &NodeId) -> Option<ClusterId> {
+    let text =
+        std::fs::read_to_string(fakes.data_dir().join("agent/nodes").join(format!("{node}.json")))
+            .ok()?;
     let record: serde_json::Value = serde_json::from_str(&text).ok()?;
     ClusterId::parse(record["plan"]["cluster"].as_str()?)
 }

@@ -1,4 +1,5 @@
-//! A provider and its machines. A machine that joins gets the world's one agent.
+//! A fake cloud provider, and fake SSH connections to its machines. Every machine that joins as a
+//! host is served by the world's only agent.
 
 use async_trait::async_trait;
 use mainstay_control::{App, app::agents::HostNetwork, requests::hosts::join};
@@ -40,12 +41,12 @@ pub struct FakeMachine {
 #[derive(Debug, Clone, Default)]
 pub struct Account {
     /// Whether control planes can have other hosts.
-    pub is_open: bool,
+    pub allows_hosts: bool,
     pub machines: Vec<FakeMachine>,
     pub firewall: Option<Vec<FirewallRule>>,
 }
 
-/// Its fault points are `provider.create` and `provider.destroy`.
+/// The provider and the SSH client. The fault points are `provider.create` and `provider.destroy`.
 #[derive(Clone, Default)]
 pub struct FakeCloud {
     pub account: Arc<Mutex<Account>>,
@@ -200,29 +201,33 @@ impl SshClient for FakeCloud {
         if to.fingerprint.as_ref() != Some(&machine.host_key) {
             return Err(Error::conflict(ErrorCode::HostKeyChanged, "another host key"));
         }
-        Ok(Box::new(Connected(
-            self.clone(),
-            machine.found.remote_id.parse().map_err(Error::internal)?,
-        )))
+        Ok(Box::new(Connection {
+            cloud: self.clone(),
+            machine_index: machine.found.remote_id.parse().map_err(Error::internal)?,
+        }))
     }
 }
 
-struct Connected(FakeCloud, usize);
+/// An SSH connection to one machine of the account.
+struct Connection {
+    cloud: FakeCloud,
+    machine_index: usize,
+}
 
-impl Connected {
-    fn with<T>(&self, work: impl FnOnce(&mut FakeMachine) -> T) -> T {
-        work(&mut self.0.account.lock().machines[self.1])
+impl Connection {
+    fn with_machine<T>(&self, work: impl FnOnce(&mut FakeMachine) -> T) -> T {
+        work(&mut self.cloud.account.lock().machines[self.machine_index])
     }
 }
 
 #[async_trait]
-impl RemoteMachine for Connected {
+impl RemoteMachine for Connection {
     fn addresses(&self) -> (IpAddr, IpAddr) {
-        (FIRST_HOST, self.with(|machine| machine.found.address.unwrap_or(FIRST_HOST)))
+        (FIRST_HOST, self.with_machine(|machine| machine.found.address.unwrap_or(FIRST_HOST)))
     }
 
     async fn inspect(&self) -> Result<MachineInspection> {
-        Ok(self.with(|machine| machine.facts.clone()))
+        Ok(self.with_machine(|machine| machine.facts.clone()))
     }
 
     async fn inspect_etcd(&self) -> Result<MachineEtcd> {
@@ -238,31 +243,32 @@ impl RemoteMachine for Connected {
     }
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()> {
-        self.with(|machine| machine.host_key = private.reveal().into());
+        self.with_machine(|machine| machine.host_key = private.reveal().into());
         Ok(())
     }
 
     async fn install(&self, _: &Progress) -> Result<()> {
-        self.with(|machine| machine.facts.has_same_binary = true);
+        self.with_machine(|machine| machine.facts.has_same_binary = true);
         Ok(())
     }
 
     async fn roll_back(&self) -> Result<()> {
-        self.with(|machine| {
-            (machine.facts.has_same_binary, machine.facts.runs_program) = (false, false)
+        self.with_machine(|machine| {
+            machine.facts.has_same_binary = false;
+            machine.facts.runs_program = false;
         });
         Ok(())
     }
 
     async fn join(&self, joining: &JoinArguments) -> Result<()> {
         let app =
-            self.0.app.lock().upgrade().ok_or_else(|| {
+            self.cloud.app.lock().upgrade().ok_or_else(|| {
                 Error::unavailable(ErrorCode::ServerUnreachable, "no control plane")
             })?;
         let secret = JoinToken::parse(joining.token.reveal())?.secret;
         let name = joining.name.clone();
         let address = self.addresses().1;
-        let public_key = self.1.to_string();
+        let public_key = self.machine_index.to_string();
         let protocol = mainstay_rpc::PROTOCOL_VERSION;
         let joined = join::join(
             &app,
@@ -278,15 +284,15 @@ impl RemoteMachine for Connected {
             address,
         )
         .await?;
-        self.with(|machine| machine.facts.host = Some(joined.host));
+        self.with_machine(|machine| machine.facts.host = Some(joined.host));
         Ok(())
     }
 
     async fn restart(&self) -> Result<()> {
-        if self.0.faults.is_on("ssh.restart_fails") {
+        if self.cloud.faults.is_on("ssh.restart_fails") {
             return Err(Error::failed(ErrorCode::NotStarted, "the service does not restart"));
         }
-        self.with(|machine| machine.facts.runs_program = machine.facts.has_same_binary);
+        self.with_machine(|machine| machine.facts.runs_program = machine.facts.has_same_binary);
         Ok(())
     }
 
@@ -295,17 +301,20 @@ impl RemoteMachine for Connected {
     }
 
     async fn leave(&self, _: &HostId) -> Result<()> {
-        self.with(|machine| machine.facts.runs_program = false);
+        self.with_machine(|machine| machine.facts.runs_program = false);
         Ok(())
     }
 }
 
-/// Every host is the agent at this socket.
-pub(super) struct OneAgent(pub PathBuf, pub Arc<crate::hosts::Hosts>);
+/// A network in which the agent at `socket` answers for every host.
+pub(super) struct OneAgent {
+    pub socket: PathBuf,
+    pub hosts: Arc<crate::hosts::Hosts>,
+}
 
 impl HostNetwork for OneAgent {
     fn agent_client(&self, host: &Host) -> mainstay_rpc::AgentClient {
-        self.1.agent(host, self.0.clone())
+        self.hosts.agent(host, self.socket.clone())
     }
 
     fn ca_fingerprint(&self) -> Result<String> {

@@ -11,12 +11,12 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// The token of a host is cancelled while it is silent.
+/// A token for each host, which is cancelled while the host is unreachable.
 #[derive(Default)]
 pub struct Hosts(Mutex<BTreeMap<HostId, CancellationToken>>);
 
 impl Hosts {
-    /// Ends its connections, and refuses new ones. Its nodes go on running.
+    /// Ends the host's connections, and refuses new ones. Its nodes keep running.
     pub fn silence(&self, host: &HostId) {
         self.link(host).cancel();
     }
@@ -71,6 +71,7 @@ pub struct Relay {
 }
 
 impl Relay {
+    /// Returns the repository that a ticket stands for, or `repository` if its key is no ticket.
     fn redeem(&self, repository: &RepositoryRef) -> RepositoryRef {
         let open = |host: HostId| {
             self.sealer

@@ -18,103 +18,110 @@ use mainstay_store as store;
 use mainstay_testkit::fake_runtime::Process;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One world under scrutiny.
-struct Scrutiny<'a> {
+/// The state of a world that is being checked, and the violations found so far.
+struct Checker<'a> {
     world: &'a World,
     rows: Rows,
     processes: BTreeMap<InstanceId, Process>,
-    found: Vec<String>,
+    violations: Vec<String>,
 }
 
 impl World {
-    /// Everything that is not as it must be, one sentence each. `excused` are acknowledged writes
-    /// that were given up on purpose, by a restore say.
-    pub async fn faults(&self, excused: impl Fn(&Ack) -> bool) -> Result<Vec<String>> {
+    /// Returns a sentence for each violated invariant. `may_be_lost` selects the acknowledged
+    /// writes that were discarded on purpose, for example by a restore.
+    pub async fn violations(&self, may_be_lost: impl Fn(&Ack) -> bool) -> Result<Vec<String>> {
         let rows = self.all_rows().await?;
         for cluster in &rows.clusters {
-            // A look is what makes replicas catch up.
+            // Fake replicas catch up when their primary is read.
             if let Some(primary) = &cluster.primary {
-                let _ = self.outside.engine(&cluster.engine).read(primary);
+                let _ = self.fakes.engine(&cluster.engine).read(primary);
             }
         }
-        let mut all = Scrutiny {
+        let mut checker = Checker {
             world: self,
             rows,
-            processes: self.outside.runtime.processes(),
-            found: self.clients.seen(),
+            processes: self.fakes.runtime.processes(),
+            violations: self.clients.violations(),
         };
-        for cluster in all.rows.clusters.clone() {
-            all.cluster(&cluster, &excused).await?;
+        for cluster in checker.rows.clusters.clone() {
+            checker.check_cluster(&cluster, &may_be_lost).await?;
         }
-        for backup in all.rows.backups.clone() {
-            all.backup(&backup);
+        for backup in checker.rows.backups.clone() {
+            checker.check_backup(&backup);
         }
-        all.restores();
-        all.remnants();
-        Ok(all.found)
+        checker.check_restores();
+        checker.check_orphans();
+        Ok(checker.violations)
     }
 }
 
-impl Scrutiny<'_> {
-    fn must(&mut self, holds: bool, otherwise: impl FnOnce() -> String) {
+impl Checker<'_> {
+    fn require(&mut self, holds: bool, describe: impl FnOnce() -> String) {
         if !holds {
-            self.found.push(otherwise());
+            self.violations.push(describe());
         }
     }
 
-    async fn cluster(&mut self, cluster: &Cluster, excused: impl Fn(&Ack) -> bool) -> Result<()> {
+    async fn check_cluster(
+        &mut self,
+        cluster: &Cluster,
+        may_be_lost: impl Fn(&Ack) -> bool,
+    ) -> Result<()> {
         let nodes: Vec<Node> =
             self.rows.nodes.iter().filter(|n| n.cluster == cluster.id).cloned().collect();
-        let route = self.world.outside.endpoint.routes().remove(&cluster.id);
+        let route = self.world.fakes.endpoint.routes().remove(&cluster.id);
         if cluster.desired_state == DesiredState::Deleted {
-            let gone = nodes.is_empty()
+            let is_gone = nodes.is_empty()
                 && route.is_none()
                 && cluster.deleted_at.is_some()
                 && cluster.primary.is_none();
-            self.must(gone, || format!("{} is deleted but not gone", cluster.name));
+            self.require(is_gone, || format!("{} is deleted but not gone", cluster.name));
             return Ok(());
         }
-        self.must(cluster.phase.is_none(), || {
+        self.require(cluster.phase.is_none(), || {
             format!("{} is left {:?}", cluster.name, cluster.phase)
         });
         for node in &nodes {
-            self.must(node.phase.is_none() || node.is_fenced(), || {
+            self.require(node.phase.is_none() || node.is_fenced(), || {
                 format!("{} is left {:?}", node.name, node.phase)
             });
         }
         if cluster.setup.attached {
             let is_idle = nodes.len() == 1 && route.is_none() && !self.runs(&nodes[0].id);
-            self.must(is_idle, || {
+            self.require(is_idle, || {
                 format!("{} is attached and has a process or an endpoint", cluster.name)
             });
             return Ok(());
         }
-        let opened = self.world.store();
+        let database = self.world.store();
         let accounts =
-            store::accounts::get(&mut *opened.read().await?, opened.sealer(), &cluster.id).await?;
+            store::accounts::get(&mut *database.read().await?, database.sealer(), &cluster.id)
+                .await?;
         let topology =
             Topology { cluster: cluster.clone(), nodes, accounts, hosts: Default::default() };
         match cluster.desired_state {
-            DesiredState::Running => self.serves(&topology)?,
+            DesiredState::Running => self.check_serving(&topology)?,
             _ => {
-                let idle = topology.nodes.iter().all(|n| !self.runs(&n.id));
-                self.must(idle, || format!("{} is stopped and something of it runs", cluster.name));
+                let is_stopped = topology.nodes.iter().all(|n| !self.runs(&n.id));
+                self.require(is_stopped, || {
+                    format!("{} is stopped and something of it runs", cluster.name)
+                });
             }
         }
-        self.routed(&topology, route);
-        let rows = self.world.all_of(&topology)?;
+        self.check_route(&topology, route);
+        let rows = self.world.cluster_rows(&topology)?;
         let lost: Vec<Ack> = self
             .world
             .clients
             .acks(&cluster.id)
             .into_iter()
-            .filter(|a| !excused(a) && !rows.contains(&a.row))
+            .filter(|a| !may_be_lost(a) && !rows.contains(&a.row))
             .collect();
-        self.must(lost.is_empty(), || {
+        self.require(lost.is_empty(), || {
             format!("{} lost acknowledged writes: {lost:?} of {rows:?}", cluster.name)
         });
         let distinct: BTreeSet<_> = rows.iter().collect();
-        self.must(distinct.len() == rows.len(), || {
+        self.require(distinct.len() == rows.len(), || {
             format!("{} has rows twice: {rows:?}", cluster.name)
         });
         Ok(())
@@ -124,14 +131,15 @@ impl Scrutiny<'_> {
         self.processes.get(&InstanceId(node.to_string())).is_some_and(Process::runs)
     }
 
-    /// All nodes run, one takes writes, the others have what it has, and today's password opens it.
-    fn serves(&mut self, topology: &Topology) -> Result<()> {
+    /// Checks that all unfenced nodes run, that exactly the primaries accept writes, that replicas
+    /// have their primary's rows, and that the current password works.
+    fn check_serving(&mut self, topology: &Topology) -> Result<()> {
         let cluster = &topology.cluster;
         let primary = topology.primary()?.clone();
         for node in &topology.nodes {
-            let wanted = !node.is_fenced();
-            self.must(self.runs(&node.id) == wanted, || {
-                format!("{} runs: {}, fenced: {}", node.name, !wanted, !wanted)
+            let should_run = !node.is_fenced();
+            self.require(self.runs(&node.id) == should_run, || {
+                format!("{} runs: {}, fenced: {}", node.name, !should_run, !should_run)
             });
         }
         let writable: BTreeSet<_> = self
@@ -142,48 +150,48 @@ impl Scrutiny<'_> {
             .unwrap_or_default()
             .into_iter()
             .collect();
-        let wanted: BTreeSet<_> = topology.writable().map(|n| n.id.clone()).collect();
-        self.must(writable == wanted, || {
-            format!("{}: {writable:?} take writes, {wanted:?} should", cluster.name)
+        let expected: BTreeSet<_> = topology.writable().map(|n| n.id.clone()).collect();
+        self.require(writable == expected, || {
+            format!("{}: {writable:?} take writes, {expected:?} should", cluster.name)
         });
         for replica in topology.replicas() {
-            let theirs = self.world.rows(&replica.id);
+            let replica_rows = self.world.rows(&replica.id);
             let rows = self.world.rows(&topology.primary_of(&replica.id)?.id);
-            self.must(theirs == rows, || {
-                format!("{} has {theirs:?}, its primary {rows:?}", replica.name)
+            self.require(replica_rows == rows, || {
+                format!("{} has {replica_rows:?}, its primary {rows:?}", replica.name)
             });
         }
         let user = &topology.accounts.user;
-        let opens = self
+        let can_log_in = self
             .world
-            .outside
+            .fakes
             .engine(&cluster.engine)
             .log_in(&primary.id, &user.user, user.password.reveal())
             .unwrap_or(false);
-        self.must(opens, || format!("the password of {} does not open it", cluster.name));
+        self.require(can_log_in, || format!("the password of {} does not open it", cluster.name));
         Ok(())
     }
 
-    fn routed(&mut self, topology: &Topology, route: Option<ClusterRoute>) {
-        let lead = if topology.cluster.desired_state == DesiredState::Running {
+    fn check_route(&mut self, topology: &Topology, route: Option<ClusterRoute>) {
+        let mode = if topology.cluster.desired_state == DesiredState::Running {
             RoutingMode::ByRole { without: vec![] }
         } else {
             RoutingMode::Closed
         };
         let Some(route) = route else {
-            return self.found.push(format!("{} has no route", topology.cluster.name));
+            return self.violations.push(format!("{} has no route", topology.cluster.name));
         };
-        let wanted = routes::route(topology, &lead, route.generation, route.hold_ms);
-        self.must(route == wanted, || {
-            format!("{} is led by {route:?}, not by {wanted:?}", topology.cluster.name)
+        let expected = routes::route(topology, &mode, route.generation, route.hold_ms);
+        self.require(route == expected, || {
+            format!("{} is led by {route:?}, not by {expected:?}", topology.cluster.name)
         });
     }
 
-    fn backup(&mut self, backup: &Backup) {
+    fn check_backup(&mut self, backup: &Backup) {
         let name = format!("backup {} ({:?})", backup.id, backup.status);
         let published = self
             .world
-            .outside
+            .fakes
             .storages
             .published()
             .values()
@@ -192,93 +200,92 @@ impl Scrutiny<'_> {
             .count();
         match backup.status {
             BackupStatus::Completed => {
-                // A copy that was let go is there until its removal can no longer be undone.
-                let there = backup
+                // A deleted copy stays in its storage until its deletion can no longer be undone.
+                let stored = backup
                     .copies
                     .iter()
                     .filter(|c| c.is_good() || c.deleting_until.is_some())
                     .count();
-                self.must(backup.is_restorable() && published == there, || {
+                self.require(backup.is_restorable() && published == stored, || {
                     format!("{name} is not restorable: {backup:?}")
                 });
-                let left = |c: &StoredCopy| {
+                let is_half_deleted = |c: &StoredCopy| {
                     c.status == BackupStatus::Deleting && c.deleting_until.is_none()
                 };
-                self.must(!backup.copies.iter().any(left), || {
+                self.require(!backup.copies.iter().any(is_half_deleted), || {
                     format!("a copy of {name} is left being removed: {backup:?}")
                 });
-                self.must(backup.error.is_none() && backup.finished_at.is_some(), || {
+                self.require(backup.error.is_none() && backup.finished_at.is_some(), || {
                     format!("{name} has an error: {backup:?}")
                 });
             }
             BackupStatus::Partial => {
-                self.must(backup.is_restorable(), || format!("{name} is not restorable"))
+                self.require(backup.is_restorable(), || format!("{name} is not restorable"))
             }
             BackupStatus::Failed => {
-                self.must(backup.error.is_some() && backup.finished_at.is_some(), || {
+                self.require(backup.error.is_some() && backup.finished_at.is_some(), || {
                     format!("{name} says nothing: {backup:?}")
                 });
             }
             BackupStatus::Expired => {}
-            // Announced, so that it can still be undone: it has to be whole until then.
+            // The backup must stay complete while its deletion can still be undone.
             BackupStatus::Deleting if backup.deleting.is_some() => {
-                let whole = backup.copies.iter().filter(|c| c.is_good()).count();
-                self.must(published == whole, || {
+                let good_copies = backup.copies.iter().filter(|c| c.is_good()).count();
+                self.require(published == good_copies, || {
                     format!("{name} could not be brought back: {backup:?}")
                 });
             }
             BackupStatus::Running | BackupStatus::Deleting => {
-                self.found.push(format!("{name} is left so"))
+                self.violations.push(format!("{name} is left so"))
             }
         }
     }
 
-    fn restores(&mut self) {
+    fn check_restores(&mut self) {
         for restore in self.rows.restores.clone() {
-            let told = match restore.status {
+            let has_ended_properly = match restore.status {
                 RestoreStatus::Running => false,
                 RestoreStatus::Failed => restore.error.is_some(),
                 RestoreStatus::Completed | RestoreStatus::Undone => restore.error.is_none(),
             };
-            self.must(told && restore.finished_at.is_some(), || {
+            self.require(has_ended_properly && restore.finished_at.is_some(), || {
                 format!("restore {} is left so: {restore:?}", restore.id)
             });
         }
     }
 
-    /// Nothing outside that no row stands for.
-    fn remnants(&mut self) {
-        let outside = self.world.outside.snapshot();
+    /// Checks that every process, file, route and snapshot belongs to a row of the store.
+    fn check_orphans(&mut self) {
+        let snapshot = self.world.fakes.snapshot();
         let nodes: BTreeSet<String> = self.rows.nodes.iter().map(|n| n.id.to_string()).collect();
         for id in
-            outside.processes.keys().filter(|id| !nodes.contains(*id)).cloned().collect::<Vec<_>>()
+            snapshot.processes.keys().filter(|id| !nodes.contains(*id)).cloned().collect::<Vec<_>>()
         {
-            self.found.push(format!("the process {id} belongs to nobody"));
+            self.violations.push(format!("the process {id} belongs to nobody"));
         }
-        for path in outside
+        for path in snapshot
             .directories
             .iter()
-            .filter(|p| !self.is_at_home(p, &nodes))
+            .filter(|p| !self.is_expected_path(p, &nodes))
             .cloned()
             .collect::<Vec<_>>()
         {
-            self.found.push(format!("{path} belongs to nobody"));
+            self.violations.push(format!("{path} belongs to nobody"));
         }
-        for cluster in outside
+        for cluster in snapshot
             .routes
             .keys()
             .filter(|c| self.rows.clusters.iter().all(|r| r.id.as_str() != **c))
             .cloned()
             .collect::<Vec<_>>()
         {
-            self.found.push(format!("a route of {cluster}, which there is not"));
+            self.violations.push(format!("a route of {cluster}, which there is not"));
         }
         let known: BTreeSet<String> = self
             .rows
             .backups
             .iter()
-            // One that was found damaged stays: a restore test that passes may give it its standing
-            // back.
+            // A backup that failed a restore test stays, because it may pass a later one.
             .filter(|b| {
                 b.is_restorable()
                     || b.deleting.is_some()
@@ -287,7 +294,7 @@ impl Scrutiny<'_> {
             .map(|b| b.id.to_string())
             .chain(self.rows.log_parts.iter().map(ToString::to_string))
             .collect();
-        for backup in outside
+        for backup in snapshot
             .repositories
             .values()
             .flatten()
@@ -295,14 +302,14 @@ impl Scrutiny<'_> {
             .cloned()
             .collect::<Vec<_>>()
         {
-            self.found.push(format!("a snapshot of {backup}, which is no good backup"));
+            self.violations.push(format!("a snapshot of {backup}, which is no good backup"));
         }
-        self.addresses(&nodes);
+        self.check_addresses(&nodes);
     }
 
-    fn addresses(&mut self, nodes: &BTreeSet<String>) {
-        let mut wanted = nodes.clone();
-        // One in the recycle bin comes back at the address that it had.
+    fn check_addresses(&mut self, nodes: &BTreeSet<String>) {
+        let mut expected = nodes.clone();
+        // A cluster in the recycle bin keeps its address.
         for cluster in self
             .rows
             .clusters
@@ -310,22 +317,22 @@ impl Scrutiny<'_> {
             .filter(|c| c.desired_state != DesiredState::Deleted || c.bin.is_some())
         {
             if cluster.setup.attached {
-                wanted
+                expected
                     .retain(|node| cluster.primary.as_ref().is_none_or(|own| own.as_str() != node));
                 continue;
             }
-            wanted.insert(format!("{}/rw", cluster.id));
-            wanted.extend(cluster.read_only.as_ref().map(|_| format!("{}/ro", cluster.id)));
+            expected.insert(format!("{}/rw", cluster.id));
+            expected.extend(cluster.read_only.as_ref().map(|_| format!("{}/ro", cluster.id)));
         }
         let taken: BTreeSet<String> =
             self.rows.addresses.iter().map(|(owner, _)| owner.clone()).collect();
-        self.must(taken == wanted, || {
-            format!("addresses are taken by {taken:?}, wanted by {wanted:?}")
+        self.require(taken == expected, || {
+            format!("addresses are taken by {taken:?}, wanted by {expected:?}")
         });
     }
 
-    /// Whether a path below the data directory is one there must be.
-    fn is_at_home(&self, path: &str, nodes: &BTreeSet<String>) -> bool {
+    /// Whether this path below the data directory is expected to exist.
+    fn is_expected_path(&self, path: &str, nodes: &BTreeSet<String>) -> bool {
         let parts: Vec<&str> = path.split('/').skip(1).collect();
         match parts.as_slice() {
             _ if path.starts_with("s/") => true,
@@ -334,9 +341,9 @@ impl Scrutiny<'_> {
                 true
             }
             ["agent", "logs", file] => {
-                file.strip_suffix(".json").is_some_and(|c| self.keeps_log(c))
+                file.strip_suffix(".json").is_some_and(|c| self.archives_wal(c))
             }
-            ["logs", cluster, ..] => self.keeps_log(cluster),
+            ["logs", cluster, ..] => self.archives_wal(cluster),
             ["agent", "nodes", file] => {
                 file.strip_suffix(".json").is_some_and(|n| nodes.contains(n))
             }
@@ -345,18 +352,18 @@ impl Scrutiny<'_> {
                 nodes.contains(*node) && !inside.iter().any(|i| i.starts_with("beside"))
             }
             ["nodes", node, "identity.json"] | ["nodes", node, "data", ..] => nodes.contains(*node),
-            ["nodes", node, aside, ..] => self.is_kept(node, aside),
+            ["nodes", node, aside, ..] => self.is_previous_data(node, aside),
             _ => false,
         }
     }
 
-    fn keeps_log(&self, cluster: &str) -> bool {
+    fn archives_wal(&self, cluster: &str) -> bool {
         self.rows.clusters.iter().any(|c| c.id.as_str() == cluster && c.pitr.is_some())
     }
 
-    /// Data put aside by a restore or an upgrade whose time is not over.
-    fn is_kept(&self, node: &str, aside: &str) -> bool {
-        let keeps = |r: &mainstay_model::restore::Restore| {
+    /// Whether a restore or an upgrade still keeps previous data in this directory of the node.
+    fn is_previous_data(&self, node: &str, aside: &str) -> bool {
+        let is_kept_by = |r: &mainstay_model::restore::Restore| {
             r.previous_node.iter().chain(&r.previous_voters).any(|n| n.as_str() == node)
                 && r.previous_label.as_deref() == Some(aside)
         };
@@ -366,6 +373,6 @@ impl Scrutiny<'_> {
                 .as_ref()
                 .is_some_and(|old| old.node.as_str() == node && old.label == aside)
         };
-        self.rows.restores.iter().any(keeps) || self.rows.clusters.iter().any(is_old_version)
+        self.rows.restores.iter().any(is_kept_by) || self.rows.clusters.iter().any(is_old_version)
     }
 }

@@ -14,7 +14,7 @@ mod snapshot;
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 
-use mainstay_agent::{Agent, AgentConfig as AgentParts};
+use mainstay_agent::{Agent, AgentConfig};
 use mainstay_control::{
     Actor, App, AppDependencies, ControlOptions,
     requests::{
@@ -60,33 +60,34 @@ use tokio_util::sync::CancellationToken;
 const STORE_KEY: [u8; 32] = [7; 32];
 
 pub struct World {
-    pub outside: Arc<FakeWorld>,
+    /// The fake drivers: engines, runtime, storages and endpoint.
+    pub fakes: Arc<FakeWorld>,
     pub clients: Arc<Clients>,
     pub notifiers: Arc<FakeNotifiers>,
     pub cloud: FakeCloud,
     store: Mutex<Store>,
     clock: Mutex<Arc<dyn Clock>>,
-    /// In place of the fake ones.
+    /// If set, agents use these storages instead of the fake ones.
     storages: Mutex<Option<Arc<dyn Storages>>>,
     /// Control planes opened while this is set back up their own database.
     pub backs_itself_up: AtomicBool,
-    /// For agents and control planes started from now on: how long a node may go without progress.
-    pub stall: Mutex<Option<Duration>>,
+    /// How long a node may go without progress. It applies to later agents and control planes.
+    pub stall_timeout: Mutex<Option<Duration>>,
     pub hosts: Arc<hosts::Hosts>,
     /// The kind of operation and the name of each step that may disrupt clients.
-    disrupting: Mutex<Vec<(&'static str, &'static str)>>,
+    disruptive_steps: Mutex<Vec<(&'static str, &'static str)>>,
     agent: Mutex<Option<tokio::runtime::Runtime>>,
 }
 
-/// A world at one moment, the store included.
+/// The saved state of a world, including its store.
 pub struct Saved(mainstay_testkit::fake_world::Saved, cloud::Account);
 
-/// A control plane that runs.
-pub struct Desk {
+/// A running control plane.
+pub struct ControlPlane {
     pub app: Arc<App>,
-    /// Clusters are deployed with nodes that all accept writes.
-    pub equals: AtomicBool,
-    /// Clusters are deployed with so many shards, unless it is 0.
+    /// Whether `deploy` creates multi-primary clusters.
+    pub multi_primary: AtomicBool,
+    /// The number of shards that `deploy` creates. With 0, clusters are not sharded.
     pub shards: AtomicU32,
     /// The periodic tasks with their state. They run only when a test runs them.
     pub tasks: Vec<Periodic>,
@@ -94,21 +95,21 @@ pub struct Desk {
     shutdown: CancellationToken,
 }
 
-/// For a runner that starts at the same time as the task that starts nodes: as in the product, its
-/// attempts outlast that.
-pub fn patient() -> RunnerOptions {
+/// Returns options for a runner that starts together with the task that starts nodes. As in
+/// production, its retries last until the nodes run.
+pub fn many_retries() -> RunnerOptions {
     RunnerOptions {
         retry: RetryPolicy {
             max_attempts: 16,
             base: Duration::from_millis(1),
             max: Duration::from_millis(500),
         },
-        ..hasty()
+        ..fast_retries()
     }
 }
 
-/// Tries again soon, and looks often.
-pub fn hasty() -> RunnerOptions {
+/// Returns options for a runner that retries and polls within milliseconds.
+pub fn fast_retries() -> RunnerOptions {
     let ms = Duration::from_millis;
     RunnerOptions {
         retry: RetryPolicy { max_attempts: 3, base: ms(1), max: ms(4) },
@@ -120,19 +121,22 @@ pub fn hasty() -> RunnerOptions {
 }
 
 impl World {
-    /// An empty store, and an agent that runs.
+    /// Creates an empty store, and starts an agent.
     pub async fn new() -> Result<World> {
-        World::on(Arc::new(FakeWorld::new()), None).await
+        World::with_fakes(Arc::new(FakeWorld::new()), None).await
     }
 
-    /// With the store that is in the scratch directory, if there is one. `storages` take the place
-    /// of the fake ones.
-    pub async fn on(outside: Arc<FakeWorld>, storages: Option<Arc<dyn Storages>>) -> Result<World> {
-        let store = Mutex::new(open_store(&outside).await?);
-        let clients = Arc::new(Clients::new(outside.clone()));
-        let cloud = FakeCloud { faults: outside.faults.clone(), ..FakeCloud::default() };
+    /// Opens or creates the store in the fakes' scratch directory, and starts an agent. `storages`
+    /// replace the fake ones.
+    pub async fn with_fakes(
+        fakes: Arc<FakeWorld>,
+        storages: Option<Arc<dyn Storages>>,
+    ) -> Result<World> {
+        let store = Mutex::new(open_store(&fakes).await?);
+        let clients = Arc::new(Clients::new(fakes.clone()));
+        let cloud = FakeCloud { faults: fakes.faults.clone(), ..FakeCloud::default() };
         let world = World {
-            outside,
+            fakes,
             clients,
             notifiers: Arc::default(),
             cloud,
@@ -140,34 +144,34 @@ impl World {
             clock: Mutex::new(Arc::new(SystemClock)),
             storages: Mutex::new(storages),
             backs_itself_up: AtomicBool::new(false),
-            stall: Mutex::default(),
+            stall_timeout: Mutex::default(),
             hosts: Arc::default(),
-            disrupting: Mutex::default(),
+            disruptive_steps: Mutex::default(),
             agent: Mutex::default(),
         };
         world.start_agent().await?;
         Ok(world)
     }
 
-    /// Stops agent and store, and keeps all there is. Go on with [`World::put_back`].
+    /// Stops the agent and the store, and saves the whole state. Continue with [`World::reset_to`].
     pub async fn save(&self) -> Result<Saved> {
         self.kill_agent().await;
         self.store().close().await;
-        Ok(Saved(self.outside.save()?, self.cloud.account.lock().clone()))
+        Ok(Saved(self.fakes.save()?, self.cloud.account.lock().clone()))
     }
 
-    /// All is as it was when it was saved, and nobody remembers anything else.
-    pub async fn put_back(&self, saved: &Saved) -> Result<()> {
+    /// Returns to a saved state, with a new agent and new clients.
+    pub async fn reset_to(&self, saved: &Saved) -> Result<()> {
         self.kill_agent().await;
         self.store().close().await;
-        self.outside.put_back(&saved.0)?;
+        self.fakes.reset_to(&saved.0)?;
         *self.cloud.account.lock() = saved.1.clone();
-        *self.store.lock() = open_store(&self.outside).await?;
-        self.clients.forget();
+        *self.store.lock() = open_store(&self.fakes).await?;
+        self.clients.reset();
         self.start_agent().await
     }
 
-    /// Control planes opened from now on live by this clock.
+    /// Control planes opened from now on use this clock.
     pub fn set_clock(&self, clock: Arc<dyn Clock>) {
         *self.clock.lock() = clock;
     }
@@ -179,7 +183,7 @@ impl World {
 
     /// From now on, nodes on other hosts can be backed up and restored.
     pub async fn relay_storages(&self) -> Result<()> {
-        let storages = self.outside.storages.clone();
+        let storages = self.fakes.storages.clone();
         let hosts = self.hosts.clone();
         self.set_storages(Arc::new(hosts::Relay {
             storages,
@@ -195,20 +199,20 @@ impl World {
     }
 
     pub fn socket(&self) -> PathBuf {
-        self.outside.scratch().join("agent.sock")
+        self.fakes.scratch().join("agent.sock")
     }
 
     pub async fn start_agent(&self) -> Result<()> {
         let process =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let parts = self.agent_parts();
+        let config = self.agent_config();
         let socket = self.socket();
         let opened =
-            process.spawn(async move { Agent::open(parts).await }).await.map_err(Error::internal);
-        let serving = socket.clone();
+            process.spawn(async move { Agent::open(config).await }).await.map_err(Error::internal);
+        let agent_socket = socket.clone();
         match opened.and_then(|agent| agent) {
             Ok(agent) => drop(process.spawn(async move {
-                mainstay_rpc::serve(&serving, agent, std::future::pending()).await
+                mainstay_rpc::serve(&agent_socket, agent, std::future::pending()).await
             })),
             Err(e) => {
                 process.shutdown_background();
@@ -222,38 +226,38 @@ impl World {
         Ok(())
     }
 
-    fn agent_parts(&self) -> AgentParts {
-        AgentParts {
-            data_dir: self.outside.data_dir(),
-            engines: self.outside.engines(),
-            runtime: self.outside.runtime.clone(),
-            storages: self.storages.lock().clone().unwrap_or_else(|| self.outside.storages.clone()),
-            endpoint: self.outside.endpoint.clone(),
+    fn agent_config(&self) -> AgentConfig {
+        AgentConfig {
+            data_dir: self.fakes.data_dir(),
+            engines: self.fakes.engines(),
+            runtime: self.fakes.runtime.clone(),
+            storages: self.storages.lock().clone().unwrap_or_else(|| self.fakes.storages.clone()),
+            endpoint: self.fakes.endpoint.clone(),
             sealer: Arc::new(mainstay_testkit::FakeSealer),
-            sockets_root: self.outside.sockets_root(),
+            sockets_root: self.fakes.sockets_root(),
             engine_dirs: vec![],
             catalogue: Default::default(),
             engine_user: None,
             clock: mainstay_testkit::now,
             version: "0.0.0".into(),
-            stall: self.stall.lock().unwrap_or(AgentParts::STALL),
+            stall: self.stall_timeout.lock().unwrap_or(AgentConfig::STALL),
         }
     }
 
-    /// kill -9. What it was doing ends at its next await.
+    /// Simulates `kill -9`: each of the agent's tasks ends at its next await.
     pub async fn kill_agent(&self) {
         let process = self.agent.lock().take();
         if let Some(process) = process {
-            let end = move || process.shutdown_timeout(Duration::from_millis(500));
-            let _ = tokio::task::spawn_blocking(end).await;
+            let shut_down = move || process.shutdown_timeout(Duration::from_millis(500));
+            let _ = tokio::task::spawn_blocking(shut_down).await;
         }
     }
 
-    /// What a starting control plane puts together, before its runner works.
+    /// Opens a control plane without starting its runner.
     pub async fn open(&self, mut options: RunnerOptions) -> Result<Arc<App>> {
-        options.faults = self.clients.watching(options.faults);
-        let copies = self.outside.data_dir().join(mainstay_agent::COPIES);
-        let parts = AppDependencies {
+        options.faults = self.clients.wrap_injector(options.faults);
+        let copies = self.fakes.data_dir().join(mainstay_agent::COPIES);
+        let dependencies = AppDependencies {
             store: self.store(),
             agent: mainstay_rpc::AgentClient::local(self.socket())?,
             clock: self.clock.lock().clone(),
@@ -262,10 +266,10 @@ impl World {
                 dashboard_url: Some("http://127.0.0.1:8420".into()),
                 group_barrier_ms: 1_000,
                 machine_timeout: Duration::from_millis(500),
-                default_storage: self.outside.scratch().join("storage"),
+                default_storage: self.fakes.scratch().join("storage"),
                 self_backup_dir: self.backs_itself_up.load(Ordering::Relaxed).then_some(copies),
                 node_start_timeout: self
-                    .stall
+                    .stall_timeout
                     .lock()
                     .unwrap_or(ControlOptions::default().node_start_timeout),
                 ..ControlOptions::default()
@@ -275,7 +279,7 @@ impl World {
             providers: Arc::new(self.cloud.clone()),
             ssh: Arc::new(self.cloud.clone()),
         };
-        let app = App::open(parts).await?;
+        let app = App::open(dependencies).await?;
         *self.cloud.app.lock() = Arc::downgrade(&app);
         let steps = |kind| {
             app.runner
@@ -285,8 +289,8 @@ impl World {
                 .filter(|step| step.disrupts)
                 .map(move |step| (kind, step.name))
         };
-        *self.disrupting.lock() = app.runner.kinds().flat_map(steps).collect();
-        if self.cloud.account.lock().is_open {
+        *self.disruptive_steps.lock() = app.runner.kinds().flat_map(steps).collect();
+        if self.cloud.account.lock().allows_hosts {
             self.allow_hosts(&app).await?;
         }
         Ok(app)
@@ -294,88 +298,91 @@ impl World {
 
     /// Whether the step is marked as one that disrupts clients.
     pub fn disrupts(&self, point: &FaultPoint) -> bool {
-        self.disrupting.lock().iter().any(|(kind, step)| *kind == point.kind && *step == point.step)
+        self.disruptive_steps
+            .lock()
+            .iter()
+            .any(|(kind, step)| *kind == point.kind && *step == point.step)
     }
 
     /// Whether an endpoint keeps its clients waiting.
     pub fn has_paused_clients(&self) -> bool {
-        self.outside.endpoint.routes().values().any(|route| {
+        self.fakes.endpoint.routes().values().any(|route| {
             matches!(route.read_write.target, RouteTarget::Hold | RouteTarget::HoldAndCut)
         })
     }
 
-    /// For this control plane and all later ones.
+    /// Lets this control plane and all later ones have other hosts.
     pub async fn allow_hosts(&self, app: &App) -> Result<()> {
-        self.cloud.account.lock().is_open = true;
+        self.cloud.account.lock().allows_hosts = true;
         requests::hosts::open(
             app,
-            Arc::new(cloud::OneAgent(self.socket(), self.hosts.clone())),
+            Arc::new(cloud::OneAgent { socket: self.socket(), hosts: self.hosts.clone() }),
             Some(cloud::FIRST_HOST),
             None,
         )
         .await
     }
 
-    /// A control plane that works without disturbance.
-    pub async fn desk(&self) -> Result<Desk> {
-        self.desk_with(hasty()).await
+    /// Starts a control plane whose runner has no injected faults.
+    pub async fn start_control(&self) -> Result<ControlPlane> {
+        self.start_control_with(fast_retries()).await
     }
 
-    pub async fn desk_with(&self, options: RunnerOptions) -> Result<Desk> {
+    pub async fn start_control_with(&self, options: RunnerOptions) -> Result<ControlPlane> {
         let app = self.open(options).await?;
         let shutdown = CancellationToken::new();
         app.runner.start(shutdown.clone()).await;
         let tasks = tasks::periodic(&app);
-        Ok(Desk {
+        Ok(ControlPlane {
             app,
             tasks,
             unsaved: deliver::UnsavedDeliveries::default(),
-            equals: AtomicBool::new(false),
+            multi_primary: AtomicBool::new(false),
             shards: AtomicU32::new(0),
             shutdown,
         })
     }
 
-    /// Writes one row as a client of the cluster's endpoint that was let in.
+    /// Writes one row to the cluster's primary.
     pub fn write(&self, cluster: &Cluster, row: &str) -> Result<()> {
         let primary = cluster.primary.as_ref().ok_or_else(|| Error::internal("no primary"))?;
-        self.outside.engine(&cluster.engine).write(primary, row)
+        self.fakes.engine(&cluster.engine).write(primary, row)
     }
 
-    /// The rows a node has on its disk, whether it runs or not.
+    /// Returns the rows on a node's disk, whether the node runs or not.
     pub fn rows(&self, node: &NodeId) -> Vec<String> {
-        read_log(&self.outside.data_dir().join("nodes").join(node.as_str()).join("data"))
+        read_log(&self.fakes.data_dir().join("nodes").join(node.as_str()).join("data"))
     }
 
-    /// The rows of the primary, or of all shards.
-    pub fn all_of(&self, topology: &Topology) -> Result<Vec<String>> {
+    /// Returns the rows of the primary, or of all shards.
+    pub fn cluster_rows(&self, topology: &Topology) -> Result<Vec<String>> {
         match topology.cluster.is_sharded() {
             true => Ok(topology.primaries().flat_map(|node| self.rows(&node.id)).collect()),
             false => Ok(self.rows(&topology.primary()?.id)),
         }
     }
 
-    /// The rows in a directory beside a node's data.
+    /// Returns the rows in the directory `label` beside a node's data.
     pub fn rows_aside(&self, node: &NodeId, label: &str) -> Vec<String> {
-        read_log(&self.outside.data_dir().join("nodes").join(node.as_str()).join(label))
+        read_log(&self.fakes.data_dir().join("nodes").join(node.as_str()).join(label))
     }
 
-    /// Whether the database that took this write is the one its cluster's clients are led to.
+    /// Whether this write was acknowledged on the timeline that its cluster serves now.
     pub fn is_live(&self, ack: &Ack) -> bool {
         self.clients.timeline(&ack.cluster) == Some(ack.timeline)
     }
 
-    /// The rows a backup holds.
+    /// Returns the rows in a backup.
     pub fn rows_in(&self, backup: &Backup) -> Vec<String> {
-        let file = |path| self.outside.storages.file(backup.id.as_str(), path);
+        let file = |path| self.fakes.storages.file(backup.id.as_str(), path);
         // A cold backup has a directory for each node.
         let bytes = file("data/log").or_else(|| file("node-01/data/log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).lines().map(String::from).collect()
     }
 }
 
-async fn open_store(outside: &FakeWorld) -> Result<Store> {
-    let url = mainstay_store::sqlite_url(&outside.scratch().join("mainstay.db"))?;
+async fn open_store(fakes: &FakeWorld) -> Result<Store> {
+    let url = mainstay_store::sqlite_url(&fakes.scratch().join("mainstay.db"))?;
     Store::open(&url, Sealer::from_key(STORE_KEY)).await
 }
 
@@ -403,8 +410,8 @@ pub async fn topology(app: &App, name: &str) -> Result<Topology> {
     topology::load(app, &cluster(app, name).await?.id).await
 }
 
-/// What `cluster create` takes.
-pub fn wish(name: &str, engine: &str, replicas: u32) -> NewCluster {
+/// Returns a request to create a cluster with default options.
+pub fn cluster_request(name: &str, engine: &str, replicas: u32) -> NewCluster {
     NewCluster {
         name: name.into(),
         engine: engine.into(),
@@ -413,21 +420,20 @@ pub fn wish(name: &str, engine: &str, replicas: u32) -> NewCluster {
     }
 }
 
-/// Until the operation has ended or is stuck.
-pub async fn ended(runner: &OperationRunner<App>, id: &OperationId) -> Result<OperationView> {
-    let over = |v: &OperationView| v.status.is_final() || v.status == ExecutionStatus::Stuck;
+/// Waits until the operation has ended or is stuck.
+pub async fn await_end(runner: &OperationRunner<App>, id: &OperationId) -> Result<OperationView> {
     loop {
         let view = tokio::time::timeout(Duration::from_secs(30), runner.wait(id))
             .await
             .map_err(|_| Error::timed_out("an operation"))??;
-        if over(&view) {
+        if view.status.is_final() || view.status == ExecutionStatus::Stuck {
             return Ok(view);
         }
     }
 }
 
-impl Desk {
-    /// One run of the periodic task with this name.
+impl ControlPlane {
+    /// Runs the periodic task with this name once.
     pub async fn run_task(&self, name: &str) -> Result<()> {
         let task = self
             .tasks
@@ -442,9 +448,9 @@ impl Desk {
         deliver::once(&self.app, &self.unsaved).await
     }
 
-    /// Waits for the end, which must be a good one.
-    pub async fn done(&self, id: &OperationId) -> Result<OperationView> {
-        let view = ended(&self.app.runner, id).await?;
+    /// Waits until the operation has ended, and returns its error unless it succeeded.
+    pub async fn await_success(&self, id: &OperationId) -> Result<OperationView> {
+        let view = await_end(&self.app.runner, id).await?;
         match view.status {
             ExecutionStatus::Succeeded => Ok(view),
             _ => Err(view
@@ -456,12 +462,12 @@ impl Desk {
     }
 
     pub async fn deploy(&self, name: &str, engine: &str, replicas: u32) -> Result<Cluster> {
-        let mode = self.equals.load(Ordering::Relaxed).then_some(ClusterMode::MultiPrimary);
+        let mode = self.multi_primary.load(Ordering::Relaxed).then_some(ClusterMode::MultiPrimary);
         let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
-        let wish = NewCluster { mode, shards, ..wish(name, engine, replicas) };
+        let request = NewCluster { mode, shards, ..cluster_request(name, engine, replicas) };
         let (_, id) =
-            create::create(&self.app, &test_actor(), &project(&self.app).await?, wish).await?;
-        self.done(&id).await?;
+            create::create(&self.app, &test_actor(), &project(&self.app).await?, request).await?;
+        self.await_success(&id).await?;
         cluster(&self.app, name).await
     }
 
@@ -473,7 +479,7 @@ impl Desk {
             new_backup::NewBackup::default(),
         )
         .await?;
-        self.done(&id).await?;
+        self.await_success(&id).await?;
         services::backups::get(&self.app, &backup.id).await
     }
 

@@ -2,7 +2,7 @@
 //! IDs become numbers in the order of their creation; times, address blocks, passwords and the rows
 //! that clients wrote are left out.
 
-use super::{World, clients::is_clients};
+use super::{World, clients::is_client_row};
 use mainstay_model::{
     BackupId, Result,
     backup::{Backup, BackupStatus},
@@ -14,7 +14,7 @@ use std::{
     fmt::Write,
 };
 
-/// Everything the store has.
+/// The rows of the store that tests compare and check.
 pub(super) struct Rows {
     pub clusters: Vec<mainstay_model::cluster::Cluster>,
     pub nodes: Vec<mainstay_model::node::Node>,
@@ -49,32 +49,32 @@ impl World {
         for cluster in &clusters {
             log_parts
                 .extend(store::wal::parts(&mut conn, &cluster.id).await?.into_iter().map(|p| p.id));
-            let places = store::wal::archive_state(&mut conn, &cluster.id)
+            let archives = store::wal::archive_state(&mut conn, &cluster.id)
                 .await?
                 .into_iter()
                 .flat_map(|a| a.storages.into_values());
-            log_parts.extend(places.flat_map(|p| p.garbage).map(|g| g.part));
+            log_parts.extend(archives.flat_map(|p| p.garbage).map(|g| g.part));
         }
         Ok(Rows { clusters, nodes, backups, restores, addresses, log_parts })
     }
 
-    /// Every backup there is a row of, oldest first.
+    /// Returns all backups in the store, oldest first.
     pub async fn backups(&self) -> Result<Vec<Backup>> {
         Ok(self.all_rows().await?.backups)
     }
 
-    /// `without` are backups that are left out, rows and snapshots. Rows of what failed are left
-    /// out too: that it was tried stays known, and [`World::faults`] looks at them.
-    pub async fn snapshot(&self, without: &BTreeSet<BackupId>) -> Result<String> {
+    /// Renders the world without the rows and snapshots of the `excluded` backups. Failed backups
+    /// and restores are left out too: an undo keeps their rows, and [`World::violations`] checks them.
+    pub async fn snapshot(&self, excluded: &BTreeSet<BackupId>) -> Result<String> {
         let rows = self.all_rows().await?;
         // An operation that was undone may have archived more WAL. Only parts without a row are
         // shown.
-        let without: &BTreeSet<BackupId> =
-            &without.iter().chain(&rows.log_parts).cloned().collect();
+        let excluded: &BTreeSet<BackupId> =
+            &excluded.iter().chain(&rows.log_parts).cloned().collect();
         let mut text = String::new();
         // Writing to a string does not fail.
-        let _ = write_rows(&mut text, &rows, without);
-        let _ = self.write_outside(&mut text, without);
+        let _ = write_rows(&mut text, &rows, excluded);
+        let _ = self.write_fakes(&mut text, excluded);
         let block = rows
             .nodes
             .iter()
@@ -83,100 +83,122 @@ impl World {
         if let Some(block) = block {
             text = text.replace(&block, "block.");
         }
-        Ok(anonymous(&text))
+        Ok(number_ids(&text))
     }
 
-    fn write_outside(&self, text: &mut String, without: &BTreeSet<BackupId>) -> std::fmt::Result {
-        let outside = self.outside.snapshot();
-        for (id, state) in &outside.processes {
+    fn write_fakes(&self, text: &mut String, excluded: &BTreeSet<BackupId>) -> std::fmt::Result {
+        let snapshot = self.fakes.snapshot();
+        for (id, state) in &snapshot.processes {
             writeln!(text, "process {id} {state}")?;
         }
-        for (path, says) in &outside.databases {
-            writeln!(text, "database {path} {}", without_clients(says))?;
+        for (path, summary) in &snapshot.databases {
+            writeln!(text, "database {path} {}", without_client_rows(summary))?;
         }
-        let sockets = outside.directories.iter().filter(|d| d.starts_with("s/")).count();
+        let sockets = snapshot.directories.iter().filter(|d| d.starts_with("s/")).count();
         // A step that is repeated may fetch one more segment into a WAL buffer. The buffer's own
         // directory is shown.
         let is_segment =
             |path: &str| path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'));
-        for path in outside.directories.iter().filter(|d| !d.starts_with("s/") && !is_segment(d)) {
+        for path in snapshot.directories.iter().filter(|d| !d.starts_with("s/") && !is_segment(d)) {
             writeln!(text, "path {path}")?;
         }
         writeln!(text, "{sockets} socket directories")?;
-        for (address, backups) in &outside.repositories {
+        for (address, backups) in &snapshot.repositories {
             let mut shown: Vec<_> = backups
                 .iter()
-                .filter(|b| BackupId::parse(b).is_none_or(|b| !without.contains(&b)))
+                .filter(|b| BackupId::parse(b).is_none_or(|b| !excluded.contains(&b)))
                 .collect();
             shown.sort();
-            // One that was made for backups that are left out is left out with them.
+            // A repository that has only excluded backups is left out too.
             if shown.is_empty() && !backups.is_empty() {
                 continue;
             }
             writeln!(text, "repository {address} {shown:?}")?;
         }
-        for (cluster, route) in &outside.routes {
+        for (cluster, route) in &snapshot.routes {
             writeln!(text, "route {cluster} {route}")?;
         }
         Ok(())
     }
 }
 
-fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> std::fmt::Result {
-    for c in &rows.clusters {
+fn write_rows(text: &mut String, rows: &Rows, excluded: &BTreeSet<BackupId>) -> std::fmt::Result {
+    for cluster in &rows.clusters {
         write!(
             text,
             "cluster {} {} {} {} {:?} {:?} {:?} ({:?})",
-            c.id, c.name, c.engine, c.version, c.mode, c.desired_state, c.phase, c.phase_reason
+            cluster.id,
+            cluster.name,
+            cluster.engine,
+            cluster.version,
+            cluster.mode,
+            cluster.desired_state,
+            cluster.phase,
+            cluster.phase_reason
         )?;
-        write!(text, " primary {:?} at {} and {:?}", c.primary, c.read_write, c.read_only)?;
-        write!(text, " requires TLS {}", c.setup.require_tls)?;
+        write!(
+            text,
+            " primary {:?} at {} and {:?}",
+            cluster.primary, cluster.read_write, cluster.read_only
+        )?;
+        write!(text, " requires TLS {}", cluster.setup.require_tls)?;
         writeln!(
             text,
             " settings {:?} list {:?} deleted {} log {}",
-            c.settings,
-            c.allow_list,
-            c.deleted_at.is_some(),
-            c.pitr.is_some()
+            cluster.settings,
+            cluster.allow_list,
+            cluster.deleted_at.is_some(),
+            cluster.pitr.is_some()
         )?;
     }
-    for n in &rows.nodes {
-        writeln!(text, "node {} {} of {} at {} {:?}", n.id, n.name, n.cluster, n.address, n.phase)?;
+    for node in &rows.nodes {
+        writeln!(
+            text,
+            "node {} {} of {} at {} {:?}",
+            node.id, node.name, node.cluster, node.address, node.phase
+        )?;
     }
-    for b in
-        rows.backups.iter().filter(|b| b.status != BackupStatus::Failed && !without.contains(&b.id))
+    for backup in rows
+        .backups
+        .iter()
+        .filter(|backup| backup.status != BackupStatus::Failed && !excluded.contains(&backup.id))
     {
-        let checks: BTreeSet<_> = b.checks.iter().map(|c| (&c.name, c.ok)).collect();
+        let checks: BTreeSet<_> = backup.checks.iter().map(|c| (&c.name, c.ok)).collect();
         write!(
             text,
             "backup {} of {} {:?} {:?} {:?} {checks:?} error {:?}",
-            b.id, b.cluster, b.kind, b.status, b.verification, b.error
+            backup.id,
+            backup.cluster,
+            backup.kind,
+            backup.status,
+            backup.verification,
+            backup.error
         )?;
         write!(
             text,
             " finished {} drill {:?} pinned {}",
-            b.finished_at.is_some(),
-            b.restore_test.as_ref().map(|d| d.ok),
-            b.pinned
+            backup.finished_at.is_some(),
+            backup.restore_test.as_ref().map(|d| d.ok),
+            backup.pinned
         )?;
-        let copies = b.copies.iter().map(|c| {
+        let copies = backup.copies.iter().map(|c| {
             (&c.storage_name, c.status, c.snapshot.is_some(), c.verified_at.is_some(), &c.error)
         });
         writeln!(text, " copies {:?}", copies.collect::<Vec<_>>())?;
     }
-    for r in rows.restores.iter().filter(|r| r.status != RestoreStatus::Failed) {
+    for restore in rows.restores.iter().filter(|restore| restore.status != RestoreStatus::Failed) {
         write!(
             text,
             "restore {} of {} to {} {:?} error {:?}",
-            r.id, r.backup, r.target, r.status, r.error
+            restore.id, restore.backup, restore.target, restore.status, restore.error
         )?;
-        let safety = r.safety_backup.is_some();
+        let safety = restore.safety_backup.is_some();
         writeln!(
             text,
             " aside {:?} on {:?} until {} safety {safety}",
-            r.previous_label,
-            r.previous_node,
-            r.previous_until.is_some()
+            restore.previous_label,
+            restore.previous_node,
+            restore.previous_until.is_some()
         )?;
     }
     for (owner, number) in &rows.addresses {
@@ -185,35 +207,36 @@ fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> s
     Ok(())
 }
 
-/// What a database says of itself, with a test's own rows only.
-fn without_clients(says: &str) -> String {
-    let Some((before, rows)) = says.rsplit_once("rows ") else { return says.into() };
+/// Removes the rows of the simulated clients from the summary of a database.
+fn without_client_rows(summary: &str) -> String {
+    let Some((before, rows)) = summary.rsplit_once("rows ") else { return summary.into() };
     let all: Vec<String> = serde_json::from_str(rows).unwrap_or_default();
-    let own: Vec<_> = all.into_iter().filter(|r| !is_clients(r)).collect();
+    let own: Vec<_> = all.into_iter().filter(|r| !is_client_row(r)).collect();
     format!("{before}rows {own:?}")
 }
 
-/// Every id as its prefix and its place among those of the same kind.
-fn anonymous(text: &str) -> String {
+/// Replaces each ID by its prefix and its rank among the IDs with that prefix.
+fn number_ids(text: &str) -> String {
     let mut known: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (at, _) in ids(text) {
-        known.entry(&text[at..at + 2]).or_default().insert(&text[at..at + ID]);
+        known.entry(&text[at..at + 2]).or_default().insert(&text[at..at + ID_LENGTH]);
     }
     let mut out = String::new();
     let mut from = 0;
     for (at, id) in ids(text) {
-        let place = known[&id[..2]].iter().position(|k| *k == id).unwrap_or_default();
+        let rank = known[&id[..2]].iter().position(|k| *k == id).unwrap_or_default();
         out.push_str(&text[from..at]);
-        out.push_str(&format!("{}{}", &id[..2], place + 1));
-        from = at + ID;
+        out.push_str(&format!("{}{}", &id[..2], rank + 1));
+        from = at + ID_LENGTH;
     }
     out.push_str(&text[from..]);
     out
 }
 
-/// Two letters, an underscore, 26 characters.
-const ID: usize = 29;
+/// An ID has two letters, an underscore and 26 characters.
+const ID_LENGTH: usize = 29;
 
+/// Returns the offset and the text of each ID.
 fn ids(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let bytes = text.as_bytes();
     let is_id = |w: &[u8]| {
@@ -221,8 +244,8 @@ fn ids(text: &str) -> impl Iterator<Item = (usize, &str)> {
             && w[2] == b'_'
             && w[3..].iter().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
     };
-    let places = bytes.windows(ID).enumerate().filter(move |(_, w)| is_id(w));
-    places.map(|(at, _)| (at, &text[at..at + ID]))
+    let matches = bytes.windows(ID_LENGTH).enumerate().filter(move |(_, w)| is_id(w));
+    matches.map(|(at, _)| (at, &text[at..at + ID_LENGTH]))
 }
 
 #[cfg(test)]
@@ -235,13 +258,13 @@ mod tests {
         let a = NodeId::new();
         let b = NodeId::new();
         let text = format!("<{b}> and {a}.previous-{b}");
-        assert_eq!(anonymous(&text), "<nd2> and nd1.previous-nd2");
+        assert_eq!(number_ids(&text), "<nd2> and nd1.previous-nd2");
     }
 
     #[test]
     fn clients_rows_are_left_out() {
         assert_eq!(
-            without_clients(r#"primary, rows ["a", "w12", "w", "b"]"#),
+            without_client_rows(r#"primary, rows ["a", "w12", "w", "b"]"#),
             r#"primary, rows ["a", "w", "b"]"#
         );
     }

@@ -73,21 +73,21 @@ async fn a_file_with_a_mistake_changes_nothing_and_is_told() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_made_with_a_plan_that_has_room() {
     let s = serve_world().await;
-    let wish = |plan: &str, replicas: u32| json!({ "name": "shop", "engine": "memo", "plan": plan, "replicas": replicas });
-    let (status, code, problem) = s.problem("POST", "/clusters", wish("large", 0)).await;
+    let request = |plan: &str, replicas: u32| json!({ "name": "shop", "engine": "memo", "plan": plan, "replicas": replicas });
+    let (status, code, problem) = s.problem("POST", "/clusters", request("large", 0)).await;
     assert_eq!(
         (status, code.as_str(), &problem["field"]),
         (422, "machine_too_small", &json!("plan")),
         "{problem}"
     );
 
-    let (_, plan) = s.admin("POST", "/clusters?dry_run=true", wish("small", 2)).await;
+    let (_, plan) = s.admin("POST", "/clusters?dry_run=true", request("small", 2)).await;
     assert!(plan["summary"][0].as_str().unwrap().ends_with("2 replicas, plan small"), "{plan}");
     let warning =
         json!("3 nodes of the plan small need 6GB of memory together, but this host has 4GB");
     assert!(plan["warnings"].as_array().unwrap().contains(&warning), "{plan}");
 
-    s.does("POST", "/clusters", wish("small", 0)).await;
+    s.does("POST", "/clusters", request("small", 0)).await;
     assert_eq!(s.get("/clusters/shop").await["plan"], "small");
     for (name, plan) in [("without", Value::Null), ("with-all", json!("this-machine"))] {
         s.does("POST", "/clusters", json!({ "name": name, "engine": "memo", "plan": plan })).await;

@@ -27,7 +27,7 @@ use mainstay_model::{
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::machine_loss::{Change, Target};
-use mainstay_world::{Desk, project, test_actor, wish};
+use mainstay_world::{ControlPlane, cluster_request, project, test_actor};
 use tokio_util::sync::CancellationToken;
 
 pub async fn resolve(app: &App, target: &Target) -> Result<Cluster> {
@@ -50,7 +50,14 @@ pub async fn submit(
     let operation = match change {
         Change::Create { has_pitr } => {
             let pitr = pitr::Wanted { on: *has_pitr, ..pitr::Wanted::default() };
-            create::create(app, by, &project, NewCluster { pitr, ..wish(name, engine, 0) }).await?.1
+            create::create(
+                app,
+                by,
+                &project,
+                NewCluster { pitr, ..cluster_request(name, engine, 0) },
+            )
+            .await?
+            .1
         }
         Change::BackUp => {
             let made = requests::backups::create(app, by, &cluster?, NewBackup::default()).await?;
@@ -116,14 +123,14 @@ pub async fn bucket(app: &App) -> Result<StorageRow> {
     Ok(rows.into_iter().max_by_key(|row| row.name.to_string()).expect("it has a bucket"))
 }
 
-pub async fn move_bucket(desk: &Desk, buckets: &Buckets) -> Result<()> {
-    let app = &desk.app;
+pub async fn move_bucket(control: &ControlPlane, buckets: &Buckets) -> Result<()> {
+    let app = &control.app;
     let old = bucket(app).await?;
     let new = add_bucket(app, buckets, &old.project).await?;
     let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in all.iter().filter(|cluster| cluster.project == old.project) {
         match clusters::storages::add(app, &test_actor(), cluster, &new).await {
-            Ok((_, operation)) => drop(desk.done(&operation).await?),
+            Ok((_, operation)) => drop(control.await_success(&operation).await?),
             Err(e) => eprintln!("  {}: {e}", cluster.name),
         }
         clusters::storages::set(app, cluster, &["local".into(), new.name.to_string()]).await?;

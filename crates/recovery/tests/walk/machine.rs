@@ -22,7 +22,7 @@ use mainstay_model::{Result, Time, rehearsal::RehearsalResult};
 use mainstay_operations::{Clock, ExecutionStatus, OperationFilter, OperationView};
 use mainstay_recovery::{Kit, StageRequest};
 use mainstay_testkit::{FakeWorld, machine_loss::Report, now, set_now};
-use mainstay_world::{Desk, World, ended};
+use mainstay_world::{ControlPlane, World, await_end};
 use std::sync::{Arc, atomic::Ordering};
 
 const TICK_SECONDS: i64 = 13;
@@ -57,24 +57,24 @@ impl Watcher for Silent {
 pub struct Machine {
     pub world: World,
     storages: Arc<MachineStorages>,
-    desk: Option<Desk>,
+    control: Option<ControlPlane>,
     seen: Option<ObservedChanges>,
 }
 
 impl Machine {
     pub async fn new(buckets: &Arc<Buckets>) -> Result<Machine> {
-        let outside = Arc::new(FakeWorld::new());
-        let storages = MachineStorages::new(outside.storages.clone(), buckets.clone());
-        Machine::on(outside, storages).await
+        let fakes = Arc::new(FakeWorld::new());
+        let storages = MachineStorages::new(fakes.storages.clone(), buckets.clone());
+        Machine::on(fakes, storages).await
     }
 
-    async fn on(outside: Arc<FakeWorld>, storages: MachineStorages) -> Result<Machine> {
+    async fn on(fakes: Arc<FakeWorld>, storages: MachineStorages) -> Result<Machine> {
         let storages = Arc::new(storages);
-        let world = World::on(outside, Some(storages.clone())).await?;
-        world.clients.stay_away(true);
+        let world = World::with_fakes(fakes, Some(storages.clone())).await?;
+        world.clients.set_idle(true);
         world.set_clock(Arc::new(TestClock));
         world.backs_itself_up.store(true, Ordering::Relaxed);
-        Ok(Machine { world, storages, desk: None, seen: None })
+        Ok(Machine { world, storages, control: None, seen: None })
     }
 
     /// A new machine with Mainstay's own backup from the kit's storages.
@@ -84,10 +84,10 @@ impl Machine {
         options: &Options,
         is_rehearsal: bool,
     ) -> Result<Machine> {
-        let outside = Arc::new(FakeWorld::new());
-        let storages = MachineStorages::new(outside.storages.clone(), buckets.clone());
-        let dir = &outside.scratch().join("staging");
-        let local_storage = &outside.scratch().join("storage");
+        let fakes = Arc::new(FakeWorld::new());
+        let storages = MachineStorages::new(fakes.storages.clone(), buckets.clone());
+        let dir = &fakes.scratch().join("staging");
+        let local_storage = &fakes.scratch().join("storage");
         let request = StageRequest {
             kit,
             backup: None,
@@ -102,13 +102,13 @@ impl Machine {
             prepare::retire_lost_storages(&staged.store, local_storage, now()).await?;
         }
         staged.store.close().await;
-        std::fs::rename(dir.join(DATABASE), outside.scratch().join(DATABASE))?;
+        std::fs::rename(dir.join(DATABASE), fakes.scratch().join(DATABASE))?;
         if !is_rehearsal {
-            let agent = outside.data_dir().join("agent");
+            let agent = fakes.data_dir().join("agent");
             std::fs::create_dir_all(&agent)?;
             std::fs::rename(dir.join(INSTALLATION), agent.join(INSTALLATION))?;
         }
-        Machine::on(outside, storages).await
+        Machine::on(fakes, storages).await
     }
 
     pub async fn recover(
@@ -136,9 +136,9 @@ impl Machine {
 
     pub async fn rehearse(buckets: &Arc<Buckets>, kit: &Kit, options: &Options) -> Result<Report> {
         let machine = Machine::staged(buckets, kit, options, true).await?;
-        let desk = machine.world.desk().await?;
+        let control = machine.world.start_control().await?;
         let mut report = Report::default();
-        for cluster in rehearse::all(&desk.app, options, now(), &Silent).await? {
+        for cluster in rehearse::all(&control.app, options, now(), &Silent).await? {
             match cluster.result.known() {
                 Some(RehearsalResult::Failed) => {
                     report.failed.extend(cluster.reason.map(|why| (cluster.cluster, why)))
@@ -146,24 +146,24 @@ impl Machine {
                 _ => report.restored.extend(cluster.data_as_of.map(|at| (cluster.cluster, at))),
             }
         }
-        report.error = coverage::load(&desk.app.store, options).await?.unread.pop();
-        desk.close().await;
+        report.error = coverage::load(&control.app.store, options).await?.unread.pop();
+        control.close().await;
         machine.destroy().await;
         Ok(report)
     }
 
-    pub fn desk(&self) -> &Desk {
-        self.desk.as_ref().expect("Mainstay runs")
+    pub fn control(&self) -> &ControlPlane {
+        self.control.as_ref().expect("Mainstay runs")
     }
 
     pub fn app(&self) -> &Arc<App> {
-        &self.desk().app
+        &self.control().app
     }
 
     async fn open(&mut self) -> Result<()> {
         self.storages.forget_replacement();
         self.seen = None;
-        self.desk = Some(self.world.desk().await?);
+        self.control = Some(self.world.start_control().await?);
         claims::open(self.app(), Some(self.storages.clone())).await?;
         claims::start(self.app()).await
     }
@@ -186,8 +186,8 @@ impl Machine {
 
     /// Databases keep running.
     pub async fn stop(&mut self) {
-        if let Some(desk) = self.desk.take() {
-            desk.close().await;
+        if let Some(control) = self.control.take() {
+            control.close().await;
         }
     }
 
@@ -198,7 +198,7 @@ impl Machine {
     }
 
     pub async fn back_itself_up(&mut self, is_asked: bool) -> Result<()> {
-        let dir = self.world.outside.data_dir().join(COPIES);
+        let dir = self.world.fakes.data_dir().join(COPIES);
         self_backup::check(&self.app().clone(), &dir, &mut self.seen, is_asked).await
     }
 
@@ -206,7 +206,7 @@ impl Machine {
     pub async fn tick(&mut self) -> Result<()> {
         set_now(now().plus_seconds(TICK_SECONDS));
         for task in TASKS {
-            if let Err(e) = self.desk().run_task(task).await {
+            if let Err(e) = self.control().run_task(task).await {
                 eprintln!("  task {task}: {e}");
             }
         }
@@ -220,7 +220,7 @@ impl Machine {
             let mut open = runner.list(OperationFilter::default(), None, 8).await?.items;
             open.retain(|operation| !operation.status.is_final());
             let Some(operation) = open.pop() else { return Ok(()) };
-            let view = ended(runner, &operation.id).await?;
+            let view = await_end(runner, &operation.id).await?;
             assert_ne!(view.status, ExecutionStatus::Stuck, "{view:?}");
             if let Some(e) = view.error {
                 eprintln!("  {}: {e}", view.kind);

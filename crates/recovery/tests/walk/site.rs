@@ -96,7 +96,7 @@ impl FakeSite {
     }
 
     fn finish(&self, operation: &OperationId) -> Result<(), Failure> {
-        let done = self.runtime.block_on(self.machine().desk().done(operation));
+        let done = self.runtime.block_on(self.machine().control().await_success(operation));
         done.map(drop).map_err(|e| Failure::Failed(format!("{e}: {:?}", e.internal_detail)))
     }
 }
@@ -148,7 +148,9 @@ impl Installation for FakeSite {
                     requests::storages::rekey(app, by, &bucket).await.map(Some)
                 }
                 Administration::MoveBucket => {
-                    commands::move_bucket(self.machine().desk(), &self.buckets).await.map(|()| None)
+                    commands::move_bucket(self.machine().control(), &self.buckets)
+                        .await
+                        .map(|()| None)
                 }
             }
         };
@@ -201,7 +203,7 @@ impl Installation for FakeSite {
 
     fn accepts(&mut self, cluster: &Target, login: &Login) -> bool {
         let primary = self.topology(cluster).cluster.primary.unwrap();
-        let engine = self.machine().world.outside.engine(self.engine);
+        let engine = self.machine().world.fakes.engine(self.engine);
         engine.log_in(&primary, &login.user, &login.password).unwrap()
     }
 

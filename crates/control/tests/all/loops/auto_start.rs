@@ -14,7 +14,9 @@ use mainstay_model::{
 use mainstay_operations::{
     ExecutionStatus, FaultAction, FaultInjector, FaultPoint, FaultTiming, RunnerOptions,
 };
-use mainstay_world::{Desk, World, ended, hasty, patient, test_actor, topology};
+use mainstay_world::{
+    ControlPlane, World, await_end, fast_retries, many_retries, test_actor, topology,
+};
 use std::sync::Arc;
 
 /// The process dies in this step of an operation of this kind.
@@ -39,11 +41,11 @@ struct Stand {
 impl Stand {
     async fn new(engine: &'static str, replicas: u32) -> Stand {
         let world = World::new().await.unwrap();
-        world.clients.stay_away(true);
-        let desk = world.desk().await.unwrap();
-        let (cluster, _) = Shop { engine, replicas }.open(&world, &desk).await.unwrap();
-        world.clients.stay_away(false);
-        desk.close().await;
+        world.clients.set_idle(true);
+        let control = world.start_control().await.unwrap();
+        let (cluster, _) = Shop { engine, replicas }.open(&world, &control).await.unwrap();
+        world.clients.set_idle(false);
+        control.close().await;
         Stand { world, cluster }
     }
 
@@ -52,40 +54,44 @@ impl Stand {
         &self,
         kind: &'static str,
         step: &'static str,
-        begin: impl AsyncFnOnce(&Desk) -> OperationId,
+        begin: impl AsyncFnOnce(&ControlPlane) -> OperationId,
     ) -> OperationId {
-        let desk = self
+        let control = self
             .world
-            .desk_with(RunnerOptions { faults: Arc::new(DiesAt(kind, step)), ..hasty() })
+            .start_control_with(RunnerOptions {
+                faults: Arc::new(DiesAt(kind, step)),
+                ..fast_retries()
+            })
             .await
             .unwrap();
-        let id = begin(&desk).await;
-        desk.app.runner.fatal_error().await;
-        desk.app.runner.stopped().await;
+        let id = begin(&control).await;
+        control.app.runner.fatal_error().await;
+        control.app.runner.stopped().await;
         self.world.kill_agent().await;
-        self.world.outside.runtime.reboot();
+        self.world.fakes.runtime.reboot();
         self.world.start_agent().await.unwrap();
         id
     }
 
     /// Mainstay starts: its runner and the task work at the same time.
-    async fn boot(&self) -> Desk {
-        let desk = self.world.desk_with(patient()).await.unwrap();
-        tokio::spawn(keep_running::run(desk.app.clone(), Default::default()));
-        desk
+    async fn boot(&self) -> ControlPlane {
+        let control = self.world.start_control_with(many_retries()).await.unwrap();
+        tokio::spawn(keep_running::run(control.app.clone(), Default::default()));
+        control
     }
 
-    async fn runs(&self, desk: &Desk) -> bool {
-        let shop = topology(&desk.app, "shop").await.unwrap();
-        let runs =
-            |n: &&mainstay_model::node::Node| desk.app.observed(&n.id).state == EngineState::Ready;
-        probe::probe_cluster(&desk.app, &shop).await.unwrap();
+    async fn runs(&self, control: &ControlPlane) -> bool {
+        let shop = topology(&control.app, "shop").await.unwrap();
+        let runs = |n: &&mainstay_model::node::Node| {
+            control.app.observed(&n.id).state == EngineState::Ready
+        };
+        probe::probe_cluster(&control.app, &shop).await.unwrap();
         shop.nodes.iter().filter(runs).count() == shop.nodes.len()
     }
 
-    async fn comes_up(&self, desk: &Desk) {
+    async fn comes_up(&self, control: &ControlPlane) {
         for _ in 0..400 {
-            if self.runs(desk).await {
+            if self.runs(control).await {
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_millis(25)).await;
@@ -94,7 +100,7 @@ impl Stand {
     }
 
     async fn is_sound(&self) {
-        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+        assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
@@ -103,16 +109,19 @@ async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
     for (engine, replicas) in [("ledger", 0), ("memo", 1)] {
         let s = Stand::new(engine, replicas).await;
         let cluster = s.cluster.clone();
-        let begun = async |desk: &Desk| {
-            requests::backups::create(&desk.app, &test_actor(), &cluster, NewBackup::default())
+        let begun = async |control: &ControlPlane| {
+            requests::backups::create(&control.app, &test_actor(), &cluster, NewBackup::default())
                 .await
                 .unwrap()
                 .1
         };
         let id = s.power_cut("back_up", "choose_source", begun).await;
-        let desk = s.boot().await;
-        assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
-        s.comes_up(&desk).await;
+        let control = s.boot().await;
+        assert_eq!(
+            await_end(&control.app.runner, &id).await.unwrap().status,
+            ExecutionStatus::Succeeded
+        );
+        s.comes_up(&control).await;
         s.is_sound().await;
     }
 }
@@ -133,16 +142,23 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
         for engine in ["memo", "ledger"] {
             let s = Stand::new(engine, 1).await;
             let cluster = s.cluster.clone();
-            let begun = async |desk: &Desk| {
-                nodes::promote(&desk.app, &test_actor(), &cluster, "shop-2", false, Some("shop-2"))
-                    .await
-                    .unwrap()
+            let begun = async |control: &ControlPlane| {
+                nodes::promote(
+                    &control.app,
+                    &test_actor(),
+                    &cluster,
+                    "shop-2",
+                    false,
+                    Some("shop-2"),
+                )
+                .await
+                .unwrap()
             };
             let id = s.power_cut("promote", step, begun).await;
-            let desk = s.boot().await;
-            let end = ended(&desk.app.runner, &id).await.unwrap();
+            let control = s.boot().await;
+            let end = await_end(&control.app.runner, &id).await.unwrap();
             assert!(end.status.is_final(), "{engine} {step}: {end:?}");
-            s.comes_up(&desk).await;
+            s.comes_up(&control).await;
             s.is_sound().await;
         }
     }
@@ -154,32 +170,41 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
 async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in() {
     for engine in ["memo", "ledger"] {
         let s = Stand::new(engine, 1).await;
-        let desk = s.world.desk().await.unwrap();
-        s.world.outside.faults.fail(
+        let control = s.world.start_control().await.unwrap();
+        s.world.fakes.faults.fail(
             "engine.promote",
             20,
             Error::failed("broken".into(), "it is broken"),
         );
-        let id =
-            nodes::promote(&desk.app, &test_actor(), &s.cluster, "shop-2", false, Some("shop-2"))
-                .await
-                .unwrap();
-        assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
-        keep_running::once(&desk.app).await.unwrap();
+        let id = nodes::promote(
+            &control.app,
+            &test_actor(),
+            &s.cluster,
+            "shop-2",
+            false,
+            Some("shop-2"),
+        )
+        .await
+        .unwrap();
         assert_eq!(
-            desk.app.runner.lock_holder(s.cluster.id.as_str()).await.unwrap().unwrap().id,
+            await_end(&control.app.runner, &id).await.unwrap().status,
+            ExecutionStatus::Stuck
+        );
+        keep_running::once(&control.app).await.unwrap();
+        assert_eq!(
+            control.app.runner.lock_holder(s.cluster.id.as_str()).await.unwrap().unwrap().id,
             id
         );
-        s.world.outside.faults.clear();
-        desk.app.runner.retry(&id, "test").await.unwrap();
-        desk.done(&id).await.unwrap();
+        s.world.fakes.faults.clear();
+        control.app.runner.retry(&id, "test").await.unwrap();
+        control.await_success(&id).await.unwrap();
         let before = s.world.clients.acks(&s.cluster.id).len();
-        s.world.clients.turn("afterwards");
+        s.world.clients.run_round("afterwards");
         assert!(
             s.world.clients.acks(&s.cluster.id).len() > before,
             "{engine}: clients write again"
         );
-        s.comes_up(&desk).await;
+        s.comes_up(&control).await;
         s.is_sound().await;
     }
 }
@@ -187,27 +212,33 @@ async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
     let s = Stand::new("ledger", 1).await;
-    let desk = s.world.desk().await.unwrap();
-    s.world.outside.faults.fail(
+    let control = s.world.start_control().await.unwrap();
+    s.world.fakes.faults.fail(
         "runtime.ensure",
         1_000,
         Error::failed("broken".into(), "it does not start"),
     );
-    let id = nodes::reboot(&desk.app, &test_actor(), &s.cluster, "shop-1").await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+    let id = nodes::reboot(&control.app, &test_actor(), &s.cluster, "shop-1").await.unwrap();
+    assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     let (backup, made) =
-        requests::backups::create(&desk.app, &test_actor(), &s.cluster, NewBackup::default())
+        requests::backups::create(&control.app, &test_actor(), &s.cluster, NewBackup::default())
             .await
             .unwrap();
-    assert_eq!(ended(&desk.app.runner, &made).await.unwrap().status, ExecutionStatus::Succeeded);
-    let backup = services::backups::get(&desk.app, &backup.id).await.unwrap();
+    assert_eq!(
+        await_end(&control.app.runner, &made).await.unwrap().status,
+        ExecutionStatus::Succeeded
+    );
+    let backup = services::backups::get(&control.app, &backup.id).await.unwrap();
     assert_eq!(
         (backup.status, backup.metadata.unwrap().node.as_str()),
         (BackupStatus::Completed, "shop-2")
     );
     // And so does what mends it.
-    s.world.outside.faults.clear();
-    let id = clusters::start(&desk.app, &test_actor(), &s.cluster).await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
+    s.world.fakes.faults.clear();
+    let id = clusters::start(&control.app, &test_actor(), &s.cluster).await.unwrap();
+    assert_eq!(
+        await_end(&control.app.runner, &id).await.unwrap().status,
+        ExecutionStatus::Succeeded
+    );
     s.is_sound().await;
 }

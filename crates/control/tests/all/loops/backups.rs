@@ -21,7 +21,7 @@ use mainstay_model::{
     backup::{Backup, BackupStatus, PendingDeletion, Verification},
 };
 use mainstay_operations::{LockMode, Operation};
-use mainstay_world::{Desk, World, cluster, project, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, project, test_actor};
 
 #[derive(Clone)]
 pub struct BackUp(pub Shop);
@@ -31,8 +31,8 @@ impl Story for BackUp {
     fn kind(&self) -> &'static str {
         back_up::BackUp::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(backups::create(app, &test_actor(), &cluster(app, "shop").await?, NewBackup::default())
@@ -78,9 +78,9 @@ impl Story for Verify {
     fn kind(&self) -> &'static str {
         verify::Verify::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
-        desk.done(&self.submit(&desk.app).await?).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
+        control.await_success(&self.submit(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         backups::verify(app, &test_actor(), &oldest(app).await?).await
@@ -103,8 +103,8 @@ impl Story for Drill {
     fn kind(&self) -> &'static str {
         restore_test::Drill::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         backups::drill(app, &test_actor(), &oldest(app).await?).await
@@ -129,9 +129,9 @@ impl Story for Delete {
     fn kind(&self) -> &'static str {
         DeleteBackup::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
-        desk.back_up(&cluster).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
+        control.back_up(&cluster).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         backups::delete(app, &test_actor(), &oldest(app).await?).await
@@ -158,10 +158,10 @@ impl Story for Expire {
     fn kind(&self) -> &'static str {
         ExpireBackups::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
-        desk.back_up(&cluster).await?;
-        desk.back_up(&cluster).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
+        control.back_up(&cluster).await?;
+        control.back_up(&cluster).await?;
         announce(world, 2).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {

@@ -24,9 +24,9 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
         s.clock.pass(HOUR);
     }
     let drilled = made.pop().unwrap();
-    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.world.fakes.faults.switch("engine.check_finds_loss", true);
     s.drill(&drilled, ExecutionStatus::Failed).await;
-    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    s.world.fakes.faults.switch("engine.check_finds_loss", false);
     let failed = services::backups::get(s.app(), &drilled.id).await.unwrap();
     assert_eq!((failed.status, failed.is_restorable()), (BackupStatus::Failed, false));
     let alerts = s.alerts().await;
@@ -76,9 +76,9 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
 async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
     let mut s = stand().await;
     let read = async |s: &Stand| {
-        let before = s.world.outside.faults.visits("storage.verify");
+        let before = s.world.fakes.faults.visits("storage.verify");
         scrub::all(s.app()).await.unwrap();
-        s.world.outside.faults.visits("storage.verify") - before
+        s.world.fakes.faults.visits("storage.verify") - before
     };
     let told = async |s: &Stand| s.alerts().await.contains(&AlertKind::CopyUnreadable);
     let old = s.scheduled(&Retention::from_days(90)).await;
@@ -91,17 +91,17 @@ async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
 
     // Away: nothing is known of it, and that is said until it can be read.
     s.clock.pass(2 * DAY);
-    s.world.outside.faults.switch("storage.gone.local", true);
+    s.world.fakes.faults.switch("storage.gone.local", true);
     assert_eq!((read(&s).await, told(&s).await), (0, true));
     assert!(s.all().await.iter().all(Backup::is_good));
-    s.world.outside.faults.switch("storage.gone.local", false);
+    s.world.fakes.faults.switch("storage.gone.local", false);
     assert_eq!(read(&s).await, 0, "not at once");
     s.clock.pass(DAY);
     assert_eq!((read(&s).await, told(&s).await), (2, false));
 
     // Damaged: it stops counting, and the next day the one before it is the newest good one.
     let newest = s.all().await.pop().unwrap();
-    s.world.outside.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
+    s.world.fakes.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
     s.clock.pass(8 * DAY);
     assert_eq!((read(&s).await, told(&s).await), (2, true));
     assert_eq!(
@@ -126,7 +126,7 @@ async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
 async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     let mut s = stand().await;
     // What nobody writes to is taken over.
-    s.world.clients.stay_away(true);
+    s.world.clients.set_idle(true);
     let base = |b: &Backup| b.metadata.as_ref().unwrap().incremental.as_ref().unwrap().base.clone();
     let mut made = vec![];
     for _ in 0..3 {
@@ -139,9 +139,9 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
         [None, Some(made[0].id.clone()), Some(made[1].id.clone())]
     );
     s.drill(&made[2], ExecutionStatus::Succeeded).await;
-    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.world.fakes.faults.switch("engine.check_finds_loss", true);
     s.drill(&made[0], ExecutionStatus::Failed).await;
-    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    s.world.fakes.faults.switch("engine.check_finds_loss", false);
     let proofs = async || {
         s.world
             .backups()
@@ -167,7 +167,7 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     assert!(new.is_good(), "{new:?}");
     assert!(base(new).is_none(), "{new:?}");
     let id = requests::backups::drill(s.app(), &test_actor(), &all[1]).await.unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     assert_eq!(
         services::backups::get(s.app(), &made[1].id).await.unwrap().verification,
         Verification::Drilled

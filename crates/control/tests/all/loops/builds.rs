@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
 use mainstay_testkit::builds::{Item, bundle, package};
-use mainstay_world::{Desk, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, project, test_actor};
 
 async fn upload(app: &App) -> Result<()> {
     builds::store_upload(app, "a", 0, bundle(&package(&[Item::File("bin/tool", b"program")])))
@@ -49,8 +49,8 @@ impl Story for Install {
     fn kind(&self) -> &'static str {
         InstallEngine::KIND
     }
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
-        upload(&desk.app).await
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        upload(&control.app).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         install(app).await
@@ -68,9 +68,9 @@ impl Story for Update {
     fn kind(&self) -> &'static str {
         UpdateEngines::KIND
     }
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
-        upload(&desk.app).await?;
-        desk.done(&install(&desk.app).await?).await.map(drop)
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        upload(&control.app).await?;
+        control.await_success(&install(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         build_updates::search(app, &test_actor(), &project(app).await?.id, None).await
@@ -87,9 +87,9 @@ impl Story for Remove {
     fn kind(&self) -> &'static str {
         RemoveEngine::KIND
     }
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
-        upload(&desk.app).await?;
-        desk.done(&install(&desk.app).await?).await.map(drop)
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        upload(&control.app).await?;
+        control.await_success(&install(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         builds::remove(

@@ -12,7 +12,7 @@ use mainstay_control::{
 };
 use mainstay_model::{ErrorKind, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
-use mainstay_world::{World, cluster, ended, test_actor};
+use mainstay_world::{World, await_end, cluster, test_actor};
 
 const VERBS: [&str; 14] = [
     "pitr off",
@@ -78,13 +78,13 @@ async fn ask(app: &App, verb: &str, shop: &Cluster) -> Result<OperationId> {
 async fn every_verb_on_every_engine_is_done_or_refused() {
     for engine in ["memo", "ledger"] {
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        Shop { engine, replicas: 1 }.open(&world, &desk).await.unwrap();
+        let control = world.start_control().await.unwrap();
+        Shop { engine, replicas: 1 }.open(&world, &control).await.unwrap();
         for verb in VERBS {
-            let shop = cluster(&desk.app, "shop").await.unwrap();
-            match ask(&desk.app, verb, &shop).await {
+            let shop = cluster(&control.app, "shop").await.unwrap();
+            match ask(&control.app, verb, &shop).await {
                 Ok(id) => {
-                    let end = ended(&desk.app.runner, &id).await.unwrap();
+                    let end = await_end(&control.app.runner, &id).await.unwrap();
                     assert_eq!(end.status, ExecutionStatus::Succeeded, "{engine}, {verb}: {end:?}");
                 }
                 Err(e) => assert!(
@@ -100,9 +100,9 @@ async fn every_verb_on_every_engine_is_done_or_refused() {
                 active_only: true,
                 ..OperationFilter::default()
             };
-            let left = desk.app.runner.list(filter, None, 10).await.unwrap().items;
+            let left = control.app.runner.list(filter, None, 10).await.unwrap().items;
             assert!(left.is_empty(), "{engine}, {verb}: {left:?}");
         }
-        desk.close().await;
+        control.close().await;
     }
 }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 #[tokio::test]
 async fn it_follows_every_change_and_reads_nothing_else_again() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
-    let quiet = desk.deploy("quiet", "memo", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    let quiet = control.deploy("quiet", "memo", 0).await.unwrap();
     let first = cached_clusters(app).await.unwrap();
-    let shop = desk.deploy("shop", "memo", 1).await.unwrap();
+    let shop = control.deploy("shop", "memo", 1).await.unwrap();
     let stored = topology::load(app, &shop.id).await.unwrap();
     let second = cached_clusters(app).await.unwrap();
     assert!(second.get(&shop.id) == Some(&stored));

@@ -19,7 +19,7 @@ use mainstay_control::{
 use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::attached::ATTACHED;
-use mainstay_world::{Desk, World, cluster, project, test_actor, wish};
+use mainstay_world::{ControlPlane, World, cluster, cluster_request, project, test_actor};
 
 pub struct Attach;
 
@@ -28,14 +28,14 @@ impl Story for Attach {
     fn kind(&self) -> &'static str {
         AttachCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        world.outside.faults.switch(ATTACHED, true);
-        desk.deploy("other", "ledger", 0).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        world.fakes.faults.switch(ATTACHED, true);
+        control.deploy("other", "ledger", 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let wish =
+        let request =
             attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
-        Ok(attach::attach(app, &test_actor(), &project(app).await?, wish).await?.1)
+        Ok(attach::attach(app, &test_actor(), &project(app).await?, request).await?.1)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if cluster(app, "shop").await.is_ok_and(|shop| shop.setup.attached) != succeeded {
@@ -54,15 +54,15 @@ impl Story for Create {
         CreateCluster::KIND
     }
     /// Beside another one, which must not notice.
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
-        desk.deploy("other", self.0.engine, 0).await.map(drop)
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        control.deploy("other", self.0.engine, 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(create::create(
             app,
             &test_actor(),
             &project(app).await?,
-            wish("shop", self.0.engine, self.0.replicas),
+            cluster_request("shop", self.0.engine, self.0.replicas),
         )
         .await?
         .1)
@@ -82,10 +82,10 @@ pub enum Is {
     Stopped,
 }
 
-async fn prepare(shop: Shop, is: Is, world: &World, desk: &Desk) -> Result<()> {
+async fn prepare(shop: Shop, is: Is, world: &World, control: &ControlPlane) -> Result<()> {
     match is {
-        Is::Running => shop.open(world, desk).await.map(drop),
-        Is::Stopped => shop.close(world, desk).await,
+        Is::Running => shop.open(world, control).await.map(drop),
+        Is::Stopped => shop.close(world, control).await,
     }
 }
 
@@ -97,8 +97,8 @@ impl Story for Stop {
     fn kind(&self) -> &'static str {
         StopCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        prepare(self.0, self.1, world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        prepare(self.0, self.1, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::stop(app, &test_actor(), &cluster(app, "shop").await?).await
@@ -113,8 +113,8 @@ impl Story for Start {
     fn kind(&self) -> &'static str {
         StartCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        prepare(self.0, self.1, world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        prepare(self.0, self.1, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::start(app, &test_actor(), &cluster(app, "shop").await?).await
@@ -129,8 +129,8 @@ impl Story for Restart {
     fn kind(&self) -> &'static str {
         RestartCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::restart(app, &test_actor(), &cluster(app, "shop").await?).await
@@ -158,9 +158,9 @@ impl Story for Delete {
     fn kind(&self) -> &'static str {
         DeleteCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        world.clients.go_to_nodes();
-        prepare(self.0, self.1, world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        world.clients.bypass_endpoint();
+        prepare(self.0, self.1, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let how = Deletion {
@@ -183,7 +183,7 @@ impl Story for Delete {
             Backups::Kept | Backups::OnlyFinal => 1,
             Backups::GivenUp => 0,
         };
-        let published = world.outside.storages.published();
+        let published = world.fakes.storages.published();
         if good < wanted
             || self.2 == Backups::GivenUp && succeeded && !(all.is_empty() && published.is_empty())
         {
@@ -215,34 +215,37 @@ impl Story for Delete {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_final_backup_is_begun_without_data() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "memo", 0).await.unwrap();
     world.kill_agent().await;
-    std::fs::remove_dir_all(world.outside.data_dir().join("agent/nodes")).unwrap();
+    std::fs::remove_dir_all(world.fakes.data_dir().join("agent/nodes")).unwrap();
     world.start_agent().await.unwrap();
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-    let refused = clusters::delete(&desk.app, &test_actor(), &shop, how).await.unwrap_err();
+    let refused = clusters::delete(&control.app, &test_actor(), &shop, how).await.unwrap_err();
     assert!(refused.code == "no_final_backup", "{refused:?}");
     assert!(refused.message.contains("--skip-final-backup"), "{refused:?}");
-    desk.close().await;
+    control.close().await;
 }
 
 /// Somebody can be locked out at any time, also during the nightly backup.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_keeps_out_only_what_would_disturb_it() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
-    let app = &desk.app;
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "memo", 0).await.unwrap();
+    let app = &control.app;
     let by = test_actor();
-    world.outside.faults.hold("engine.capture");
+    world.fakes.faults.hold("engine.capture");
     let (_, backup) = backups::create(app, &by, &shop, NewBackup::default()).await.unwrap();
-    world.outside.faults.reached("engine.capture").await;
+    world.fakes.faults.reached("engine.capture").await;
     let list = vec![AllowEntry::parse("127.0.0.0/8", "", 0).unwrap()];
-    desk.done(&clusters::set_allow_list(app, &by, &shop, list).await.unwrap()).await.unwrap();
-    desk.done(&clusters::rotate(app, &by, &shop).await.unwrap()).await.unwrap();
+    control
+        .await_success(&clusters::set_allow_list(app, &by, &shop, list).await.unwrap())
+        .await
+        .unwrap();
+    control.await_success(&clusters::rotate(app, &by, &shop).await.unwrap()).await.unwrap();
     assert_eq!(clusters::stop(app, &by, &shop).await.unwrap_err().code, "operation_in_progress");
-    world.outside.faults.release("engine.capture");
-    desk.done(&backup).await.unwrap();
-    desk.close().await;
+    world.fakes.faults.release("engine.capture");
+    control.await_success(&backup).await.unwrap();
+    control.close().await;
 }

@@ -9,7 +9,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, backup::BackupKind, cluster::DesiredState};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::cold::COLD;
-use mainstay_world::{Desk, World, cluster, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, test_actor};
 
 /// The same story with an engine that has cold backups.
 #[derive(Clone)]
@@ -20,9 +20,9 @@ impl<S: Story> Story for Cold<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        world.outside.faults.switch(COLD, true);
-        self.0.prepare(world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        world.fakes.faults.switch(COLD, true);
+        self.0.prepare(world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         self.0.submit(app).await
@@ -49,8 +49,8 @@ impl Story for WithStop {
     fn kind(&self) -> &'static str {
         BackUpWithStop::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         back_up(app).await
@@ -70,13 +70,13 @@ impl Story for WithStop {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_cluster_stays_stopped() {
     let world = World::new().await.unwrap();
-    world.outside.faults.switch(COLD, true);
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    Shop { engine: "memo", replicas: 0 }.close(&world, &desk).await.unwrap();
-    desk.done(&back_up(&desk.app).await.unwrap()).await.unwrap();
-    assert_eq!(cluster(&desk.app, "shop").await.unwrap().desired_state, DesiredState::Stopped);
-    assert_eq!(world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+    world.fakes.faults.switch(COLD, true);
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    Shop { engine: "memo", replicas: 0 }.close(&world, &control).await.unwrap();
+    control.await_success(&back_up(&control.app).await.unwrap()).await.unwrap();
+    assert_eq!(cluster(&control.app, "shop").await.unwrap().desired_state, DesiredState::Stopped);
+    assert_eq!(world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     let all = world.backups().await.unwrap();
     assert_eq!(world.rows_in(all.last().unwrap()), ["a", "b"]);
 }
@@ -84,9 +84,9 @@ async fn a_stopped_cluster_stays_stopped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_engine_with_complete_backups_is_not_stopped() {
     let world = World::new().await.unwrap();
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    desk.deploy("shop", "memo", 0).await.unwrap();
-    let refusal = back_up(&desk.app).await.unwrap_err();
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    control.deploy("shop", "memo", 0).await.unwrap();
+    let refusal = back_up(&control.app).await.unwrap_err();
     assert_eq!(refusal.field.as_deref(), Some("stop_nodes"), "{refusal:?}");
 }

@@ -6,7 +6,7 @@ use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
 use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_world::{Desk, World, cluster, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, test_actor};
 
 const CHANGED: &str = "engine.collation_changed";
 
@@ -18,8 +18,8 @@ impl Story for Reindex {
     fn kind(&self) -> &'static str {
         reindex::Reindex::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::reindex(app, &test_actor(), &cluster(app, "shop").await?).await
@@ -30,10 +30,10 @@ impl Story for Reindex {
     }
 }
 
-async fn status_and_alerts(desk: &Desk) -> (ClusterStatus, Vec<String>) {
-    let app = &desk.app;
+async fn status_and_alerts(control: &ControlPlane) -> (ClusterStatus, Vec<String>) {
+    let app = &control.app;
     tasks::monitoring::observe::all(app).await.unwrap();
-    desk.run_task("health").await.unwrap();
+    control.run_task("health").await.unwrap();
     let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
     let alerts = open
         .into_iter()
@@ -48,34 +48,46 @@ async fn status_and_alerts(desk: &Desk) -> (ClusterStatus, Vec<String>) {
 #[tokio::test]
 async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
-    assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
+    assert_eq!(status_and_alerts(&control).await, (ClusterStatus::Running, vec![]));
 
-    world.outside.faults.switch(CHANGED, true);
-    desk.done(&clusters::restart(app, &test_actor(), &shop).await.unwrap()).await.unwrap();
-    let (status, alerts) = status_and_alerts(&desk).await;
+    world.fakes.faults.switch(CHANGED, true);
+    control
+        .await_success(&clusters::restart(app, &test_actor(), &shop).await.unwrap())
+        .await
+        .unwrap();
+    let (status, alerts) = status_and_alerts(&control).await;
     assert!(status == ClusterStatus::Degraded, "{status:?} {alerts:?}");
     assert!(alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
 
-    desk.done(
-        &clusters::stop(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
-    )
-    .await
-    .unwrap();
-    assert_eq!(status_and_alerts(&desk).await.1, alerts, "a stop resolves nothing");
-    desk.done(
-        &clusters::start(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
-    )
-    .await
-    .unwrap();
+    control
+        .await_success(
+            &clusters::stop(app, &test_actor(), &cluster(app, "shop").await.unwrap())
+                .await
+                .unwrap(),
+        )
+        .await
+        .unwrap();
+    assert_eq!(status_and_alerts(&control).await.1, alerts, "a stop resolves nothing");
+    control
+        .await_success(
+            &clusters::start(app, &test_actor(), &cluster(app, "shop").await.unwrap())
+                .await
+                .unwrap(),
+        )
+        .await
+        .unwrap();
 
-    desk.done(
-        &clusters::reindex(app, &test_actor(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
-    )
-    .await
-    .unwrap();
-    assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
-    desk.close().await;
+    control
+        .await_success(
+            &clusters::reindex(app, &test_actor(), &cluster(app, "shop").await.unwrap())
+                .await
+                .unwrap(),
+        )
+        .await
+        .unwrap();
+    assert_eq!(status_and_alerts(&control).await, (ClusterStatus::Running, vec![]));
+    control.close().await;
 }

@@ -22,9 +22,9 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation, OperationView};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, ended, project, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, project, test_actor};
 
-pub(crate) async fn add_second(desk: &Desk, region: Option<&str>) -> Result<()> {
+pub(crate) async fn add_second(control: &ControlPlane, region: Option<&str>) -> Result<()> {
     let place = StorageLocation::Local { path: "/srv/second".into() };
     let new = NewStorage {
         name: "second".into(),
@@ -34,26 +34,26 @@ pub(crate) async fn add_second(desk: &Desk, region: Option<&str>) -> Result<()> 
         limits: Default::default(),
         offsite: None,
     };
-    storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
+    storages::add(&control.app, &project(&control.app).await?.id, new).await.map(drop)
 }
 
-pub(crate) async fn into_both(desk: &Desk, cluster: &Cluster) -> Result<Backup> {
+pub(crate) async fn into_both(control: &ControlPlane, cluster: &Cluster) -> Result<Backup> {
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
-    let (backup, id) = requests::backups::create(&desk.app, &test_actor(), cluster, new).await?;
-    desk.done(&id).await?;
-    services::backups::get(&desk.app, &backup.id).await
+    let (backup, id) = requests::backups::create(&control.app, &test_actor(), cluster, new).await?;
+    control.await_success(&id).await?;
+    services::backups::get(&control.app, &backup.id).await
 }
 
 /// A good backup in both storages, and a newer one that `second` does not have: it was away.
-pub(crate) async fn partial(world: &World, desk: &Desk, shop: Shop) -> Result<Backup> {
-    let cluster = desk.deploy("shop", shop.engine, shop.replicas).await?;
+pub(crate) async fn partial(world: &World, control: &ControlPlane, shop: Shop) -> Result<Backup> {
+    let cluster = control.deploy("shop", shop.engine, shop.replicas).await?;
     world.write(&cluster, "a")?;
-    add_second(desk, None).await?;
-    into_both(desk, &cluster).await?;
+    add_second(control, None).await?;
+    into_both(control, &cluster).await?;
     world.write(&cluster, "b")?;
-    world.outside.faults.switch("storage.gone.second", true);
-    let partial = into_both(desk, &cluster).await?;
-    world.outside.faults.switch("storage.gone.second", false);
+    world.fakes.faults.switch("storage.gone.second", true);
+    let partial = into_both(control, &cluster).await?;
+    world.fakes.faults.switch("storage.gone.second", false);
     world.write(&cluster, "c")?;
     if partial.status == BackupStatus::Partial {
         Ok(partial)
@@ -79,8 +79,8 @@ impl Story for Copy {
     fn kind(&self) -> &'static str {
         CopyBackup::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        partial(world, desk, self.0).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        partial(world, control, self.0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         copy_to_storage::add(app, &test_actor(), &newest(app).await?, "second").await
@@ -99,7 +99,7 @@ impl Story for Copy {
         if (backup.status, good, told) != wanted || world.rows_in(&backup) != ["a", "b"] {
             return wrong(format!("{backup:?}"));
         }
-        let published = world.outside.storages.published();
+        let published = world.fakes.storages.published();
         let holders =
             published.values().filter(|all| all.iter().any(|b| b == backup.id.as_str())).count();
         if holders == good { Ok(()) } else { wrong(format!("{published:?}")) }
@@ -108,21 +108,21 @@ impl Story for Copy {
 
 pub(crate) struct Stand {
     pub(crate) world: World,
-    pub(crate) desk: Desk,
+    pub(crate) control: ControlPlane,
 }
 
 impl Stand {
     pub(crate) async fn new() -> Stand {
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        world.clients.stay_away(true);
-        Stand { world, desk }
+        let control = world.start_control().await.unwrap();
+        world.clients.set_idle(true);
+        Stand { world, control }
     }
     pub(crate) fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
     pub(crate) async fn end(&self, id: &OperationId) -> OperationView {
-        ended(&self.app().runner, id).await.unwrap()
+        await_end(&self.app().runner, id).await.unwrap()
     }
     pub(crate) async fn look(&self, backup: &Backup) -> Backup {
         services::backups::get(self.app(), &backup.id).await.unwrap()
@@ -134,26 +134,27 @@ impl Stand {
             .await)
     }
     pub(crate) async fn is_sound(&self) {
-        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+        assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
 #[tokio::test]
 async fn a_copy_comes_later_and_a_damaged_one_is_made_good_for() {
     let s = Stand::new().await;
-    let (_, backup) = Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
-    add_second(&s.desk, None).await.unwrap();
+    let (_, backup) =
+        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
     // One that fails leaves no trace in the backup.
-    s.world.outside.faults.switch("storage.breaks.second", true);
+    s.world.fakes.faults.switch("storage.breaks.second", true);
     assert_eq!(s.copy(&backup, "second").await.unwrap().error.unwrap().code, "storage_broken");
     assert_eq!(s.look(&backup).await, backup);
-    s.world.outside.faults.switch("storage.breaks.second", false);
+    s.world.fakes.faults.switch("storage.breaks.second", false);
     assert_eq!(s.copy(&backup, "second").await.unwrap().status, ExecutionStatus::Succeeded);
     assert_eq!(s.look(&backup).await.copies.iter().filter(|c| c.is_good()).count(), 2);
     assert_eq!(s.copy(&backup, "second").await.unwrap_err().code, "copy_exists");
     s.is_sound().await;
 
-    s.world.outside.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
+    s.world.fakes.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     let id =
         requests::backups::verify(s.app(), &test_actor(), &s.look(&backup).await).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
@@ -171,10 +172,11 @@ async fn a_copy_comes_later_and_a_damaged_one_is_made_good_for() {
 #[tokio::test]
 async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
     let s = Stand::new().await;
-    let (cluster, _) = Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
-    add_second(&s.desk, None).await.unwrap();
-    let backup = into_both(&s.desk, &cluster).await.unwrap();
-    s.world.outside.faults.switch("storage.gone.second", true);
+    let (cluster, _) =
+        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
+    let backup = into_both(&s.control, &cluster).await.unwrap();
+    s.world.fakes.faults.switch("storage.gone.second", true);
     let verify = async || {
         let id = requests::backups::verify(s.app(), &test_actor(), &s.look(&backup).await)
             .await
@@ -196,7 +198,7 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
         && c.optional
         && c.detail.starts_with("second: it could not be read")));
 
-    s.world.outside.storages.damage_in("local", found.copies[0].snapshot.as_ref().unwrap());
+    s.world.fakes.storages.damage_in("local", found.copies[0].snapshot.as_ref().unwrap());
     let both = verify().await;
     let found = s.look(&backup).await;
     assert_eq!(
@@ -222,7 +224,7 @@ pub(crate) async fn age(s: &Stand, backup: &Backup, minutes: i64) {
 /// One look of the task, and what became of the copy: how often it was tried, and whether it is
 /// good.
 pub(crate) async fn task(s: &Stand, backup: &Backup) -> (u32, bool) {
-    retry_copies::all(&s.desk.app).await.unwrap();
+    retry_copies::all(&s.control.app).await.unwrap();
     if let Some(holder) = s.app().runner.lock_holder(backup.id.as_str()).await.unwrap() {
         s.end(&holder.id).await;
     }
@@ -234,12 +236,12 @@ pub(crate) async fn task(s: &Stand, backup: &Backup) -> (u32, bool) {
 #[tokio::test]
 async fn what_a_storage_missed_is_completed_when_it_is_well_again() {
     let s = Stand::new().await;
-    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
     assert_eq!(task(&s, &backup).await, (0, false), "not at once");
-    s.world.outside.faults.switch("storage.breaks.second", true);
+    s.world.fakes.faults.switch("storage.breaks.second", true);
     age(&s, &backup, 11).await;
     assert_eq!(task(&s, &backup).await, (1, false), "it is still not well");
-    s.world.outside.faults.switch("storage.breaks.second", false);
+    s.world.fakes.faults.switch("storage.breaks.second", false);
     age(&s, &backup, 11).await;
     assert_eq!(task(&s, &backup).await, (1, false), "later and later");
     age(&s, &backup, 41).await;
@@ -251,12 +253,12 @@ async fn what_a_storage_missed_is_completed_when_it_is_well_again() {
 #[tokio::test]
 async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_not_asked() {
     let s = Stand::new().await;
-    let cluster = s.desk.deploy("shop", "memo", 0).await.unwrap();
+    let cluster = s.control.deploy("shop", "memo", 0).await.unwrap();
     s.world.write(&cluster, "a").unwrap();
-    add_second(&s.desk, None).await.unwrap();
-    let faults = &s.world.outside.faults;
+    add_second(&s.control, None).await.unwrap();
+    let faults = &s.world.fakes.faults;
     faults.switch("storage.full.second", true);
-    let backup = into_both(&s.desk, &cluster).await.unwrap();
+    let backup = into_both(&s.control, &cluster).await.unwrap();
     let said =
         backup.copies.iter().find(|c| c.storage_name == "second").unwrap().error.clone().unwrap();
     assert_eq!(
@@ -286,7 +288,7 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
         .iter()
         .for_each(|name| faults.switch(&format!("storage.full.{name}"), false));
     faults.fail("storage.free", 2, Error::unavailable("away".into(), "it does not say"));
-    assert_eq!(into_both(&s.desk, &cluster).await.unwrap().status, BackupStatus::Completed);
+    assert_eq!(into_both(&s.control, &cluster).await.unwrap().status, BackupStatus::Completed);
 }
 
 #[tokio::test]
@@ -297,32 +299,34 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
             self.0
         }
     }
-    let Stand { world, desk } = Stand::new().await;
-    let (cluster, first) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let finished = services::backups::get(&desk.app, &first.id).await.unwrap().finished_at.unwrap();
-    desk.close().await;
+    let Stand { world, control } = Stand::new().await;
+    let (cluster, first) =
+        Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
+    let finished =
+        services::backups::get(&control.app, &first.id).await.unwrap().finished_at.unwrap();
+    control.close().await;
     for (behind, status) in [(200, ExecutionStatus::Succeeded), (400, ExecutionStatus::Failed)] {
         world.set_clock(std::sync::Arc::new(Late(finished.plus_seconds(-behind))));
-        let desk = world.desk().await.unwrap();
+        let control = world.start_control().await.unwrap();
         let (_, id) =
-            requests::backups::create(&desk.app, &test_actor(), &cluster, NewBackup::default())
+            requests::backups::create(&control.app, &test_actor(), &cluster, NewBackup::default())
                 .await
                 .unwrap();
-        let view = ended(&desk.app.runner, &id).await.unwrap();
+        let view = await_end(&control.app.runner, &id).await.unwrap();
         assert_eq!(
             (view.status, view.error.map(|e| e.code)),
             (status, (behind == 400).then(|| "clock_behind".into()))
         );
-        desk.close().await;
+        control.close().await;
     }
 }
 
 #[tokio::test]
 async fn what_is_superseded_in_a_storage_is_not_made_good_for() {
     let s = Stand::new().await;
-    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
     let cluster = mainstay_world::cluster(s.app(), "shop").await.unwrap();
-    into_both(&s.desk, &cluster).await.unwrap();
+    into_both(&s.control, &cluster).await.unwrap();
     age(&s, &backup, 11).await;
     assert_eq!(task(&s, &backup).await, (0, false));
     assert_eq!(s.look(&backup).await.status, BackupStatus::Partial);
@@ -331,7 +335,7 @@ async fn what_is_superseded_in_a_storage_is_not_made_good_for() {
 #[tokio::test]
 async fn dual_region_is_two_labels_or_a_refusal() {
     let s = Stand::new().await;
-    let cluster = s.desk.deploy("shop", "memo", 0).await.unwrap();
+    let cluster = s.control.deploy("shop", "memo", 0).await.unwrap();
     let dual = || NewBackup { dual_region: true, ..NewBackup::default() };
     let refused =
         requests::backups::create(s.app(), &test_actor(), &cluster, dual()).await.unwrap_err();
@@ -350,7 +354,7 @@ async fn dual_region_is_two_labels_or_a_refusal() {
     }
     let (backup, id) =
         requests::backups::create(s.app(), &test_actor(), &cluster, dual()).await.unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     let made = s.look(&backup).await;
     let names: Vec<_> = made.copies.iter().map(|c| c.storage_name.as_str()).collect();
     assert_eq!((names, made.status), (vec!["eu-one", "us-one"], BackupStatus::Completed));
@@ -366,22 +370,22 @@ async fn a_group_backup_is_what_its_parts_are() {
     let s = Stand::new().await;
     let mut members = vec![];
     for (name, engine) in [("shop", "memo"), ("store", "ledger")] {
-        let cluster = s.desk.deploy(name, engine, 0).await.unwrap();
+        let cluster = s.control.deploy(name, engine, 0).await.unwrap();
         s.world.write(&cluster, "a").unwrap();
         members.push(cluster);
     }
-    add_second(&s.desk, None).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
     for cluster in &members {
-        into_both(&s.desk, cluster).await.unwrap();
+        into_both(&s.control, cluster).await.unwrap();
     }
     let project = project(s.app()).await.unwrap().id;
     let names = ["shop".to_string(), "store".to_string()];
     let group = groups::create(s.app(), &project, "both", &names).await.unwrap().group;
-    s.world.outside.faults.switch("storage.gone.second", true);
+    s.world.fakes.faults.switch("storage.gone.second", true);
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
     let (whole, id) = groups::back_up(s.app(), &test_actor(), &group, new).await.unwrap();
     s.end(&id).await;
-    s.world.outside.faults.switch("storage.gone.second", false);
+    s.world.fakes.faults.switch("storage.gone.second", false);
     let look =
         || async { groups::resolve_backup(s.app(), &project, whole.id.as_str()).await.unwrap() };
     let now = look().await;
@@ -411,7 +415,7 @@ async fn a_group_backup_is_what_its_parts_are() {
     // And no more than its parts: one that is found damaged everywhere takes the whole with it.
     let part = look().await.parts[0].1.clone().unwrap();
     for copy in &part.copies {
-        s.world.outside.storages.damage_in(&copy.storage_name, copy.snapshot.as_ref().unwrap());
+        s.world.fakes.storages.damage_in(&copy.storage_name, copy.snapshot.as_ref().unwrap());
     }
     let id = requests::backups::verify(s.app(), &test_actor(), &part).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
@@ -441,7 +445,7 @@ async fn buried(s: &Stand, like: &Backup) {
 #[tokio::test]
 async fn an_old_copy_is_completed_however_many_newer_ones_are_missing() {
     let s = Stand::new().await;
-    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
     age(&s, &backup, 11).await;
     buried(&s, &s.look(&backup).await).await;
     assert_eq!(task(&s, &backup).await, (0, true));
@@ -450,7 +454,8 @@ async fn an_old_copy_is_completed_however_many_newer_ones_are_missing() {
 #[tokio::test]
 async fn old_backups_are_locked_as_the_newest_are() {
     let s = Stand::new().await;
-    let (_, backup) = Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
+    let (_, backup) =
+        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
     let mut old = s.look(&backup).await;
     old.expires_at = Some(s.app().now().plus_days(30));
     let mut tx = s.app().store.begin_write().await.unwrap();

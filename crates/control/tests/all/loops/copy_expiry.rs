@@ -9,14 +9,14 @@ use mainstay_control::requests::{
     restores::{self, RestoreRequest, recycle_bin},
 };
 use mainstay_model::cluster::Cluster;
-use mainstay_world::{Desk, World, cluster, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, test_actor};
 use std::sync::{Arc, atomic::Ordering};
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 86_400;
 
 struct Scene {
-    desk: Desk,
+    control: ControlPlane,
     world: World,
     clock: Arc<Later>,
     shop: Cluster,
@@ -27,22 +27,22 @@ impl Scene {
         let world = World::new().await.unwrap();
         let clock = Arc::new(Later::default());
         world.set_clock(clock.clone());
-        let desk = world.desk().await.unwrap();
-        world.clients.stay_away(true);
-        let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
-        desk.back_up(&shop).await.unwrap();
-        Scene { desk, world, clock, shop }
+        let control = world.start_control().await.unwrap();
+        world.clients.set_idle(true);
+        let shop = control.deploy("shop", "ledger", 0).await.unwrap();
+        control.back_up(&shop).await.unwrap();
+        Scene { control, world, clock, shop }
     }
 
     async fn copy(&self, name: &str, days: i64) -> Cluster {
         let new =
             NewCopy { name: name.into(), lifetime_seconds: Some(days * DAY), ..NewCopy::default() };
         let (_, operation) =
-            Box::pin(test_copies::create(&self.desk.app, &test_actor(), &self.shop, &new))
+            Box::pin(test_copies::create(&self.control.app, &test_actor(), &self.shop, &new))
                 .await
                 .unwrap();
-        self.desk.done(&operation).await.unwrap();
-        cluster(&self.desk.app, name).await.unwrap()
+        self.control.await_success(&operation).await.unwrap();
+        cluster(&self.control.app, name).await.unwrap()
     }
 
     /// Lets the days and the hour of grace pass, and returns the names of the clusters that are
@@ -53,15 +53,15 @@ impl Scene {
     }
 
     async fn after_jump(&self, seconds: i64) -> Vec<String> {
-        let app = &self.desk.app;
+        let app = &self.control.app;
         self.clock.0.fetch_add(seconds, Ordering::SeqCst);
-        self.desk.run_task("expire_copies").await.unwrap();
+        self.control.run_task("expire_copies").await.unwrap();
         let active =
             mainstay_operations::OperationFilter { active_only: true, ..Default::default() };
         for operation in app.runner.list(active, None, 100).await.unwrap().items {
-            self.desk.done(&operation.id).await.unwrap();
+            self.control.await_success(&operation.id).await.unwrap();
         }
-        self.desk.run_task("prune_history").await.unwrap();
+        self.control.run_task("prune_history").await.unwrap();
         let left = mainstay_store::clusters::all_alive(&mut app.store.read().await.unwrap())
             .await
             .unwrap();
@@ -70,7 +70,7 @@ impl Scene {
 
     /// Counts the rows of each table. The newest operations are always kept, so those are left out.
     async fn rows(&self) -> Vec<(String, i64)> {
-        let pool = self.desk.app.store.pool();
+        let pool = self.control.app.store.pool();
         let sql = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'operation%' ORDER BY name";
         let tables: Vec<String> = sqlx::query_scalar(sql).fetch_all(pool).await.unwrap();
         let mut counts = vec![];
@@ -93,7 +93,7 @@ async fn a_clock_that_is_wrong_for_a_while_deletes_nothing() {
     for seconds in [30 * DAY, HOUR / 2, -30 * DAY, DAY] {
         assert_eq!(s.after_jump(seconds).await, ["shop", "young"]);
     }
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test]
@@ -103,29 +103,32 @@ async fn expiry_survives_a_restart_and_can_be_changed() {
     let repeated = s.copy("repeated", 1).await;
     assert_eq!(s.copy("repeated", 3).await.id, repeated.id);
     s.copy("repeated", 1).await;
-    copy_expiry::set(&s.desk.app, &s.copy("kept", 1).await, None).await.unwrap();
+    copy_expiry::set(&s.control.app, &s.copy("kept", 1).await, None).await.unwrap();
     assert_eq!(s.copy("kept", 1).await.expires_at(), None);
-    let protected = clusters::set_switch(&s.desk.app, &s.copy("protected", 1).await, |row| {
+    let protected = clusters::set_switch(&s.control.app, &s.copy("protected", 1).await, |row| {
         row.protected = true
     })
     .await
     .unwrap();
-    assert_eq!(copy_expiry::set(&s.desk.app, &s.shop, Some(1)).await.unwrap_err().code, "no_copy");
+    assert_eq!(
+        copy_expiry::set(&s.control.app, &s.shop, Some(1)).await.unwrap_err().code,
+        "no_copy"
+    );
 
-    s.desk.stop().await;
-    s.desk = s.world.desk().await.unwrap();
+    s.control.stop().await;
+    s.control = s.world.start_control().await.unwrap();
     assert_eq!(s.after(2).await, ["shop", "repeated", "kept", "protected"]);
-    clusters::set_switch(&s.desk.app, &protected, |row| row.protected = false).await.unwrap();
+    clusters::set_switch(&s.control.app, &protected, |row| row.protected = false).await.unwrap();
     assert_eq!(s.after(2).await, ["shop", "kept"]);
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test]
 async fn what_is_restored_from_a_copy_does_not_expire() {
     let s = Scene::new().await;
-    let app = &s.desk.app;
+    let app = &s.control.app;
     let project = &s.shop.project;
-    let backup = Some(s.desk.back_up(&s.copy("first", 1).await).await.unwrap().id.to_string());
+    let backup = Some(s.control.back_up(&s.copy("first", 1).await).await.unwrap().id.to_string());
     s.copy("second", 1).await;
     let into_expiring = RestoreRequest {
         backup: backup.clone(),
@@ -142,20 +145,22 @@ async fn what_is_restored_from_a_copy_does_not_expire() {
     let request =
         RestoreRequest { backup, new: Some("restored".into()), ..RestoreRequest::default() };
     let hash = restores::plan(app, project, &request).await.unwrap().hash;
-    s.desk
-        .done(&restores::run(app, &test_actor(), project, &request, &hash).await.unwrap().1)
+    s.control
+        .await_success(
+            &restores::run(app, &test_actor(), project, &request, &hash).await.unwrap().1,
+        )
         .await
         .unwrap();
     s.after(2).await;
     assert_eq!(s.after(2).await, ["shop", "restored"]);
 
     let deleted = recycle_bin::resolve(app, project, "first").await.unwrap();
-    s.desk
-        .done(&recycle_bin::undelete(app, &test_actor(), &deleted, None).await.unwrap().1)
+    s.control
+        .await_success(&recycle_bin::undelete(app, &test_actor(), &deleted, None).await.unwrap().1)
         .await
         .unwrap();
     assert_eq!(s.after(2).await, ["shop", "first", "restored"]);
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test]
@@ -172,5 +177,5 @@ async fn expired_copies_leave_no_rows() {
         counts.push(s.rows().await);
     }
     assert_eq!(counts[0], counts[1]);
-    s.desk.close().await;
+    s.control.close().await;
 }

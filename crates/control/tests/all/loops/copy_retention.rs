@@ -28,10 +28,10 @@ use mainstay_model::{
 };
 use mainstay_operations::{LockMode, Operation, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, cluster, ended, project, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, cluster, project, test_actor};
 use std::sync::Arc;
 
-async fn add_second(desk: &Desk) -> Result<()> {
+async fn add_second(control: &ControlPlane) -> Result<()> {
     let place = StorageLocation::Local { path: "/srv/second".into() };
     let new = storages::NewStorage {
         name: "second".into(),
@@ -41,7 +41,7 @@ async fn add_second(desk: &Desk) -> Result<()> {
         limits: Default::default(),
         offsite: None,
     };
-    storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
+    storages::add(&control.app, &project(&control.app).await?.id, new).await.map(drop)
 }
 
 /// Kept 90 days in `second`, and 7 in `local`.
@@ -54,11 +54,11 @@ fn week_here() -> NewBackup {
     }
 }
 
-async fn back_up(desk: &Desk, cluster: &Cluster) -> Result<Backup> {
+async fn back_up(control: &ControlPlane, cluster: &Cluster) -> Result<Backup> {
     let (backup, id) =
-        requests::backups::create(&desk.app, &test_actor(), cluster, week_here()).await?;
-    let _ = ended(&desk.app.runner, &id).await?;
-    services::backups::get(&desk.app, &backup.id).await
+        requests::backups::create(&control.app, &test_actor(), cluster, week_here()).await?;
+    let _ = await_end(&control.app.runner, &id).await?;
+    services::backups::get(&control.app, &backup.id).await
 }
 
 fn here(b: &Backup) -> &mainstay_model::backup::StoredCopy {
@@ -74,14 +74,14 @@ impl Story for Expire {
     fn kind(&self) -> &'static str {
         ExpireBackups::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let shop = desk.deploy("shop", self.0.engine, self.0.replicas).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let shop = control.deploy("shop", self.0.engine, self.0.replicas).await?;
         world.write(&shop, "a")?;
-        add_second(desk).await?;
+        add_second(control).await?;
         for _ in 0..2 {
-            back_up(desk, &shop).await?;
+            back_up(control, &shop).await?;
         }
-        let mut tx = desk.app.store.begin_write().await?;
+        let mut tx = control.app.store.begin_write().await?;
         for mut backup in world.backups().await? {
             let until = backup.created_at;
             let copy = &mut backup.copies[0];
@@ -128,7 +128,7 @@ impl Story for Expire {
 
 struct Stand {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     clock: Arc<Hand>,
     shop: Cluster,
 }
@@ -138,15 +138,15 @@ impl Stand {
         let world = World::new().await.unwrap();
         let clock = Hand::at("2026-01-01T03:00:00Z");
         world.set_clock(clock.clone());
-        let desk = world.desk().await.unwrap();
-        let shop = desk.deploy("shop", "memo", 0).await.unwrap();
-        add_second(&desk).await.unwrap();
-        expire::all(&desk.app).await.unwrap();
-        Stand { world, desk, clock, shop }
+        let control = world.start_control().await.unwrap();
+        let shop = control.deploy("shop", "memo", 0).await.unwrap();
+        add_second(&control).await.unwrap();
+        expire::all(&control.app).await.unwrap();
+        Stand { world, control, clock, shop }
     }
 
     fn app(&self) -> &Arc<App> {
-        &self.desk.app
+        &self.control.app
     }
 
     /// Looks once a day, as many days as are said.
@@ -170,7 +170,7 @@ impl Stand {
     }
 
     async fn back_up(&self) -> Backup {
-        back_up(&self.desk, &self.shop).await.unwrap()
+        back_up(&self.control, &self.shop).await.unwrap()
     }
 
     async fn fresh(&self, b: &Backup) -> Backup {
@@ -191,7 +191,7 @@ impl Stand {
     /// How many backups a storage holds.
     fn held(&self) -> Vec<usize> {
         let mut counts: Vec<usize> =
-            self.world.outside.storages.published().values().map(Vec::len).collect();
+            self.world.fakes.storages.published().values().map(Vec::len).collect();
         counts.sort_unstable();
         counts
     }
@@ -232,7 +232,7 @@ async fn a_week_here_and_the_rest_elsewhere() {
 
     // A user who copies it there again gets a copy that is kept as long as the backup.
     let id = copy_to_storage::add(s.app(), &test_actor(), &all[0], "local").await.unwrap();
-    let _ = ended(&s.app().runner, &id).await.unwrap();
+    let _ = await_end(&s.app().runner, &id).await.unwrap();
     let again = s.fresh(&all[0]).await;
     assert!(here(&again).is_good(), "{again:?}");
     assert!(here(&again).expires_at.is_none(), "{again:?}");
@@ -266,10 +266,10 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
     let pinned = requests::backups::set_pinned(s.app(), &made[1], true).await.unwrap();
     assert!(here(&pinned).is_good(), "{pinned:?}");
 
-    s.world.outside.faults.fail("storage.verify", 1, Error::integrity("a piece is damaged"));
+    s.world.fakes.faults.fail("storage.verify", 1, Error::integrity("a piece is damaged"));
     let id =
         requests::backups::verify(s.app(), &test_actor(), &s.fresh(&made[2]).await).await.unwrap();
-    let _ = ended(&s.app().runner, &id).await.unwrap();
+    let _ = await_end(&s.app().runner, &id).await.unwrap();
     let kept = s.fresh(&made[2]).await;
     assert_eq!(
         (kept.status, here(&kept).is_good(), kept.copies[1].status),
@@ -290,21 +290,21 @@ async fn nothing_goes_while_the_other_storage_is_away_or_much_would_go_at_once()
     let said = s.warnings().await;
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("6 of 8 good copies from storage local at once"), "{said:?}");
-    s.world.outside.faults.switch("storage.gone.second", true);
+    s.world.fakes.faults.switch("storage.gone.second", true);
     assert_eq!(
         retention::apply(s.app(), &s.shop).await.unwrap().copies,
         0,
         "nobody knows whether the others are there"
     );
-    s.world.outside.faults.switch("storage.gone.second", false);
+    s.world.fakes.faults.switch("storage.gone.second", false);
     assert_eq!(retention::due(s.app(), &s.shop.id).await.unwrap().copies.len(), 6);
     assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().copies, 6);
-    s.world.outside.faults.switch("storage.gone.second", true);
+    s.world.fakes.faults.switch("storage.gone.second", true);
     s.days(4).await;
     let said = s.warnings().await;
     assert!(said.iter().any(|w| w.contains("6 copies are waiting to be deleted")), "{said:?}");
     assert_eq!(s.statuses().await[..6], [BackupStatus::Deleting; 6]);
-    s.world.outside.faults.switch("storage.gone.second", false);
+    s.world.fakes.faults.switch("storage.gone.second", false);
     s.days(1).await;
     assert_eq!((&s.statuses().await[..6], s.held()), (&[BackupStatus::Expired; 6][..], vec![2, 8]));
 }
@@ -312,12 +312,12 @@ async fn nothing_goes_while_the_other_storage_is_away_or_much_would_go_at_once()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
     let s = Stand::new().await;
-    s.world.outside.faults.switch("storage.gone.local", true);
+    s.world.fakes.faults.switch("storage.gone.local", true);
     let partial = s.back_up().await;
-    s.world.outside.faults.switch("storage.gone.local", false);
+    s.world.fakes.faults.switch("storage.gone.local", false);
     assert_eq!(partial.status, BackupStatus::Partial);
     let id = copy_to_storage::add(s.app(), &test_actor(), &partial, "local").await.unwrap();
-    let _ = ended(&s.app().runner, &id).await.unwrap();
+    let _ = await_end(&s.app().runner, &id).await.unwrap();
     let whole = s.fresh(&partial).await;
     assert_eq!(
         (whole.status, here(&whole).expires_at),
@@ -325,9 +325,9 @@ async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
     );
 
     // One that failed for longer than it would have stayed is not made good for by itself.
-    s.world.outside.faults.switch("storage.gone.local", true);
+    s.world.fakes.faults.switch("storage.gone.local", true);
     let late = s.back_up().await;
-    s.world.outside.faults.switch("storage.gone.local", false);
+    s.world.fakes.faults.switch("storage.gone.local", false);
     s.days(8).await;
     retry_copies::all(s.app()).await.unwrap();
     s.look().await;
@@ -345,8 +345,8 @@ async fn a_schedule_says_it_and_what_no_longer_says_something_goes() {
     };
     let set = schedules::set(s.app(), &s.shop, both).await.unwrap();
     assert_eq!(set.copy_retention, [("local".to_string(), 7)].into());
-    let change = async |wish: schedules::SetSchedule| {
-        schedules::set(s.app(), &s.shop, wish).await.unwrap().copy_retention
+    let change = async |request: schedules::SetSchedule| {
+        schedules::set(s.app(), &s.shop, request).await.unwrap().copy_retention
     };
     let longer = schedules::SetSchedule { retention_days: Some(30), ..Default::default() };
     assert_eq!(change(longer).await.len(), 1, "what is left out stays");

@@ -17,7 +17,7 @@ use mainstay_model::{
     db_user::{DbAccess, DbUser},
 };
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{Desk, World, cluster, ended, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, cluster, test_actor, topology};
 
 const NAME: &str = "reports";
 
@@ -44,12 +44,12 @@ impl Story for User {
     fn kind(&self) -> &'static str {
         SetDbUser::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
         if self.1 == Change::Create {
             Ok(())
         } else {
-            desk.done(&set_user(&desk.app, Change::Create).await?).await.map(drop)
+            control.await_success(&set_user(&control.app, Change::Create).await?).await.map(drop)
         }
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -67,7 +67,7 @@ impl Story for User {
             return wrong(format!("the user is {account:?}"));
         }
         for node in &shop.nodes {
-            if !world.outside.engine(self.0.engine).log_in(
+            if !world.fakes.engine(self.0.engine).log_in(
                 &node.id,
                 NAME,
                 account.password.reveal(),
@@ -88,35 +88,31 @@ async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
     ] {
         let case = format!("{} {:?}", story.0.engine, story.1);
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        world.clients.stay_away(true);
-        story.prepare(&world, &desk).await.unwrap();
+        let control = world.start_control().await.unwrap();
+        world.clients.set_idle(true);
+        story.prepare(&world, &control).await.unwrap();
         // The step fails and so does its undo, which leaves the new password stored.
-        world.outside.faults.fail(
-            "engine.user",
-            20,
-            Error::failed("broken".into(), "it is broken"),
-        );
-        let id = story.submit(&desk.app).await.unwrap();
+        world.fakes.faults.fail("engine.user", 20, Error::failed("broken".into(), "it is broken"));
+        let id = story.submit(&control.app).await.unwrap();
         assert_eq!(
-            ended(&desk.app.runner, &id).await.unwrap().status,
+            await_end(&control.app.runner, &id).await.unwrap().status,
             ExecutionStatus::Stuck,
             "{case}"
         );
-        world.outside.faults.clear();
-        desk.app.runner.abandon(&id, "somebody").await.unwrap();
+        world.fakes.faults.clear();
+        control.app.runner.abandon(&id, "somebody").await.unwrap();
         assert!(
-            story.check(&world, &desk.app, true).await.is_err(),
+            story.check(&world, &control.app, true).await.is_err(),
             "{case}: the password works before the start"
         );
 
-        keep_running::once(&desk.app).await.unwrap();
-        let shop = cluster(&desk.app, "shop").await.unwrap();
-        if let Some(start) = desk.app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
-            desk.done(&start.id).await.unwrap();
+        keep_running::once(&control.app).await.unwrap();
+        let shop = cluster(&control.app, "shop").await.unwrap();
+        if let Some(start) = control.app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
+            control.await_success(&start.id).await.unwrap();
         }
-        story.check(&world, &desk.app, true).await.expect(&case);
-        desk.close().await;
+        story.check(&world, &control.app, true).await.expect(&case);
+        control.close().await;
     }
 }
 
@@ -138,12 +134,12 @@ impl Story for Database {
     fn kind(&self) -> &'static str {
         SetDatabase::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
         if self.1 {
             Ok(())
         } else {
-            desk.done(&set_database(&desk.app, true).await?).await.map(drop)
+            control.await_success(&set_database(&control.app, true).await?).await.map(drop)
         }
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {

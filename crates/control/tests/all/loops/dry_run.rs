@@ -58,8 +58,8 @@ fn recorded(world: &World) -> String {
 #[tokio::test]
 async fn a_dry_run_reads_from_a_provider_and_changes_nothing() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let provider = provider(&desk.app);
+    let control = world.start_control().await.unwrap();
+    let provider = provider(&control.app);
     let new = new_machine(&*provider).await;
     let remote_id = provider.create(&new).await.unwrap().remote_id;
     let before = recorded(&world);
@@ -73,14 +73,14 @@ async fn a_dry_run_reads_from_a_provider_and_changes_nothing() {
 
     provider.destroy("here", &remote_id).await.unwrap();
     assert!(world.cloud.running().is_empty());
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let provider = provider(&desk.app);
+    let control = world.start_control().await.unwrap();
+    let provider = provider(&control.app);
     provider.create(&new_machine(&*provider).await).await.unwrap();
     let machine = world.cloud.running().remove(0);
     let address = machine.found.address.unwrap();
@@ -90,10 +90,10 @@ async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
         port: 22,
         fingerprint: Some(machine.host_key),
     };
-    let key = desk.app.ssh.generate_key().unwrap();
+    let key = control.app.ssh.generate_key().unwrap();
     let remote =
-        desk.app.ssh.connect(&login, &SshCredential::Key(key.clone()), vec![]).await.unwrap();
-    let public_key = desk.app.ssh.public_key(&key).unwrap();
+        control.app.ssh.connect(&login, &SshCredential::Key(key.clone()), vec![]).await.unwrap();
+    let public_key = control.app.ssh.public_key(&key).unwrap();
     let joining = JoinArguments {
         server: address,
         token: Secret::new("token"),
@@ -121,5 +121,5 @@ async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
 
     remote.install(&progress).await.unwrap();
     assert!(world.cloud.running()[0].facts.has_same_binary);
-    desk.close().await;
+    control.close().await;
 }

@@ -36,35 +36,35 @@ use mainstay_operations::{
 };
 use mainstay_store::Paging;
 use mainstay_testkit::FakeWorld;
-use mainstay_world::{Desk, World, ended, hasty, project, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, fast_retries, project, test_actor, topology};
 use std::sync::Arc;
 
 /// A pair with a row and a backup.
 struct Stand {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     cluster: Cluster,
     backup: Backup,
 }
 
 async fn stand(engine: &'static str, replicas: u32) -> Stand {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let (cluster, backup) = Shop { engine, replicas }.open(&world, &desk).await.unwrap();
-    world.clients.stay_away(false);
-    Stand { world, desk, cluster, backup }
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let (cluster, backup) = Shop { engine, replicas }.open(&world, &control).await.unwrap();
+    world.clients.set_idle(false);
+    Stand { world, control, cluster, backup }
 }
 
 impl Stand {
     fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
     async fn end(&self, id: &OperationId) -> OperationView {
-        ended(&self.app().runner, id).await.unwrap()
+        await_end(&self.app().runner, id).await.unwrap()
     }
     async fn is_sound(&self) {
-        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+        assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
     async fn look(&self, backup: &Backup) -> Backup {
         services::backups::get(self.app(), &backup.id).await.unwrap()
@@ -87,7 +87,7 @@ fn away() -> Error {
 #[tokio::test]
 async fn nothing_is_deleted_when_the_final_backup_fails() {
     let s = stand("ledger", 1).await;
-    s.world.outside.faults.fail("storage.put", 1, broken());
+    s.world.fakes.faults.fail("storage.put", 1, broken());
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
     let id = clusters::delete(s.app(), &test_actor(), &s.cluster, how).await.unwrap();
     let ended = s.end(&id).await;
@@ -104,7 +104,7 @@ async fn nothing_is_deleted_when_the_final_backup_fails() {
 #[tokio::test]
 async fn a_backup_that_failed_within_an_operation_has_a_successor() {
     let s = stand("memo", 1).await;
-    s.world.outside.faults.fail("storage.put", 3, broken());
+    s.world.fakes.faults.fail("storage.put", 3, broken());
     let id = s.promote().await;
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Stuck);
     s.app().runner.retry(&id, "somebody").await.unwrap();
@@ -137,12 +137,12 @@ async fn add_second(s: &Stand) {
 /// The cluster's backups go to `local` and, by another schedule, to `second`.
 async fn scheduled_into_both(s: &Stand) {
     add_second(s).await;
-    let wish = SetSchedule {
+    let request = SetSchedule {
         name: Some("elsewhere".into()),
         storages: Some(vec!["second".into()]),
         ..SetSchedule::default()
     };
-    schedules::set(s.app(), &s.cluster, wish).await.unwrap();
+    schedules::set(s.app(), &s.cluster, request).await.unwrap();
 }
 
 fn in_storages(backup: &Backup) -> Vec<&str> {
@@ -167,15 +167,15 @@ async fn a_backup_within_an_operation_goes_to_the_first_storage_that_answers() {
         let id = nodes::promote(s.app(), &test_actor(), &shop, to, false, Some(to)).await.unwrap();
         assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     };
-    s.world.outside.faults.switch("storage.gone.local", true);
+    s.world.fakes.faults.switch("storage.gone.local", true);
     promote("shop-2").await;
     assert_eq!(in_storages(&newest().await), ["second"]);
     // One that answers and then breaks is no better.
-    s.world.outside.faults.switch("storage.gone.local", false);
-    s.world.outside.faults.switch("storage.breaks.local", true);
+    s.world.fakes.faults.switch("storage.gone.local", false);
+    s.world.fakes.faults.switch("storage.breaks.local", true);
     promote("shop-1").await;
     assert_eq!(in_storages(&newest().await), ["second"]);
-    s.world.outside.faults.switch("storage.breaks.local", false);
+    s.world.fakes.faults.switch("storage.breaks.local", false);
     promote("shop-2").await;
     assert_eq!(in_storages(&newest().await), ["local"]);
     s.is_sound().await;
@@ -189,12 +189,12 @@ async fn the_final_backup_goes_everywhere_or_nothing_is_deleted() {
         let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
         s.end(&clusters::delete(s.app(), &test_actor(), &s.cluster, how).await.unwrap()).await
     };
-    s.world.outside.faults.switch("storage.gone.second", true);
+    s.world.fakes.faults.switch("storage.gone.second", true);
     let refused = delete().await;
     assert!(refused.status == ExecutionStatus::Failed);
     assert!(refused.error.unwrap().message.contains("second"));
     s.is_sound().await;
-    s.world.outside.faults.switch("storage.gone.second", false);
+    s.world.fakes.faults.switch("storage.gone.second", false);
     assert_eq!(delete().await.status, ExecutionStatus::Succeeded);
     let last = s.world.backups().await.unwrap().pop().unwrap();
     assert_eq!((last.kind, in_storages(&last)), (BackupKind::Final, vec!["local", "second"]));
@@ -207,7 +207,7 @@ async fn a_storage_that_does_not_answer_is_done_without() {
     // Each try goes to both: after two faults both have it, and of five the last leaves one
     // without.
     for (times, status) in [(2, BackupStatus::Completed), (5, BackupStatus::Partial)] {
-        s.world.outside.faults.fail("storage.put", times, away());
+        s.world.fakes.faults.fail("storage.put", times, away());
         let new =
             NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
         let (backup, id) =
@@ -222,12 +222,12 @@ async fn a_storage_that_does_not_answer_is_done_without() {
 #[tokio::test]
 async fn a_damaged_copy_stops_counting_and_one_that_cannot_be_read_today_does_not() {
     let s = stand("ledger", 0).await;
-    s.world.outside.faults.fail("storage.verify", 1, broken());
+    s.world.fakes.faults.fail("storage.verify", 1, broken());
     let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     assert!(s.look(&s.backup).await.is_good());
 
-    s.world.outside.storages.damage(s.backup.copies[0].snapshot.as_ref().unwrap());
+    s.world.fakes.storages.damage(s.backup.copies[0].snapshot.as_ref().unwrap());
     let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.error.unwrap().kind, ErrorKind::Integrity);
     let found = s.look(&s.backup).await;
@@ -237,7 +237,7 @@ async fn a_damaged_copy_stops_counting_and_one_that_cannot_be_read_today_does_no
 #[tokio::test]
 async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     let s = stand("ledger", 1).await;
-    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.world.fakes.faults.switch("engine.check_finds_loss", true);
     let request = RestoreRequest {
         backup: Some(s.backup.id.to_string()),
         to: Some("shop".into()),
@@ -286,7 +286,7 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     );
     assert!(!s.look(&s.backup).await.is_good());
 
-    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    s.world.fakes.faults.switch("engine.check_finds_loss", false);
     let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     assert!(s.look(&s.backup).await.is_good());
@@ -303,11 +303,11 @@ async fn a_plan_that_cannot_be_carried_out_is_refused_as_a_plan() {
     };
     let plan = async || restores::plan(s.app(), &project, &request).await;
     plan().await.unwrap();
-    s.world.outside.runtime.set_disk_free(0);
+    s.world.fakes.runtime.set_disk_free(0);
     let full = plan().await.unwrap_err();
     assert_eq!((full.code.as_str(), full.kind), ("no_space", ErrorKind::NoSpace));
-    s.world.outside.runtime.set_disk_free(100 << 30);
-    s.world.outside.faults.fail(
+    s.world.fakes.runtime.set_disk_free(100 << 30);
+    s.world.fakes.faults.fail(
         "storage.facts",
         1,
         Error::unavailable("storage_away".into(), "it is away"),
@@ -342,14 +342,16 @@ impl FaultInjector for Forgetful {
 #[tokio::test]
 async fn an_engine_that_forgets_its_pause_takes_no_clients_writes() {
     let mut s = stand("memo", 1).await;
-    let mut options = hasty();
-    options.faults = Arc::new(Forgetful(s.world.outside.clone()));
-    std::mem::replace(&mut s.desk, s.world.desk_with(options).await.unwrap()).close().await;
+    let mut options = fast_retries();
+    options.faults = Arc::new(Forgetful(s.world.fakes.clone()));
+    std::mem::replace(&mut s.control, s.world.start_control_with(options).await.unwrap())
+        .close()
+        .await;
     let id = s.promote().await;
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     assert_eq!(topology(s.app(), "shop").await.unwrap().primary().unwrap().name, "shop-2");
     // Both would take writes for a while; only the new one is asked to.
-    let faults = s.world.faults(|_| false).await.unwrap();
+    let faults = s.world.violations(|_| false).await.unwrap();
     assert!(!faults.is_empty(), "{faults:?}");
     assert!(faults.iter().all(|f| f.contains("take writes at promote")), "{faults:?}");
 }
@@ -361,9 +363,9 @@ async fn backups_are_read_from_where_the_cluster_says() {
     assert_eq!(names(&s.backup), "shop-2");
     let policy = BackupPolicy { from: ReadPreference::Primary, ..BackupPolicy::default() };
     retention::set_policy(s.app(), &s.cluster, &policy).await.unwrap();
-    assert_eq!(names(&s.desk.back_up(&s.cluster).await.unwrap()), "shop-1");
+    assert_eq!(names(&s.control.back_up(&s.cluster).await.unwrap()), "shop-1");
     retention::set_policy(s.app(), &s.cluster, &BackupPolicy::default()).await.unwrap();
-    assert_eq!(names(&s.desk.back_up(&s.cluster).await.unwrap()), "shop-2");
+    assert_eq!(names(&s.control.back_up(&s.cluster).await.unwrap()), "shop-2");
 }
 
 fn id_of(topology: &services::clusters::topology::Topology, name: &str) -> mainstay_model::NodeId {
@@ -374,17 +376,17 @@ fn id_of(topology: &services::clusters::topology::Topology, name: &str) -> mains
 async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_by_a_resync() {
     for engine in ["memo", "ledger"] {
         let s = stand(engine, 1).await;
-        s.world.clients.stay_away(true);
+        s.world.clients.set_idle(true);
         let shop = topology(s.app(), "shop").await.unwrap();
         probe::probe_cluster(s.app(), &shop).await.unwrap();
         let old = id_of(&shop, "shop-1");
         // As often as it is brought up again, and once more.
         let instance = InstanceId(old.to_string());
-        while s.world.outside.runtime.processes()[&instance].runs() {
-            s.world.outside.runtime.crash(&instance);
+        while s.world.fakes.runtime.processes()[&instance].runs() {
+            s.world.fakes.runtime.crash(&instance);
         }
         // One write that no replica got.
-        let log = s.world.outside.data_dir().join("nodes").join(old.as_str()).join("data/log");
+        let log = s.world.fakes.data_dir().join("nodes").join(old.as_str()).join("data/log");
         let held = std::fs::read_to_string(&log).unwrap();
         std::fs::write(&log, held + "only here\n").unwrap();
         assert!(s.world.rows(&old).contains(&"only here".to_string()));
@@ -429,7 +431,7 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         );
 
         // Nothing that starts clusters or nodes lets it back.
-        keep_running::once(&s.desk.app).await.unwrap();
+        keep_running::once(&s.control.app).await.unwrap();
         if let Some(begun) = s.app().runner.lock_holder(s.cluster.id.as_str()).await.unwrap() {
             s.end(&begun.id).await;
         }
@@ -487,7 +489,7 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
     let s = stand("memo", 1).await;
     let read_from = |b: &Backup| b.metadata.as_ref().map(|f| f.node.clone()).unwrap();
     assert_eq!(read_from(&s.look(&s.backup).await), "shop-2");
-    s.world.outside.faults.fail(
+    s.world.fakes.faults.fail(
         "engine.capture",
         1,
         Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"),
@@ -507,26 +509,28 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
 #[tokio::test]
 async fn what_is_stuck_is_tried_three_times() {
     let s = stand("ledger", 0).await;
-    s.desk.close().await;
-    let patient =
-        RunnerOptions { retry: RetryPolicy { max_attempts: 9, ..hasty().retry }, ..hasty() };
-    let desk = s.world.desk_with(patient).await.unwrap();
-    let before = s.world.outside.faults.visits("storage.put");
-    s.world.outside.faults.fail(
+    s.control.close().await;
+    let many_retries = RunnerOptions {
+        retry: RetryPolicy { max_attempts: 9, ..fast_retries().retry },
+        ..fast_retries()
+    };
+    let control = s.world.start_control_with(many_retries).await.unwrap();
+    let before = s.world.fakes.faults.visits("storage.put");
+    s.world.fakes.faults.fail(
         "storage.put",
         9,
         Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"),
     );
     let (backup, id) =
-        requests::backups::create(&desk.app, &test_actor(), &s.cluster, NewBackup::default())
+        requests::backups::create(&control.app, &test_actor(), &s.cluster, NewBackup::default())
             .await
             .unwrap();
-    let view = ended(&desk.app.runner, &id).await.unwrap();
+    let view = await_end(&control.app.runner, &id).await.unwrap();
     assert_eq!(
-        (view.status, s.world.outside.faults.visits("storage.put") - before),
+        (view.status, s.world.fakes.faults.visits("storage.put") - before),
         (ExecutionStatus::Failed, 3)
     );
-    let made = services::backups::get(&desk.app, &backup.id).await.unwrap();
+    let made = services::backups::get(&control.app, &backup.id).await.unwrap();
     assert!(made.status == BackupStatus::Failed, "{made:?}");
     assert!(made.error.as_ref().unwrap().contains("3 times"), "{made:?}");
 }

@@ -17,7 +17,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{Desk, World, ended, project, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, project, test_actor, topology};
 
 const COPY: &str = "copy-of-a";
 
@@ -43,8 +43,8 @@ impl Story for Extract {
     fn kind(&self) -> &'static str {
         extract::Extract::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let request = request(oldest(app).await?.id.as_str(), "a");
@@ -76,8 +76,8 @@ impl Story for Open {
     fn kind(&self) -> &'static str {
         open_backup::OpenBackup::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(open(
@@ -100,11 +100,11 @@ fn backup(id: &str) -> RestoreRequest {
 #[tokio::test]
 async fn an_opened_backup_is_read_until_it_is_closed() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let app = &desk.app;
-    let project = project(&desk.app).await.unwrap().id;
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
+    let app = &control.app;
+    let project = project(&control.app).await.unwrap().id;
     let (_, id) =
         open(app, &test_actor(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
     let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
@@ -134,37 +134,41 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     assert_eq!(file.concat(), b"a\n");
 
     app.runner.cancel(&id, "somebody").await.unwrap();
-    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Cancelled);
+    assert_eq!(await_end(&app.runner, &id).await.unwrap().status, ExecutionStatus::Cancelled);
     assert_eq!(look().await.contents(app).await.unwrap_err().code, "not_open");
-    assert!(world.faults(|_| false).await.unwrap().is_empty());
+    assert!(world.violations(|_| false).await.unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn what_cannot_be_copied_changes_nothing() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let project = project(&desk.app).await.unwrap().id;
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
+    let project = project(&control.app).await.unwrap().id;
 
-    let planned = plan(&desk.app, &project, &request(backup.id.as_str(), "a")).await.unwrap();
+    let planned = plan(&control.app, &project, &request(backup.id.as_str(), "a")).await.unwrap();
     assert_eq!((planned.rows, planned.target.id), (Some(1), shop.id.clone()));
     let taken = ExtractRequest { rename: None, ..request(backup.id.as_str(), "a") };
-    assert_eq!(plan(&desk.app, &project, &taken).await.map(drop).unwrap_err().code, "table_exists");
+    assert_eq!(
+        plan(&control.app, &project, &taken).await.map(drop).unwrap_err().code,
+        "table_exists"
+    );
     let unconfirmed = ExtractRequest { replace: true, ..taken };
     assert_eq!(
-        run(&desk.app, &test_actor(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
+        run(&control.app, &test_actor(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
         "confirmation_mismatch"
     );
 
     // Written after the backup.
-    let (_, id) =
-        run(&desk.app, &test_actor(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
-    let end = ended(&desk.app.runner, &id).await.unwrap();
+    let (_, id) = run(&control.app, &test_actor(), &project, &request(backup.id.as_str(), "b"))
+        .await
+        .unwrap();
+    let end = await_end(&control.app.runner, &id).await.unwrap();
     assert!(end.status == ExecutionStatus::Failed, "{end:?}");
     assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");
-    let rows = world.rows(&topology(&desk.app, "shop").await.unwrap().primary().unwrap().id);
+    let rows = world.rows(&topology(&control.app, "shop").await.unwrap().primary().unwrap().id);
     assert!(rows.starts_with(&["a".into(), "b".into()]), "{rows:?}");
     assert!(!rows.iter().any(|row| row == COPY), "{rows:?}");
-    assert!(world.faults(|_| false).await.unwrap().is_empty());
+    assert!(world.violations(|_| false).await.unwrap().is_empty());
 }

@@ -18,7 +18,7 @@ use mainstay_operations::{
     FaultAction, FaultInjector, FaultPoint, FaultTiming, Operation, RunnerOptions,
 };
 use mainstay_store::{self as store, Paging, audit::AuditFilter};
-use mainstay_world::{Desk, World, cluster, ended, hasty, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, cluster, fast_retries, test_actor};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -30,61 +30,66 @@ struct Stand {
 impl Stand {
     async fn new(engine: &'static str) -> Stand {
         let world = World::new().await.unwrap();
-        world.clients.stay_away(true);
-        let desk = world.desk().await.unwrap();
-        let (shop, _) = Shop { engine, replicas: 1 }.open(&world, &desk).await.unwrap();
-        world.clients.stay_away(false);
-        desk.close().await;
+        world.clients.set_idle(true);
+        let control = world.start_control().await.unwrap();
+        let (shop, _) = Shop { engine, replicas: 1 }.open(&world, &control).await.unwrap();
+        world.clients.set_idle(false);
+        control.close().await;
         Stand { world, shop }
     }
 
     /// The primary answers, and then it crashes as often as it is started again.
-    async fn lose_primary(&self, desk: &Desk) -> NodeId {
-        observe::all(&desk.app).await.unwrap();
-        desk.run_task("fail_over").await.unwrap();
-        let lost = cluster(&desk.app, "shop").await.unwrap().primary.unwrap();
+    async fn lose_primary(&self, control: &ControlPlane) -> NodeId {
+        observe::all(&control.app).await.unwrap();
+        control.run_task("fail_over").await.unwrap();
+        let lost = cluster(&control.app, "shop").await.unwrap().primary.unwrap();
         let instance = InstanceId(lost.to_string());
-        while self.world.outside.runtime.processes()[&instance].runs() {
-            self.world.outside.runtime.crash(&instance);
+        while self.world.fakes.runtime.processes()[&instance].runs() {
+            self.world.fakes.runtime.crash(&instance);
         }
-        observe::all(&desk.app).await.unwrap();
+        observe::all(&control.app).await.unwrap();
         lost
     }
 
     /// Waits until no operation is working on the cluster.
-    async fn settled(&self, desk: &Desk) -> Cluster {
-        while let Some(holder) = desk.app.runner.lock_holder(self.shop.id.as_str()).await.unwrap() {
-            desk.done(&holder.id).await.unwrap();
+    async fn settled(&self, control: &ControlPlane) -> Cluster {
+        while let Some(holder) =
+            control.app.runner.lock_holder(self.shop.id.as_str()).await.unwrap()
+        {
+            control.await_success(&holder.id).await.unwrap();
         }
-        desk.run_task("fail_over").await.unwrap();
-        cluster(&desk.app, "shop").await.unwrap()
+        control.run_task("fail_over").await.unwrap();
+        cluster(&control.app, "shop").await.unwrap()
     }
 
-    async fn resync(&self, desk: &Desk) {
-        let now = cluster(&desk.app, "shop").await.unwrap();
-        desk.done(&nodes::resync(&desk.app, &test_actor(), &now, &[], Some("shop")).await.unwrap())
+    async fn resync(&self, control: &ControlPlane) {
+        let now = cluster(&control.app, "shop").await.unwrap();
+        control
+            .await_success(
+                &nodes::resync(&control.app, &test_actor(), &now, &[], Some("shop")).await.unwrap(),
+            )
             .await
             .unwrap();
-        desk.run_task("fail_over").await.unwrap();
+        control.run_task("fail_over").await.unwrap();
     }
 
     async fn is_sound(&self) {
-        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+        assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
 /// What is open about lost primaries.
-async fn told(desk: &Desk) -> Vec<String> {
-    let all = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
+async fn told(control: &ControlPlane) -> Vec<String> {
+    let all = store::alerts::all_open(&mut control.app.store.read().await.unwrap()).await.unwrap();
     all.into_iter()
         .filter(|a| a.condition.kind == AlertKind::PrimaryLost)
         .map(|a| a.condition.sentence)
         .collect()
 }
 
-async fn events(desk: &Desk) -> usize {
+async fn events(control: &ControlPlane) -> usize {
     let filter = AuditFilter { action: Some("failover".into()), ..AuditFilter::default() };
-    store::audit::list(&mut desk.app.store.read().await.unwrap(), &filter, &Paging::default())
+    store::audit::list(&mut control.app.store.read().await.unwrap(), &filter, &Paging::default())
         .await
         .unwrap()
         .items
@@ -95,71 +100,71 @@ async fn events(desk: &Desk) -> usize {
 async fn a_replica_takes_over_once_and_the_old_data_stays() {
     for engine in ["memo", "ledger"] {
         let s = Stand::new(engine).await;
-        let desk = s.world.desk().await.unwrap();
-        let old = s.lose_primary(&desk).await;
-        desk.run_task("fail_over").await.unwrap();
-        let now = s.settled(&desk).await;
+        let control = s.world.start_control().await.unwrap();
+        let old = s.lose_primary(&control).await;
+        control.run_task("fail_over").await.unwrap();
+        let now = s.settled(&control).await;
         assert_ne!(now.primary.as_ref(), Some(&old), "{engine}");
         assert!(s.world.rows(&old).contains(&"b".to_string()), "its data stay");
         s.is_sound().await;
-        let said = told(&desk).await;
+        let said = told(&control).await;
         assert!(said.len() == 1, "{said:?}");
         assert!(said[0].contains("shop-2 is now the primary of shop"), "{said:?}");
-        assert_eq!(events(&desk).await, 1);
+        assert_eq!(events(&control).await, 1);
 
         // It is told of until the old primary is a replica again, and the next one is a person's to
         // decide.
-        s.resync(&desk).await;
-        assert_eq!(told(&desk).await, [""; 0]);
-        s.lose_primary(&desk).await;
-        desk.run_task("fail_over").await.unwrap();
-        let said = told(&desk).await;
+        s.resync(&control).await;
+        assert_eq!(told(&control).await, [""; 0]);
+        s.lose_primary(&control).await;
+        control.run_task("fail_over").await.unwrap();
+        let said = told(&control).await;
         assert!(said.len() == 1, "{said:?}");
         assert!(said[0].contains("less than 10 minutes ago"), "{said:?}");
-        assert_eq!((s.settled(&desk).await.primary, events(&desk).await), (now.primary, 1));
-        desk.close().await;
+        assert_eq!((s.settled(&control).await.primary, events(&control).await), (now.primary, 1));
+        control.close().await;
     }
 }
 
 #[tokio::test]
 async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it() {
     let s = Stand::new("ledger").await;
-    let desk = s.world.desk().await.unwrap();
-    s.lose_primary(&desk).await;
-    desk.run_task("fail_over").await.unwrap();
-    s.settled(&desk).await;
+    let control = s.world.start_control().await.unwrap();
+    s.lose_primary(&control).await;
+    control.run_task("fail_over").await.unwrap();
+    s.settled(&control).await;
     let mut uses = vec![];
-    for (usage, tenant) in disks::of_project(&desk.app, &s.shop.project).await.unwrap() {
-        uses.extend(disk_use::on_disk(&desk.app, &usage.disk, &tenant).await.unwrap().unwrap());
+    for (usage, tenant) in disks::of_project(&control.app, &s.shop.project).await.unwrap() {
+        uses.extend(disk_use::on_disk(&control.app, &usage.disk, &tenant).await.unwrap().unwrap());
     }
     let commands: Vec<_> =
         uses.iter().filter(|found| found.bytes > 0).map(|found| found.command.as_deref()).collect();
     assert!(commands.contains(&Some("mainstay node remove shop shop-1")), "{commands:?}");
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn switched_off_it_says_what_to_type() {
     let s = Stand::new("ledger").await;
-    let desk = s.world.desk().await.unwrap();
-    clusters::set_switch(&desk.app, &s.shop, |row| row.auto_failover = false).await.unwrap();
-    let old = s.lose_primary(&desk).await;
+    let control = s.world.start_control().await.unwrap();
+    clusters::set_switch(&control.app, &s.shop, |row| row.auto_failover = false).await.unwrap();
+    let old = s.lose_primary(&control).await;
     for _ in 0..2 {
-        desk.run_task("fail_over").await.unwrap();
+        control.run_task("fail_over").await.unwrap();
     }
-    let said = told(&desk).await;
+    let said = told(&control).await;
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
-    assert_eq!(s.settled(&desk).await.primary, Some(old));
-    let id = nodes::promote(&desk.app, &test_actor(), &s.shop, "shop-2", true, Some("shop-2"))
+    assert_eq!(s.settled(&control).await.primary, Some(old));
+    let id = nodes::promote(&control.app, &test_actor(), &s.shop, "shop-2", true, Some("shop-2"))
         .await
         .unwrap();
-    desk.done(&id).await.unwrap();
-    observe::all(&desk.app).await.unwrap();
-    s.settled(&desk).await;
-    assert_eq!((told(&desk).await, events(&desk).await), (vec![], 0));
+    control.await_success(&id).await.unwrap();
+    observe::all(&control.app).await.unwrap();
+    s.settled(&control).await;
+    assert_eq!((told(&control).await, events(&control).await), (vec![], 0));
     s.is_sound().await;
-    desk.close().await;
+    control.close().await;
 }
 
 /// A start does not get to its primary until the semaphore is closed.
@@ -179,37 +184,47 @@ impl FaultInjector for SlowStart {
 async fn an_interrupted_start_says_what_happened_to_the_primary() {
     let s = Stand::new("ledger").await;
     let slow = Arc::new(SlowStart(Semaphore::new(0)));
-    let desk = s.world.desk_with(RunnerOptions { faults: slow.clone(), ..hasty() }).await.unwrap();
-    let start = clusters::start(&desk.app, &test_actor(), &s.shop).await.unwrap();
-    let old = s.lose_primary(&desk).await;
-    desk.run_task("fail_over").await.unwrap();
-    let error = ended(&desk.app.runner, &start).await.unwrap().error.unwrap();
+    let control = s
+        .world
+        .start_control_with(RunnerOptions { faults: slow.clone(), ..fast_retries() })
+        .await
+        .unwrap();
+    let start = clusters::start(&control.app, &test_actor(), &s.shop).await.unwrap();
+    let old = s.lose_primary(&control).await;
+    control.run_task("fail_over").await.unwrap();
+    let error = await_end(&control.app.runner, &start).await.unwrap().error.unwrap();
     let expected = "shop-1 crashed and does not start again, so shop-2 takes over";
     assert!(error.message.contains(expected), "{error}");
-    assert_ne!(s.settled(&desk).await.primary, Some(old));
+    assert_ne!(s.settled(&control).await.primary, Some(old));
     slow.0.close();
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_stop_or_a_restart_is_no_crash() {
     let s = Stand::new("memo").await;
-    let desk = s.world.desk().await.unwrap();
-    observe::all(&desk.app).await.unwrap();
+    let control = s.world.start_control().await.unwrap();
+    observe::all(&control.app).await.unwrap();
     for _ in 0..5 {
-        desk.run_task("fail_over").await.unwrap();
-        desk.done(&nodes::reboot(&desk.app, &test_actor(), &s.shop, "shop-1").await.unwrap())
+        control.run_task("fail_over").await.unwrap();
+        control
+            .await_success(
+                &nodes::reboot(&control.app, &test_actor(), &s.shop, "shop-1").await.unwrap(),
+            )
             .await
             .unwrap();
     }
-    desk.done(&clusters::stop(&desk.app, &test_actor(), &s.shop).await.unwrap()).await.unwrap();
-    observe::all(&desk.app).await.unwrap();
-    desk.run_task("fail_over").await.unwrap();
+    control
+        .await_success(&clusters::stop(&control.app, &test_actor(), &s.shop).await.unwrap())
+        .await
+        .unwrap();
+    observe::all(&control.app).await.unwrap();
+    control.run_task("fail_over").await.unwrap();
     assert_eq!(
-        (s.settled(&desk).await.primary, told(&desk).await),
+        (s.settled(&control).await.primary, told(&control).await),
         (s.shop.primary.clone(), vec![])
     );
-    desk.close().await;
+    control.close().await;
 }
 
 /// Killed after any step, it is finished, and at no moment two nodes take writes.
@@ -219,20 +234,22 @@ async fn a_kill_in_the_middle_leaves_one_primary() {
         ForcePromote::STEPS.iter().enumerate().filter(|(_, step)| step.name != "record")
     {
         let s = Stand::new(if n % 2 == 0 { "ledger" } else { "memo" }).await;
-        let dies =
-            RunnerOptions { faults: Arc::new(DiesAt(ForcePromote::KIND, step.name)), ..hasty() };
-        let desk = s.world.desk_with(dies).await.unwrap();
-        let old = s.lose_primary(&desk).await;
-        desk.run_task("fail_over").await.unwrap();
-        desk.app.runner.fatal_error().await;
-        desk.app.runner.stopped().await;
+        let dies = RunnerOptions {
+            faults: Arc::new(DiesAt(ForcePromote::KIND, step.name)),
+            ..fast_retries()
+        };
+        let control = s.world.start_control_with(dies).await.unwrap();
+        let old = s.lose_primary(&control).await;
+        control.run_task("fail_over").await.unwrap();
+        control.app.runner.fatal_error().await;
+        control.app.runner.stopped().await;
         s.world.kill_agent().await;
         s.world.start_agent().await.unwrap();
-        let desk = s.world.desk().await.unwrap();
-        let now = s.settled(&desk).await;
+        let control = s.world.start_control().await.unwrap();
+        let now = s.settled(&control).await;
         assert!(now.primary.as_ref() != Some(&old), "{}", step.name);
-        assert_eq!((told(&desk).await.len(), events(&desk).await), (1, 1), "{}", step.name);
+        assert_eq!((told(&control).await.len(), events(&control).await), (1, 1), "{}", step.name);
         s.is_sound().await;
-        desk.close().await;
+        control.close().await;
     }
 }

@@ -12,20 +12,20 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, backup::BackupKind, group::GroupBackupStatus};
 use mainstay_operations::Operation;
 use mainstay_store::Paging;
-use mainstay_world::{Ack, Desk, World, project, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, project, test_actor, topology};
 
 const MEMBERS: [(&str, &str); 2] = [("shop", "memo"), ("store", "ledger")];
 
 /// A cluster of each engine with a row, and the group of them. Each has been backed up before, so
 /// that a part that is ended early does not leave the cluster's repository as something new.
-async fn open(world: &World, desk: &Desk) -> Result<()> {
+async fn open(world: &World, control: &ControlPlane) -> Result<()> {
     for (name, engine) in MEMBERS {
-        let cluster = desk.deploy(name, engine, 0).await?;
+        let cluster = control.deploy(name, engine, 0).await?;
         world.write(&cluster, "a")?;
-        desk.back_up(&cluster).await?;
+        control.back_up(&cluster).await?;
     }
-    let project = project(&desk.app).await?.id;
-    groups::create(&desk.app, &project, "both", &MEMBERS.map(|(name, _)| name.to_string()))
+    let project = project(&control.app).await?.id;
+    groups::create(&control.app, &project, "both", &MEMBERS.map(|(name, _)| name.to_string()))
         .await
         .map(drop)
 }
@@ -49,8 +49,8 @@ impl Story for BackUp {
     fn kind(&self) -> &'static str {
         BackUpGroup::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        open(world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        open(world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         back_up(app).await
@@ -84,11 +84,11 @@ impl Story for Restore {
     fn kind(&self) -> &'static str {
         RestoreGroup::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        open(world, desk).await?;
-        desk.done(&back_up(&desk.app).await?).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        open(world, control).await?;
+        control.await_success(&back_up(&control.app).await?).await?;
         for (name, _) in MEMBERS {
-            world.write(&topology(&desk.app, name).await?.cluster, "b")?;
+            world.write(&topology(&control.app, name).await?.cluster, "b")?;
         }
         Ok(())
     }

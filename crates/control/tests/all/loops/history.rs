@@ -45,15 +45,15 @@ async fn add_operations(s: &Stand, count: u32) -> OperationId {
 #[tokio::test]
 async fn operations_are_deleted_unless_an_active_one_may_need_them() {
     let s = stand().await;
-    s.world.outside.faults.hold("engine.capture");
+    s.world.fakes.faults.hold("engine.capture");
     let (_, backup) =
         backups::create(s.app(), &test_actor(), &s.shop, NewBackup::default()).await.unwrap();
-    s.world.outside.faults.reached("engine.capture").await;
+    s.world.fakes.faults.reached("engine.capture").await;
     let oldest = add_operations(&s, 1000).await;
     prune_after(&s, KEPT_DAYS + 1).await;
     assert!(s.app().runner.get(&oldest).await.is_ok(), "it ended after the backup started");
-    s.world.outside.faults.release("engine.capture");
-    s.desk.done(&backup).await.unwrap();
+    s.world.fakes.faults.release("engine.capture");
+    s.control.await_success(&backup).await.unwrap();
     prune_after(&s, -2).await;
     assert_eq!(
         (rows(&s, "operations").await, rows(&s, "kv WHERE name LIKE 'child/%'").await),
@@ -70,21 +70,21 @@ async fn operations_are_deleted_unless_an_active_one_may_need_them() {
 #[tokio::test]
 async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
     let s = stand().await;
-    s.desk.deploy("store", "ledger", 0).await.unwrap();
+    s.control.deploy("store", "ledger", 0).await.unwrap();
     let group = groups::create(s.app(), &s.shop.project, "both", &["shop".into(), "store".into()])
         .await
         .unwrap()
         .group;
     let (whole, id) =
         groups::back_up(s.app(), &test_actor(), &group, NewBackup::default()).await.unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     s.calm().await;
     for part in &whole.parts {
         prune_after(&s, KEPT_DAYS + 1).await;
         assert_eq!(rows(&s, "group_backups").await, 1);
         let backup = services::backups::get(s.app(), &part.backup).await.unwrap();
-        s.desk
-            .done(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap())
+        s.control
+            .await_success(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap())
             .await
             .unwrap();
     }
@@ -102,7 +102,7 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
 #[tokio::test]
 async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
     let s = stand().await;
-    s.drill(&s.desk.back_up(&s.shop).await.unwrap(), ExecutionStatus::Succeeded).await;
+    s.drill(&s.control.back_up(&s.shop).await.unwrap(), ExecutionStatus::Succeeded).await;
     mainstay_control::tasks::backups::store_test_results::all(s.app()).await.unwrap();
     let mut tx = s.app().store.begin_write().await.unwrap();
     store::idempotency::begin(&mut tx, "key", "ann", "hash", s.app().now()).await.unwrap();
@@ -119,8 +119,8 @@ async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
         delete_backups: true,
         ..Default::default()
     };
-    s.desk
-        .done(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
+    s.control
+        .await_success(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
         .await
         .unwrap();
     s.look().await;

@@ -35,17 +35,17 @@ async fn four_months_of_backups() {
     let storage = Error::unavailable("away".into(), "it does not answer");
     for day in 0..120 {
         if dice.throw(6) == 0 {
-            s.world.outside.faults.fail("storage.put", 9, storage.clone());
+            s.world.fakes.faults.fail("storage.put", 9, storage.clone());
         }
         s.scheduled(&rules).await;
-        s.world.outside.faults.clear();
+        s.world.fakes.faults.clear();
         for look in 0..3 {
             match dice.throw(12) {
-                0 => s.world.outside.faults.fail("storage.list", 2, storage.clone()),
+                0 => s.world.fakes.faults.fail("storage.list", 2, storage.clone()),
                 1 => s.clock.pass(60 * HOUR),
                 2 => s.clock.pass(-HOUR),
-                3 => s.world.outside.faults.fail("storage.delete", 1, storage.clone()),
-                4 => s.world.outside.faults.lose_reply("storage.delete"),
+                3 => s.world.fakes.faults.fail("storage.delete", 1, storage.clone()),
+                4 => s.world.fakes.faults.lose_reply("storage.delete"),
                 5 => {
                     if let Some(b) = s.all().await.iter().find(|b| b.deleting.is_some()) {
                         let _ = retention::undelete(s.app(), b).await;
@@ -54,7 +54,7 @@ async fn four_months_of_backups() {
                 _ => {}
             }
             s.look().await;
-            s.world.outside.faults.clear();
+            s.world.fakes.faults.clear();
             if dice.throw(20) == 0 {
                 s.says_yes().await;
             }
@@ -155,7 +155,7 @@ async fn an_unreachable_storage_keeps_what_waits_to_be_removed() {
     let away = Error::unavailable("away".into(), "it does not answer");
     for _ in 0..3 {
         s.clock.pass(40 * HOUR);
-        s.world.outside.faults.fail("storage.list", 1, away.clone());
+        s.world.fakes.faults.fail("storage.list", 1, away.clone());
         s.look().await;
     }
     let all = s.all().await;
@@ -173,8 +173,8 @@ async fn the_bin_is_emptied_when_its_time_is_over() {
     let mut s = stand().await;
     s.scheduled(&Retention::from_days(1)).await;
     let how = clusters::Deletion { confirm: Some("shop".into()), ..Default::default() };
-    s.desk
-        .done(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
+    s.control
+        .await_success(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
         .await
         .unwrap();
     for _ in 0..14 {
@@ -193,7 +193,7 @@ async fn the_bin_is_emptied_when_its_time_is_over() {
     s.clock.pass(HOUR);
     s.look().await;
     assert!(s.all().await.is_empty());
-    assert!(s.world.outside.storages.published().is_empty());
+    assert!(s.world.fakes.storages.published().is_empty());
     let gone = recycle_bin::resolve(s.app(), &deleted.project, "shop").await.unwrap_err();
     assert_eq!(gone.kind, mainstay_model::ErrorKind::NotFound);
 }
@@ -205,7 +205,7 @@ async fn by_hand_the_newest_completed_count() {
     retention::set_policy(s.app(), &s.shop, &policy).await.unwrap();
     for n in 0..4 {
         if n == 3 {
-            s.world.outside.faults.fail(
+            s.world.fakes.faults.fail(
                 "storage.put",
                 9,
                 Error::failed("broken".into(), "it is broken"),
@@ -214,10 +214,10 @@ async fn by_hand_the_newest_completed_count() {
         let new = NewBackup { by_policy: true, retention_days: Some(7), ..NewBackup::default() };
         let (_, id) =
             requests::backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
-        let _ = mainstay_world::ended(&s.app().runner, &id).await.unwrap();
+        let _ = mainstay_world::await_end(&s.app().runner, &id).await.unwrap();
         s.clock.pass(60);
     }
-    s.world.outside.faults.clear();
+    s.world.fakes.faults.clear();
     s.clock.pass(30 * DAY);
     s.look().await;
     s.clock.pass(HOUR);
@@ -236,9 +236,9 @@ async fn by_hand_the_newest_completed_count() {
 
 /// The members' parts in order, newest group backup last.
 async fn group_of(s: &Stand, kept_days: i64, times: usize) -> Vec<group_backups::GroupBackupView> {
-    let store_cluster = s.desk.deploy("store", "ledger", 0).await.unwrap();
+    let store_cluster = s.control.deploy("store", "ledger", 0).await.unwrap();
     for cluster in [&s.shop, &store_cluster] {
-        s.desk.back_up(cluster).await.unwrap();
+        s.control.back_up(cluster).await.unwrap();
     }
     let project = project(s.app()).await.unwrap().id;
     let names = ["shop".to_string(), "store".to_string()];
@@ -247,7 +247,7 @@ async fn group_of(s: &Stand, kept_days: i64, times: usize) -> Vec<group_backups:
     for _ in 0..times {
         let new = NewBackup { retention_days: Some(kept_days), ..NewBackup::default() };
         let (whole, id) = groups::back_up(s.app(), &test_actor(), &group, new).await.unwrap();
-        s.desk.done(&id).await.unwrap();
+        s.control.await_success(&id).await.unwrap();
         made.push(groups::resolve_backup(s.app(), &project, whole.id.as_str()).await.unwrap());
         s.clock.pass(HOUR);
     }
@@ -332,9 +332,9 @@ async fn what_one_member_may_not_lose_now_the_others_keep() {
     assert!(parts_of(&s, &made[0]).await.iter().all(|(going, _)| *going), "announced");
     // A drill of the other member fails before the announced ones are removed.
     let newest = services::backups::get(s.app(), &made[3].parts[1].0.backup).await.unwrap();
-    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.world.fakes.faults.switch("engine.check_finds_loss", true);
     s.drill(&newest, ExecutionStatus::Failed).await;
-    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    s.world.fakes.faults.switch("engine.check_finds_loss", false);
     for _ in 0..3 {
         s.clock.pass(40 * HOUR);
         s.look().await;
@@ -366,7 +366,7 @@ async fn what_one_member_may_not_lose_now_the_others_keep() {
 #[tokio::test]
 async fn storages_that_let_nobody_delete_hold_up_nothing() {
     let mut s = stand().await;
-    s.world.outside.faults.switch("storage.append_only.local", true);
+    s.world.fakes.faults.switch("storage.append_only.local", true);
     for _ in 0..5 {
         s.scheduled(&Retention::from_days(1)).await;
         s.clock.pass(HOUR);
@@ -374,8 +374,8 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
     let made = s.published();
     for refused in [None, Some(Error::forbidden("the access key may not do this"))] {
         if let Some(e) = refused {
-            s.world.outside.faults.switch("storage.append_only.local", false);
-            s.world.outside.faults.fail("storage.delete", 1, e);
+            s.world.fakes.faults.switch("storage.append_only.local", false);
+            s.world.fakes.faults.fail("storage.delete", 1, e);
             s.scheduled(&Retention::from_days(1)).await;
         }
         for _ in 0..6 {
@@ -396,7 +396,7 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
     assert!(said.contains("may not do this"), "{said}");
 
     // A storage that does not answer is asked again.
-    s.world.outside.faults.fail(
+    s.world.fakes.faults.fail(
         "storage.delete",
         1,
         Error::unavailable("away".into(), "it does not answer"),
@@ -415,10 +415,10 @@ async fn what_a_person_deletes_there_is_given_up_too() {
     let mut s = stand().await;
     let kept = s.scheduled(&Retention::from_days(9)).await;
     let gone = s.scheduled(&Retention::from_days(9)).await;
-    s.world.outside.faults.switch("storage.append_only.local", true);
+    s.world.fakes.faults.switch("storage.append_only.local", true);
     let deleted = s
-        .desk
-        .done(&requests::backups::delete(s.app(), &test_actor(), &gone).await.unwrap())
+        .control
+        .await_success(&requests::backups::delete(s.app(), &test_actor(), &gone).await.unwrap())
         .await
         .unwrap();
     assert!(deleted.output.to_string().contains("append-only"));
@@ -431,15 +431,15 @@ async fn what_a_person_deletes_there_is_given_up_too() {
         delete_backups: true,
         ..Default::default()
     };
-    s.desk
-        .done(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
+    s.control
+        .await_success(&clusters::delete(s.app(), &test_actor(), &s.shop, how).await.unwrap())
         .await
         .unwrap();
     assert!(s.all().await.is_empty());
     assert!(s.published().len() == 2);
     let said = s.left_behind().await.unwrap();
     assert!(said.contains("all backups of the deleted cluster shop"), "{said}");
-    s.world.outside.faults.switch("storage.append_only.local", false);
+    s.world.fakes.faults.switch("storage.append_only.local", false);
     s.clock.pass(2 * DAY);
     undeletable::all(s.app()).await.unwrap();
     assert_eq!((s.published(), s.left_behind().await), (vec![], None));

@@ -38,7 +38,9 @@ use mainstay_model::{
     AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress,
 };
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{Desk, World, cluster, ended, project, test_actor, wish};
+use mainstay_world::{
+    ControlPlane, World, await_end, cluster, cluster_request, project, test_actor,
+};
 
 pub async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;
@@ -112,20 +114,20 @@ impl Story for Rented {
         }
     }
 
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let app = &*desk.app;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let app = &*control.app;
         open(world, app).await?;
         match self {
             Rented::Host | Rented::Cluster => Ok(()),
-            Rented::Node => MEMO.open(world, desk).await.map(drop),
+            Rented::Node => MEMO.open(world, control).await.map(drop),
             Rented::Upgrade => {
-                desk.done(&add_host(app).await?).await?;
+                control.await_success(&add_host(app).await?).await?;
                 let facts = &mut world.cloud.account.lock().machines[0].facts;
                 (facts.has_same_binary, facts.runs_program) = (false, false);
                 Ok(())
             }
             Rented::Destroy => {
-                desk.done(&add_host(app).await?).await?;
+                control.await_success(&add_host(app).await?).await?;
                 remove::remove(
                     app,
                     &hosts::resolve(app, "cloud-here-1").await?,
@@ -149,7 +151,7 @@ impl Story for Rented {
             Rented::Destroy => destroy(app).await,
             // The requests would refuse these engines, which have no builds.
             Rented::Cluster => {
-                let new = wish("shop", "memo", 0);
+                let new = cluster_request("shop", "memo", 0);
                 let planned =
                     (create::plan_create(app, &project, &new).await?.0, Some(order(app, 1).await?));
                 Ok(create::submit_planned(app, &by, &project, new, planned).await?.1)
@@ -233,10 +235,10 @@ impl Story for Vacated {
         }
     }
 
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let rented = if matches!(self, Vacated::Cluster) { Rented::Cluster } else { Rented::Node };
-        rented.prepare(world, desk).await?;
-        desk.done(&rented.submit(&desk.app).await?).await.map(drop)
+        rented.prepare(world, control).await?;
+        control.await_success(&rented.submit(&control.app).await?).await.map(drop)
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -281,9 +283,9 @@ impl Story for Vacated {
 #[tokio::test]
 async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let app = &*desk.app;
-    Vacated::Cluster.prepare(&world, &desk).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &*control.app;
+    Vacated::Cluster.prepare(&world, &control).await.unwrap();
     let shop = cluster(app, "shop").await.unwrap();
     let owner = Actor { administrator: false, ..test_actor() };
     assert!(
@@ -302,7 +304,7 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     mainstay_store::hosts::put(&mut tx, &host).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
     let view =
-        ended(&app.runner, &clusters::delete(app, &administrator(), &shop, how).await.unwrap())
+        await_end(&app.runner, &clusters::delete(app, &administrator(), &shop, how).await.unwrap())
             .await
             .unwrap();
     assert_eq!(view.status, ExecutionStatus::Succeeded, "{:?}", view.error);
@@ -316,9 +318,9 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
 
 #[tokio::test]
 async fn a_machine_with_a_backup_storage_is_not_destroyed() {
-    let (_world, desk) = opened().await;
-    let app = &*desk.app;
-    desk.done(&add_host(app).await.unwrap()).await.unwrap();
+    let (_world, control) = opened().await;
+    let app = &*control.app;
+    control.await_success(&add_host(app).await.unwrap()).await.unwrap();
     let machine = services::hosts::providers::machines(app).await.unwrap().remove(0);
     machines::check_destroy(app, &machine).await.unwrap();
 
@@ -345,49 +347,50 @@ async fn a_machine_with_a_backup_storage_is_not_destroyed() {
     assert_eq!(machines::plan_destroy(app, &machine).await.unwrap_err().message, as_host.message);
 }
 
-async fn opened() -> (World, Desk) {
+async fn opened() -> (World, ControlPlane) {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    open(&world, &desk.app).await.unwrap();
-    (world, desk)
+    let control = world.start_control().await.unwrap();
+    open(&world, &control.app).await.unwrap();
+    (world, control)
 }
 
 #[tokio::test]
 async fn a_create_without_an_answer_gives_one_machine() {
     for was_done in [true, false] {
-        let (world, desk) = opened().await;
+        let (world, control) = opened().await;
         match was_done {
-            true => world.outside.faults.lose_reply("provider.create"),
-            false => world.outside.faults.fail(
+            true => world.fakes.faults.lose_reply("provider.create"),
+            false => world.fakes.faults.fail(
                 "provider.create",
                 1,
                 Error::unavailable(ErrorCode::ProviderUnreachable, "lost"),
             ),
         }
-        desk.done(&add_host(&desk.app).await.unwrap()).await.unwrap();
-        has(&world, &desk.app, &[1]).await.unwrap();
-        assert_eq!(world.outside.faults.visits("provider.create"), if was_done { 1 } else { 2 });
+        control.await_success(&add_host(&control.app).await.unwrap()).await.unwrap();
+        has(&world, &control.app, &[1]).await.unwrap();
+        assert_eq!(world.fakes.faults.visits("provider.create"), if was_done { 1 } else { 2 });
     }
 }
 
 #[tokio::test]
 async fn a_host_whose_restart_fails_gets_its_previous_program_again() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    Rented::Upgrade.prepare(&world, &desk).await.unwrap();
-    world.outside.faults.switch("ssh.restart_fails", true);
-    let view =
-        ended(&desk.app.runner, &Rented::Upgrade.submit(&desk.app).await.unwrap()).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    Rented::Upgrade.prepare(&world, &control).await.unwrap();
+    world.fakes.faults.switch("ssh.restart_fails", true);
+    let view = await_end(&control.app.runner, &Rented::Upgrade.submit(&control.app).await.unwrap())
+        .await
+        .unwrap();
     assert!(view.error.unwrap().message.contains("previous version again"));
     assert!(!world.cloud.running()[0].facts.has_same_binary);
 }
 
 #[tokio::test]
 async fn if_one_machine_is_refused_the_others_are_destroyed() {
-    let (world, desk) = opened().await;
-    let app = &*desk.app;
-    let new = wish("shop", "memo", 2);
-    world.outside.faults.fail(
+    let (world, control) = opened().await;
+    let app = &*control.app;
+    let new = cluster_request("shop", "memo", 2);
+    world.fakes.faults.fail(
         "provider.create",
         1,
         Error::conflict(ErrorCode::ProviderQuota, "no more"),
@@ -397,7 +400,7 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
         create::plan_create(app, &project, &new).await.unwrap().0,
         Some(order(app, 3).await.unwrap()),
     );
-    let view = ended(
+    let view = await_end(
         &app.runner,
         &create::submit_planned(app, &test_actor(), &project, new, planned).await.unwrap().1,
     )
@@ -416,9 +419,9 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
 async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
     for code in [ErrorCode::MachineInUse, ErrorCode::MachineNotOurs, ErrorCode::ProviderCredentials]
     {
-        let (world, desk) = opened().await;
-        let app = &*desk.app;
-        desk.done(&add_host(app).await.unwrap()).await.unwrap();
+        let (world, control) = opened().await;
+        let app = &*control.app;
+        control.await_success(&add_host(app).await.unwrap()).await.unwrap();
         if code != ErrorCode::MachineInUse {
             remove::remove(
                 app,
@@ -434,11 +437,11 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
                 _ => (account.machines, account.firewall) = (vec![], None),
             }
         }
-        let view = ended(&app.runner, &destroy(app).await.unwrap()).await.unwrap();
+        let view = await_end(&app.runner, &destroy(app).await.unwrap()).await.unwrap();
         assert_eq!((view.status, view.error.unwrap().code), (ExecutionStatus::Stuck, code));
         assert_eq!(
             (
-                world.outside.faults.visits("provider.destroy"),
+                world.fakes.faults.visits("provider.destroy"),
                 services::hosts::providers::machines(app).await.unwrap().len()
             ),
             (0, 1)
@@ -448,10 +451,10 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
 
 #[tokio::test]
 async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
-    let (_world, desk) = opened().await;
-    let app = &*desk.app;
-    let mut shop = desk.deploy("shop", "memo", 0).await.unwrap();
-    desk.done(&add_host(app).await.unwrap()).await.unwrap();
+    let (_world, control) = opened().await;
+    let app = &*control.app;
+    let mut shop = control.deploy("shop", "memo", 0).await.unwrap();
+    control.await_success(&add_host(app).await.unwrap()).await.unwrap();
     let hosts = services::hosts::all(app).await.unwrap();
     let machines = services::hosts::providers::machines(app).await.unwrap();
     let rules = |shop: &_| {
@@ -472,9 +475,9 @@ async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
 
 #[tokio::test]
 async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
-    let (world, desk) = opened().await;
-    let app = &*desk.app;
-    desk.done(&add_host(app).await.unwrap()).await.unwrap();
+    let (world, control) = opened().await;
+    let app = &*control.app;
+    control.await_success(&add_host(app).await.unwrap()).await.unwrap();
     let alerts = async || {
         mainstay_control::tasks::hosts::providers::check_unused_machines(app).await.unwrap();
         mainstay_store::alerts::all_open(&mut world.store().read().await.unwrap())

@@ -45,7 +45,7 @@ async fn set(s: &Stand, auto_upgrade: bool, weekly_restart: bool) {
 async fn turn(s: &Stand, times: usize) {
     for _ in 0..times {
         clusters::show(s.app(), &shop(s).await).await.unwrap();
-        s.desk.run_task("maintenance_window").await.unwrap();
+        s.control.run_task("maintenance_window").await.unwrap();
         s.calm().await;
     }
 }
@@ -87,8 +87,8 @@ async fn a_replaced_package_is_applied_once_although_mainstay_restarts() {
     s.clock.pass(HOUR);
     for _ in 0..4 {
         turn(&s, 1).await;
-        s.desk.stop().await;
-        s.desk = s.world.desk().await.unwrap();
+        s.control.stop().await;
+        s.control = s.world.start_control().await.unwrap();
     }
     assert_eq!(
         (shop(&s).await.version.as_str(), last(&s).await.unwrap().result),
@@ -102,15 +102,15 @@ async fn a_replaced_package_is_applied_once_although_mainstay_restarts() {
         (last(&s).await.unwrap().result, count(&s, "restart_cluster").await),
         (MaintenanceResult::Idle, 1)
     );
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
     let s = stand().await;
     set(&s, false, true).await;
-    s.desk
-        .done(&clusters::stop(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
+    s.control
+        .await_success(&clusters::stop(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
         .await
         .unwrap();
     s.clock.pass(HOUR);
@@ -124,8 +124,8 @@ async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
             .contains("the weekly restart did not start: the cluster is stopped")
     );
 
-    s.desk
-        .done(&clusters::start(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
+    s.control
+        .await_success(&clusters::start(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
         .await
         .unwrap();
     s.clock.pass(7 * DAY - HOUR);
@@ -146,19 +146,19 @@ async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
         (count(&s, "restart_cluster").await, alert(&s, AlertKind::MaintenanceSkipped).await),
         (1, None)
     );
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled() {
     let s = stand().await;
-    let wish = SizeRequest {
+    let request = SizeRequest {
         plan: None,
         cpus: Some(1),
         memory_bytes: Some(512 << 20),
         storage_bytes: Some(1 << 30),
     };
-    let mut size = resize::choose(s.app(), &s.shop, &wish).await.unwrap();
+    let mut size = resize::choose(s.app(), &s.shop, &request).await.unwrap();
     size.memory_bytes = 1 << 50;
     resize::plan_maintenance(
         s.app(),
@@ -171,14 +171,14 @@ async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled(
     .unwrap();
     s.clock.pass(HOUR);
     for _ in 0..2 {
-        s.desk.run_task("maintenance").await.unwrap();
+        s.control.run_task("maintenance").await.unwrap();
     }
     assert!(alert(&s, AlertKind::MaintenanceRefused).await.unwrap().contains("is too small"));
     resize::cancel_maintenance(s.app(), &shop(&s).await).await.unwrap();
-    s.desk.run_task("maintenance").await.unwrap();
+    s.control.run_task("maintenance").await.unwrap();
     assert_eq!(
         (alert(&s, AlertKind::MaintenanceRefused).await, count(&s, "resize").await),
         (None, 0)
     );
-    s.desk.close().await;
+    s.control.close().await;
 }

@@ -19,7 +19,7 @@ use mainstay_operations::{
     ExecutionStatus, FaultAction, FaultPoint, FaultTiming, Operation, RunnerOptions, Step,
 };
 use mainstay_testkit::fake_engine::read_log;
-use mainstay_world::{World, cluster, hasty, project, test_actor};
+use mainstay_world::{World, cluster, fast_retries, project, test_actor};
 use std::{
     sync::{
         Arc,
@@ -71,7 +71,7 @@ async fn restore(app: &App, backup: &Backup, delta: bool) -> Result<OperationId>
 
 /// Whether a node other than the source's could start on the original row without the script's.
 fn has_leak(world: &World, source: &NodeId) -> bool {
-    let nodes = std::fs::read_dir(world.outside.data_dir().join("nodes")).unwrap();
+    let nodes = std::fs::read_dir(world.fakes.data_dir().join("nodes")).unwrap();
     nodes.flatten().filter(|node| node.file_name() != source.as_str()).any(|node| {
         let rows = read_log(&node.path().join("data"));
         rows.iter().any(|row| row == ORIGINAL) && !rows.iter().any(|row| row == SCRIPT)
@@ -101,47 +101,47 @@ fn options(
             _ => FaultAction::Proceed,
         }
     };
-    RunnerOptions { faults: Arc::new(inject), ..hasty() }
+    RunnerOptions { faults: Arc::new(inject), ..fast_retries() }
 }
 
 /// Without a step, it is the script that fails.
 async fn never_leaks(way: Way, latest: bool, steps: &[Step]) {
     let world = Arc::new(World::new().await.unwrap());
-    *world.stall.lock() = Some(Duration::from_millis(300));
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    *world.stall_timeout.lock() = Some(Duration::from_millis(300));
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
     world.write(&shop, ORIGINAL).unwrap();
-    let backup = desk.back_up(&shop).await.unwrap();
+    let backup = control.back_up(&shop).await.unwrap();
     let new = NewCopy { latest, ..new_copy("staging", SCRIPT) };
     if way != Way::Copy {
-        desk.done(&create(&desk.app, &new).await.unwrap()).await.unwrap();
+        control.await_success(&create(&control.app, &new).await.unwrap()).await.unwrap();
     }
-    desk.close().await;
+    control.close().await;
     let saved = world.save().await.unwrap();
     let source = shop.primary.unwrap();
 
     for step in steps.iter().map(|step| Some(step.name)).chain([None]) {
         for fault in [Fault::Kill, Fault::Skip, Fault::Abandon] {
-            world.put_back(&saved).await.unwrap();
+            world.reset_to(&saved).await.unwrap();
             if step.is_none() {
                 let error = Error::failed(ErrorCode::ScriptFailed, "no such column");
-                world.outside.faults.fail("engine.script", 100, error);
+                world.fakes.faults.fail("engine.script", 100, error);
             }
             let leaked = Arc::new(AtomicBool::new(false));
             let faulty = options(&world, &source, &leaked, step, fault);
-            let mut desk = world.desk_with(faulty).await.unwrap();
+            let mut control = world.start_control_with(faulty).await.unwrap();
             let id = match way {
-                Way::Copy => create(&desk.app, &new).await,
-                Way::Delta => restore(&desk.app, &backup, true).await,
+                Way::Copy => create(&control.app, &new).await,
+                Way::Delta => restore(&control.app, &backup, true).await,
                 Way::Refresh => {
-                    let staging = cluster(&desk.app, "staging").await.unwrap();
-                    test_copies::refresh(&desk.app, &test_actor(), &staging).await
+                    let staging = cluster(&control.app, "staging").await.unwrap();
+                    test_copies::refresh(&control.app, &test_actor(), &staging).await
                 }
             };
             let id = id.unwrap();
             loop {
-                let runner = desk.app.runner.clone();
+                let runner = control.app.runner.clone();
                 let status = tokio::select! {
                     biased;
                     _ = runner.fatal_error() => None,
@@ -152,11 +152,11 @@ async fn never_leaks(way: Way, latest: bool, steps: &[Step]) {
                 };
                 match status {
                     None => {
-                        desk.close().await;
+                        control.close().await;
                         world.kill_agent().await;
                         world.start_agent().await.unwrap();
                         let calm = options(&world, &source, &leaked, None, Fault::Kill);
-                        desk = world.desk_with(calm).await.unwrap();
+                        control = world.start_control_with(calm).await.unwrap();
                     }
                     Some(ExecutionStatus::Stuck) => {
                         if fault != Fault::Skip || runner.skip(&id, "test").await.is_err() {
@@ -166,7 +166,7 @@ async fn never_leaks(way: Way, latest: bool, steps: &[Step]) {
                     Some(_) => break,
                 }
             }
-            desk.close().await;
+            control.close().await;
             assert!(!leaked.load(Ordering::Relaxed), "{fault:?} at {step:?}, during the operation");
             assert!(!has_leak(&world, &source), "{fault:?} at {step:?}, after the operation");
         }
@@ -206,53 +206,56 @@ async fn a_skipped_script_in_a_delta_restore_serves_nothing() {
 #[tokio::test]
 async fn data_that_no_script_has_changed_is_refused() {
     let world = World::new().await.unwrap();
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
     world.write(&shop, ORIGINAL).unwrap();
-    desk.back_up(&shop).await.unwrap();
+    control.back_up(&shop).await.unwrap();
 
-    let empty = create(&desk.app, &new_copy("empty", "-- nothing\n")).await.unwrap_err();
+    let empty = create(&control.app, &new_copy("empty", "-- nothing\n")).await.unwrap_err();
     assert_eq!(empty.field.as_deref(), Some("script"));
-    let idle = create(&desk.app, &new_copy("idle", "idle")).await.unwrap();
-    assert_eq!(desk.done(&idle).await.unwrap_err().code, ErrorCode::ScriptFailed);
+    let idle = create(&control.app, &new_copy("idle", "idle")).await.unwrap();
+    assert_eq!(control.await_success(&idle).await.unwrap_err().code, ErrorCode::ScriptFailed);
 
     let allowed = NewCopy { allow_no_changes: true, ..new_copy("staging", "idle") };
-    let done = desk.done(&create(&desk.app, &allowed).await.unwrap()).await.unwrap();
+    let done = control.await_success(&create(&control.app, &allowed).await.unwrap()).await.unwrap();
     let notes = done.output["notes"].to_string();
     assert!(notes.contains("line 1 of the script (INSERT) changed 0 rows"), "{notes}");
 
-    let other = desk.deploy("other", "ledger", 0).await.unwrap();
-    let foreign = desk.back_up(&other).await.unwrap();
-    let refused = restore(&desk.app, &foreign, false).await.unwrap_err();
+    let other = control.deploy("other", "ledger", 0).await.unwrap();
+    let foreign = control.back_up(&other).await.unwrap();
+    let refused = restore(&control.app, &foreign, false).await.unwrap_err();
     assert!(refused.message.contains("would not be masked"), "{refused:?}");
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn only_a_copy_with_the_same_script_passes_its_data_on() {
     let world = World::new().await.unwrap();
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
     world.write(&shop, ORIGINAL).unwrap();
-    desk.back_up(&shop).await.unwrap();
+    control.back_up(&shop).await.unwrap();
     for (name, script) in [("staging", SCRIPT), ("twin", SCRIPT), ("weaker", "another script")] {
-        desk.done(&create(&desk.app, &new_copy(name, script)).await.unwrap()).await.unwrap();
+        control
+            .await_success(&create(&control.app, &new_copy(name, script)).await.unwrap())
+            .await
+            .unwrap();
     }
 
-    let weaker = cluster(&desk.app, "weaker").await.unwrap();
-    let backup = desk.back_up(&weaker).await.unwrap();
-    let refused = restore(&desk.app, &backup, false).await.unwrap_err();
+    let weaker = cluster(&control.app, "weaker").await.unwrap();
+    let backup = control.back_up(&weaker).await.unwrap();
+    let refused = restore(&control.app, &backup, false).await.unwrap_err();
     assert!(refused.message.contains("would not be masked"), "{refused:?}");
 
-    let twin = cluster(&desk.app, "twin").await.unwrap();
+    let twin = cluster(&control.app, "twin").await.unwrap();
     world.write(&twin, "tested").unwrap();
-    let backup = desk.back_up(&twin).await.unwrap();
-    desk.done(&restore(&desk.app, &backup, false).await.unwrap()).await.unwrap();
-    let node = cluster(&desk.app, "staging").await.unwrap().primary.unwrap();
-    let rows = read_log(&world.outside.data_dir().join("nodes").join(node.as_str()).join("data"));
+    let backup = control.back_up(&twin).await.unwrap();
+    control.await_success(&restore(&control.app, &backup, false).await.unwrap()).await.unwrap();
+    let node = cluster(&control.app, "staging").await.unwrap().primary.unwrap();
+    let rows = read_log(&world.fakes.data_dir().join("nodes").join(node.as_str()).join("data"));
     assert!(rows.iter().any(|row| row == "tested"), "{rows:?}");
     assert_eq!(rows.iter().filter(|row| *row == SCRIPT).count(), 1, "{rows:?}");
-    desk.close().await;
+    control.close().await;
 }

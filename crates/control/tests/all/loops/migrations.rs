@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_testkit::fake_engine::migration::{MOVED, QUEUE, READ_ONLY};
-use mainstay_world::{Desk, World, cluster, ended, project, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, cluster, project, test_actor};
 use std::path::{Path, PathBuf};
 
 /// From a running source.
@@ -62,9 +62,9 @@ impl Story for Migration {
         Migrate::KIND
     }
 
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
-        desk.deploy("shop", self.0.engine, self.0.replicas).await?;
-        let source = place(&desk.app);
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        control.deploy("shop", self.0.engine, self.0.replicas).await?;
+        let source = place(&control.app);
         std::fs::create_dir_all(&source)?;
         Ok(std::fs::write(source.join("log"), ROWS)?)
     }
@@ -109,9 +109,9 @@ impl Story for Drain {
         Migrate::KIND
     }
 
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        Migration(self.0, MigrationMethod::Once).prepare(world, desk).await?;
-        Ok(std::fs::write(place(&desk.app).join(QUEUE), MESSAGES)?)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        Migration(self.0, MigrationMethod::Once).prepare(world, control).await?;
+        Ok(std::fs::write(place(&control.app).join(QUEUE), MESSAGES)?)
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -139,41 +139,41 @@ impl Story for Drain {
 #[tokio::test]
 async fn a_failed_move_of_messages_is_not_undone_and_can_be_skipped() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let app = &desk.app;
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let app = &control.app;
     let story = Drain(Shop { engine: "ledger", replicas: 0 });
-    story.prepare(&world, &desk).await.unwrap();
+    story.prepare(&world, &control).await.unwrap();
     let gone = Error::failed(ErrorCode::SourceRefused, "nobody answers");
-    world.outside.faults.fail("engine.drain_source", 20, gone);
+    world.fakes.faults.fail("engine.drain_source", 20, gone);
     let id = story.submit(app).await.unwrap();
-    let stuck = ended(&app.runner, &id).await.unwrap();
+    let stuck = await_end(&app.runner, &id).await.unwrap();
     assert_eq!(stuck.status, ExecutionStatus::Stuck);
     assert!(stuck.sentence.contains("still at the source"), "{}", stuck.sentence);
     assert!(app.runner.cancel(&id, "somebody").await.is_err());
     assert_eq!(migrated_rows(&world, app).await.unwrap(), ROWS);
     app.runner.skip(&id, "somebody").await.unwrap();
-    let done = ended(&app.runner, &id).await.unwrap();
+    let done = await_end(&app.runner, &id).await.unwrap();
     assert_eq!(done.status, ExecutionStatus::Succeeded);
     assert!(done.output.to_string().contains("was skipped"), "{}", done.output);
     assert_eq!(std::fs::read_to_string(place(app).join(QUEUE)).unwrap(), MESSAGES);
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
     let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
-    story.prepare(&world, &desk).await.unwrap();
+    story.prepare(&world, &control).await.unwrap();
     for point in ["engine.copy_source", "engine.allow_source"] {
-        world.outside.faults.fail(point, 20, Error::failed("source_gone".into(), "nobody answers"));
+        world.fakes.faults.fail(point, 20, Error::failed("source_gone".into(), "nobody answers"));
     }
-    let id = story.submit(&desk.app).await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
-    desk.app.runner.abandon(&id, "somebody").await.unwrap();
-    let closed = cluster(&desk.app, "shop").await.unwrap();
+    let id = story.submit(&control.app).await.unwrap();
+    assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+    control.app.runner.abandon(&id, "somebody").await.unwrap();
+    let closed = cluster(&control.app, "shop").await.unwrap();
     assert!(
         closed
             .phase_reason
@@ -182,7 +182,7 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
         "{closed:?}"
     );
     let kept = mainstay_control::requests::nodes::promote(
-        &desk.app,
+        &control.app,
         &test_actor(),
         &closed,
         "shop-1",
@@ -191,19 +191,19 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     )
     .await
     .unwrap();
-    desk.done(&kept).await.unwrap();
-    assert_eq!(cluster(&desk.app, "shop").await.unwrap().phase, None);
-    desk.close().await;
+    control.await_success(&kept).await.unwrap();
+    assert_eq!(cluster(&control.app, "shop").await.unwrap().phase, None);
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let app = &desk.app;
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let app = &control.app;
     let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live);
-    story.prepare(&world, &desk).await.unwrap();
+    story.prepare(&world, &control).await.unwrap();
     let project = project(app).await.unwrap().id;
     let request = MigrationRequest { cuts_over: false, ..request(&place(app), story.1) };
     let hash = migrations::check(app, &project, &request).await.unwrap().hash;
@@ -220,7 +220,7 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
         panic!("it never said {words:?}");
     };
     says("follows the source").await;
-    world.outside.faults.fail(
+    world.fakes.faults.fail(
         "engine.stop_source",
         1,
         Error::failed(ErrorCode::SourceRefused, "somebody is in the way"),
@@ -233,6 +233,6 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     assert!(sentence.starts_with("the cutover at "), "{facts}");
     assert!(!place(app).join(READ_ONLY).exists(), "{sentence}");
     migrations::cut_over(app, &shop).await.unwrap();
-    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
-    desk.close().await;
+    assert_eq!(await_end(&app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
+    control.close().await;
 }

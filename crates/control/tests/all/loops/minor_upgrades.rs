@@ -16,15 +16,15 @@ use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_rpc::verbs::CheckFeatureLevel;
 use mainstay_testkit::fake_engine::upgrade::{HAS_LEVEL, NO_DOWNGRADE};
-use mainstay_world::{Desk, World, cluster, ended, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, cluster, test_actor, topology};
 
 /// It is not installed, so the nodes run [`OLD`] in its place.
 const EARLIER: &str = "3.0.9";
 
-async fn open(shop: Shop, world: &World, desk: &Desk) -> Result<()> {
-    world.outside.faults.switch(HAS_LEVEL, true);
-    shop.open(world, desk).await?;
-    set_version(&desk.app, EARLIER).await
+async fn open(shop: Shop, world: &World, control: &ControlPlane) -> Result<()> {
+    world.fakes.faults.switch(HAS_LEVEL, true);
+    shop.open(world, control).await?;
+    set_version(&control.app, EARLIER).await
 }
 
 /// Upgrades as if [`EARLIER`] were still installed, so that a failure is rolled back.
@@ -56,8 +56,8 @@ impl Story for NextMinor {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        open(self.0, world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        open(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         upgrade(app).await
@@ -75,9 +75,9 @@ impl Story for Finalize {
     fn kind(&self) -> &'static str {
         FinalizeUpgrade::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        open(self.0, world, desk).await?;
-        desk.done(&upgrade(&desk.app).await?).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        open(self.0, world, control).await?;
+        control.await_success(&upgrade(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         minor_upgrades::finalize(app, &test_actor(), &cluster(app, "shop").await?).await
@@ -92,34 +92,35 @@ const SINGLE: Shop = Shop { engine: "memo", replicas: 0 };
 #[tokio::test]
 async fn an_undo_ends_a_pending_upgrade() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    open(SINGLE, &world, &desk).await.unwrap();
-    desk.done(&upgrade(&desk.app).await.unwrap()).await.unwrap();
-    let shop = cluster(&desk.app, "shop").await.unwrap();
-    let missing = minor_upgrades::plan_undo(&desk.app, &shop).await.unwrap_err();
+    let control = world.start_control().await.unwrap();
+    open(SINGLE, &world, &control).await.unwrap();
+    control.await_success(&upgrade(&control.app).await.unwrap()).await.unwrap();
+    let shop = cluster(&control.app, "shop").await.unwrap();
+    let missing = minor_upgrades::plan_undo(&control.app, &shop).await.unwrap_err();
     assert_eq!(missing.code, ErrorCode::EngineNotInstalled, "{missing}");
-    let id = minor_upgrades::undo(&desk.app, &test_actor(), &shop, EARLIER.into()).await.unwrap();
-    desk.done(&id).await.unwrap();
-    expect(&desk.app, (EARLIER, false, false)).await.unwrap();
-    assert_eq!(cluster(&desk.app, "shop").await.unwrap().setup.pending_upgrade, None);
-    desk.close().await;
+    let id =
+        minor_upgrades::undo(&control.app, &test_actor(), &shop, EARLIER.into()).await.unwrap();
+    control.await_success(&id).await.unwrap();
+    expect(&control.app, (EARLIER, false, false)).await.unwrap();
+    assert_eq!(cluster(&control.app, "shop").await.unwrap().setup.pending_upgrade, None);
+    control.close().await;
 }
 
 #[tokio::test]
 async fn without_downgrades_an_upgrade_that_fails_halfway_is_continued() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
-    world.clients.stay_away(true);
-    world.outside.faults.switch(NO_DOWNGRADE, true);
-    open(Shop { engine: "memo", replicas: 1 }, &world, &desk).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    world.clients.set_idle(true);
+    world.fakes.faults.switch(NO_DOWNGRADE, true);
+    open(Shop { engine: "memo", replicas: 1 }, &world, &control).await.unwrap();
     let unnamed = upgrades::plan(app, &cluster(app, "shop").await.unwrap(), None).await;
     assert!(unnamed.is_err(), "{unnamed:?}");
 
     // The promotion follows the restart of the replica.
-    world.outside.faults.fail("engine.stop_writes", 1, Error::failed(ErrorCode::Injected, "no"));
+    world.fakes.faults.fail("engine.stop_writes", 1, Error::failed(ErrorCode::Injected, "no"));
     let id = upgrade(app).await.unwrap();
-    assert_eq!(ended(&app.runner, &id).await.unwrap().status, ExecutionStatus::Failed);
+    assert_eq!(await_end(&app.runner, &id).await.unwrap().status, ExecutionStatus::Failed);
     expect(app, (OLD, false, false)).await.unwrap();
     let shop = cluster(app, "shop").await.unwrap();
     let early = minor_upgrades::plan_finalize(app, &shop).await.unwrap_err();
@@ -127,7 +128,7 @@ async fn without_downgrades_an_upgrade_that_fails_halfway_is_continued() {
     let undo = minor_upgrades::plan_undo(app, &shop).await.unwrap_err();
     assert_eq!(undo.code, ErrorCode::NothingToUndo, "{undo}");
 
-    desk.done(&upgrade(app).await.unwrap()).await.unwrap();
+    control.await_success(&upgrade(app).await.unwrap()).await.unwrap();
     expect(app, (OLD, true, false)).await.unwrap();
-    desk.close().await;
+    control.close().await;
 }

@@ -21,7 +21,9 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, OperationView, RunnerOptions};
 use mainstay_testkit::fake_engine::voters::VOTES;
-use mainstay_world::{Ack, Desk, World, cluster, ended, hasty, patient, test_actor, topology};
+use mainstay_world::{
+    Ack, ControlPlane, World, await_end, cluster, fast_retries, many_retries, test_actor, topology,
+};
 use std::sync::{Arc, atomic::Ordering};
 
 /// The same story with nodes that all take writes.
@@ -33,10 +35,10 @@ impl<S: Story> Story for Equals<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        desk.equals.store(true, Ordering::Relaxed);
-        world.outside.faults.switch(VOTES, self.1);
-        self.0.prepare(world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        control.multi_primary.store(true, Ordering::Relaxed);
+        world.fakes.faults.switch(VOTES, self.1);
+        self.0.prepare(world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         self.0.submit(app).await
@@ -63,7 +65,7 @@ pub fn equals<S: Story>(story: S) -> Equals<S> {
 
 struct Stand {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     shop: Cluster,
     nodes: Vec<NodeId>,
 }
@@ -75,29 +77,29 @@ impl Stand {
 
     async fn of(votes: bool) -> Stand {
         let world = World::new().await.unwrap();
-        world.outside.faults.switch(VOTES, votes);
-        world.clients.stay_away(true);
-        let desk = world.desk().await.unwrap();
-        desk.equals.store(true, Ordering::Relaxed);
-        let (shop, _) = THREE.open(&world, &desk).await.unwrap();
+        world.fakes.faults.switch(VOTES, votes);
+        world.clients.set_idle(true);
+        let control = world.start_control().await.unwrap();
+        control.multi_primary.store(true, Ordering::Relaxed);
+        let (shop, _) = THREE.open(&world, &control).await.unwrap();
         let nodes =
-            topology(&desk.app, "shop").await.unwrap().nodes.into_iter().map(|n| n.id).collect();
-        Stand { world, desk, shop, nodes }
+            topology(&control.app, "shop").await.unwrap().nodes.into_iter().map(|n| n.id).collect();
+        Stand { world, control, shop, nodes }
     }
 
     fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
 
     fn rows(&self, node: usize) -> Vec<String> {
-        self.world.outside.memo.read(&self.nodes[node]).unwrap()
+        self.world.fakes.memo.read(&self.nodes[node]).unwrap()
     }
 
     /// It crashes as often as it is started again.
     fn lose(&self, node: &NodeId) {
         let instance = InstanceId(node.to_string());
-        while self.world.outside.runtime.processes()[&instance].runs() {
-            self.world.outside.runtime.crash(&instance);
+        while self.world.fakes.runtime.processes()[&instance].runs() {
+            self.world.fakes.runtime.crash(&instance);
         }
     }
 
@@ -109,13 +111,13 @@ impl Stand {
     async fn settled(&self) -> Cluster {
         while let Some(holder) = self.app().runner.lock_holder(self.shop.id.as_str()).await.unwrap()
         {
-            self.desk.done(&holder.id).await.unwrap();
+            self.control.await_success(&holder.id).await.unwrap();
         }
         self.now().await
     }
 
     async fn is_sound(&self) {
-        assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
+        assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
@@ -123,7 +125,7 @@ impl Stand {
 async fn each_takes_writes_and_all_have_them() {
     let s = Stand::new().await;
     for (n, node) in s.nodes.iter().enumerate() {
-        s.world.outside.memo.write(node, &format!("from {n}")).unwrap();
+        s.world.fakes.memo.write(node, &format!("from {n}")).unwrap();
     }
     for node in 0..3 {
         assert_eq!(s.rows(node), ["a", "b", "from 0", "from 1", "from 2"]);
@@ -134,7 +136,7 @@ async fn each_takes_writes_and_all_have_them() {
         "{view:?}"
     );
     s.is_sound().await;
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test]
@@ -144,15 +146,15 @@ async fn clients_go_to_another_node_at_once() {
     let first = s.shop.primary.clone().unwrap();
     s.lose(&first);
     // Before anybody noticed: the endpoint knows the others.
-    s.world.clients.stay_away(false);
-    s.world.clients.turn("a crash");
+    s.world.clients.set_idle(false);
+    s.world.clients.run_round("a crash");
     assert_eq!(s.world.clients.acks(&s.shop.id).len(), 1);
     observe::all(s.app()).await.unwrap();
-    s.desk.run_task("fail_over").await.unwrap();
+    s.control.run_task("fail_over").await.unwrap();
     let now = s.settled().await;
     assert_ne!(now.primary, Some(first));
     s.is_sound().await;
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 /// After a power failure the node that has most begins, wherever clients were sent before.
@@ -161,12 +163,12 @@ async fn the_newest_data_starts_first() {
     let s = Stand::new().await;
     let last = &s.nodes[2];
     for (n, node) in s.nodes.iter().enumerate() {
-        s.world.outside.memo.write(last, &format!("while {} run", 3 - n)).unwrap();
+        s.world.fakes.memo.write(last, &format!("while {} run", 3 - n)).unwrap();
         if node != last {
             s.lose(node);
         }
     }
-    s.world.outside.runtime.reboot();
+    s.world.fakes.runtime.reboot();
     observe::all(s.app()).await.unwrap();
     keep_running::once(s.app()).await.unwrap();
     s.settled().await;
@@ -174,20 +176,23 @@ async fn the_newest_data_starts_first() {
         assert_eq!(s.rows(node).last().map(String::as_str), Some("while 1 run"), "{node}");
     }
     s.is_sound().await;
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test]
 async fn a_node_that_cannot_be_asked_is_named() {
     let s = Stand::new().await;
-    s.desk.done(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap()).await.unwrap();
-    s.world.outside.faults.fail(
+    s.control
+        .await_success(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap())
+        .await
+        .unwrap();
+    s.world.fakes.faults.fail(
         "engine.last_position",
         1,
         Error::failed(ErrorCode::Io, "its disk is missing"),
     );
     let id = clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap();
-    let refused = s.desk.done(&id).await.unwrap_err();
+    let refused = s.control.await_success(&id).await.unwrap_err();
     assert!(refused.message.contains("its disk is missing"), "{refused}");
     assert!(refused.message.contains("shop-1"), "{refused}");
     let unasked = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
@@ -197,14 +202,14 @@ async fn a_node_that_cannot_be_asked_is_named() {
     let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
     let id =
         nodes::remove_with(s.app(), &test_actor(), &s.now().await, "shop-1", how).await.unwrap();
-    s.desk.done(&id).await.unwrap();
-    s.desk
-        .done(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
+    s.control.await_success(&id).await.unwrap();
+    s.control
+        .await_success(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
         .await
         .unwrap();
     assert_eq!(s.rows(1), s.rows(2));
     s.is_sound().await;
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 #[tokio::test]
@@ -224,18 +229,18 @@ async fn what_does_not_apply_says_what_to_do() {
     // The one that clients are sent to may go as well.
     let id =
         nodes::remove(s.app(), &test_actor(), &s.shop, "shop-1", Some("shop-1")).await.unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     assert_eq!(s.now().await.primary.as_ref(), Some(&s.nodes[1]));
     s.is_sound().await;
-    s.desk.close().await;
+    s.control.close().await;
 }
 
 /// What is running may be a restore, which has the others copy the node that clients are sent to.
 #[tokio::test]
 async fn a_refused_request_sends_clients_nowhere_else() {
-    let Stand { world, desk, shop, .. } = Stand::new().await;
-    desk.close().await;
-    let app = world.open(hasty()).await.unwrap();
+    let Stand { world, control, shop, .. } = Stand::new().await;
+    control.close().await;
+    let app = world.open(fast_retries()).await.unwrap();
     // It stays in the queue, as nobody works.
     clusters::restart(&app, &test_actor(), &shop).await.unwrap();
     for refused in [
@@ -250,17 +255,17 @@ async fn a_refused_request_sends_clients_nowhere_else() {
 /// All power goes in this step of the story's operation. Returns how that ends after the next
 /// start.
 async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str) -> OperationView {
-    let dies = RunnerOptions { faults: Arc::new(DiesAt(story.kind(), step)), ..hasty() };
-    let desk = world.desk_with(dies).await.unwrap();
-    let id = story.submit(&desk.app).await.unwrap();
-    desk.app.runner.fatal_error().await;
-    desk.app.runner.stopped().await;
+    let dies = RunnerOptions { faults: Arc::new(DiesAt(story.kind(), step)), ..fast_retries() };
+    let control = world.start_control_with(dies).await.unwrap();
+    let id = story.submit(&control.app).await.unwrap();
+    control.app.runner.fatal_error().await;
+    control.app.runner.stopped().await;
     world.kill_agent().await;
-    world.outside.runtime.reboot();
+    world.fakes.runtime.reboot();
     world.start_agent().await.unwrap();
-    let desk = world.desk_with(patient()).await.unwrap();
-    tokio::spawn(keep_running::run(desk.app.clone(), Default::default()));
-    ended(&desk.app.runner, &id).await.unwrap()
+    let control = world.start_control_with(many_retries()).await.unwrap();
+    tokio::spawn(keep_running::run(control.app.clone(), Default::default()));
+    await_end(&control.app.runner, &id).await.unwrap()
 }
 
 /// The others have not copied the restored data yet, and their old data has more rows.
@@ -274,8 +279,8 @@ async fn a_restore_outlives_a_power_cut() {
         (true, "serve"),
         (true, "reseed"),
     ] {
-        let Stand { world, desk, nodes, .. } = Stand::of(votes).await;
-        desk.close().await;
+        let Stand { world, control, nodes, .. } = Stand::of(votes).await;
+        control.close().await;
         let end = after_a_power_cut(&world, InPlace(THREE, "shop"), step).await;
         assert_eq!(end.status, ExecutionStatus::Succeeded, "{step}: {end:?}");
         for node in &nodes {
@@ -286,8 +291,8 @@ async fn a_restore_outlives_a_power_cut() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_outlives_a_power_cut() {
-    let Stand { world, desk, .. } = Stand::new().await;
-    desk.close().await;
+    let Stand { world, control, .. } = Stand::new().await;
+    control.close().await;
     let end =
         after_a_power_cut(&world, Delete(THREE, Is::Running, Backups::Final), "final_backup").await;
     assert_eq!(end.status, ExecutionStatus::Succeeded, "{end:?}");
@@ -297,18 +302,21 @@ async fn a_deletion_outlives_a_power_cut() {
 #[tokio::test]
 async fn nodes_that_vote_leave_until_one_is_left() {
     let s = Stand::of(true).await;
-    s.desk.done(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap()).await.unwrap();
+    s.control
+        .await_success(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap())
+        .await
+        .unwrap();
     let refused = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
         .await
         .unwrap_err();
     assert!(refused.message.contains("a majority of the nodes must run"), "{refused}");
-    s.desk
-        .done(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
+    s.control
+        .await_success(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
         .await
         .unwrap();
     for node in ["shop-1", "shop-3"] {
-        s.desk
-            .done(
+        s.control
+            .await_success(
                 &nodes::remove(s.app(), &test_actor(), &s.now().await, node, Some(node))
                     .await
                     .unwrap(),
@@ -316,7 +324,7 @@ async fn nodes_that_vote_leave_until_one_is_left() {
             .await
             .unwrap();
     }
-    s.world.outside.memo.write(&s.nodes[1], "alone").unwrap();
+    s.world.fakes.memo.write(&s.nodes[1], "alone").unwrap();
     s.is_sound().await;
-    s.desk.close().await;
+    s.control.close().await;
 }

@@ -20,7 +20,7 @@ use mainstay_control::{
 use mainstay_drivers::rewind::UNVERIFIED_FILE;
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{LockMode, Operation};
-use mainstay_world::{Ack, Desk, World, cluster, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, cluster, test_actor, topology};
 
 #[derive(Clone)]
 pub struct Add(pub Shop);
@@ -30,8 +30,8 @@ impl Story for Add {
     fn kind(&self) -> &'static str {
         AddNode::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(nodes::add(app, &test_actor(), &cluster(app, "shop").await?).await?.1)
@@ -46,8 +46,8 @@ impl Story for Remove {
     fn kind(&self) -> &'static str {
         RemoveNode::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::remove(app, &test_actor(), &cluster(app, "shop").await?, "shop-2", Some("shop-2"))
@@ -63,8 +63,8 @@ impl Story for Restart {
     fn kind(&self) -> &'static str {
         RestartNode::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::reboot(app, &test_actor(), &cluster(app, "shop").await?, self.1).await
@@ -79,8 +79,8 @@ impl Story for Promote {
     fn kind(&self) -> &'static str {
         promote::Promote::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::promote(
@@ -124,8 +124,8 @@ impl Story for Move {
     fn kind(&self) -> &'static str {
         move_node::MoveNode::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
@@ -190,8 +190,8 @@ impl Story for Force {
     fn kind(&self) -> &'static str {
         forced::ForcePromote::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         force_promotion(app, "shop-2").await
@@ -222,8 +222,8 @@ impl Story for Resync {
     fn kind(&self) -> &'static str {
         resync::Resync::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::resync(app, &test_actor(), &cluster(app, "shop").await?, &[], Some("shop")).await
@@ -239,9 +239,9 @@ impl Story for Rewind {
     fn kind(&self) -> &'static str {
         resync_node::ResyncNode::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
-        desk.done(&Force(self.0).submit(&desk.app).await?).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
+        control.await_success(&Force(self.0).submit(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
@@ -288,8 +288,8 @@ impl Story for ResyncNode {
     fn kind(&self) -> &'static str {
         resync_node::ResyncNode::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;

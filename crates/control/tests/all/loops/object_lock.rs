@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Clock;
 use mainstay_store as store;
-use mainstay_world::{Desk, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, project, test_actor};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},
@@ -34,7 +34,7 @@ impl Clock for Later {
 
 struct Stand {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     clock: Arc<Later>,
     cluster: Cluster,
 }
@@ -44,20 +44,23 @@ impl Stand {
         let world = World::new().await.unwrap();
         let clock = Arc::new(Later::default());
         world.set_clock(clock.clone());
-        world.clients.stay_away(true);
-        world.outside.faults.switch("storage.locks.local", true);
-        let desk = world.desk().await.unwrap();
-        let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-        let local =
-            services::storages::resolve(&desk.app, &project(&desk.app).await.unwrap().id, "local")
-                .await
-                .unwrap();
-        requests::storages::check(&desk.app, &local).await.unwrap();
-        Stand { world, desk, clock, cluster }
+        world.clients.set_idle(true);
+        world.fakes.faults.switch("storage.locks.local", true);
+        let control = world.start_control().await.unwrap();
+        let cluster = control.deploy("shop", "memo", 0).await.unwrap();
+        let local = services::storages::resolve(
+            &control.app,
+            &project(&control.app).await.unwrap().id,
+            "local",
+        )
+        .await
+        .unwrap();
+        requests::storages::check(&control.app, &local).await.unwrap();
+        Stand { world, control, clock, cluster }
     }
 
     fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
 
     fn pass(&self, hours: i64) {
@@ -67,7 +70,7 @@ impl Stand {
     async fn back_up(&self, new: NewBackup) -> Backup {
         let (backup, id) =
             requests::backups::create(self.app(), &test_actor(), &self.cluster, new).await.unwrap();
-        self.desk.done(&id).await.unwrap();
+        self.control.await_success(&id).await.unwrap();
         backup
     }
 
@@ -84,14 +87,14 @@ impl Stand {
 
     /// One look; how many locks were made, and how long that of `backup` is from now on, in hours.
     async fn look(&self, backup: &Backup) -> (u64, Option<i64>) {
-        let before = self.world.outside.faults.visits("storage.lock");
+        let before = self.world.fakes.faults.visits("storage.lock");
         object_lock::lock_all(self.app()).await.unwrap();
         let now = self.clock.now();
         let fresh = services::backups::get(self.app(), &backup.id).await.unwrap();
         let hours =
             |l: &ObjectLock| (l.requested_until.seconds_since(now) / HOUR as f64).round() as i64;
         (
-            self.world.outside.faults.visits("storage.lock") as u64 - before as u64,
+            self.world.fakes.faults.visits("storage.lock") as u64 - before as u64,
             fresh.copies[0].lock.as_ref().map(hours),
         )
     }
@@ -146,7 +149,7 @@ async fn what_only_its_lock_keeps_is_let_go() {
 async fn a_storage_that_does_not_lock_now_is_asked_again() {
     let s = Stand::new().await;
     let kept = s.back_up(NewBackup::default()).await;
-    s.world.outside.faults.fail(
+    s.world.fakes.faults.fail(
         "storage.lock",
         1,
         mainstay_model::Error::unavailable("away".into(), "it does not answer"),
@@ -226,7 +229,7 @@ async fn parts_of_the_log_are_locked_too() {
     object_lock::lock_all(s.app()).await.unwrap();
     assert_eq!(locks().await, (Some(72), Some(72)));
     // Locked ones are not asked to go.
-    let deletes = s.world.outside.faults.visits("storage.delete");
+    let deletes = s.world.fakes.faults.visits("storage.delete");
     archive_wal::expire_parts(s.app()).await.unwrap();
-    assert_eq!(s.world.outside.faults.visits("storage.delete"), deletes);
+    assert_eq!(s.world.fakes.faults.visits("storage.delete"), deletes);
 }

@@ -24,7 +24,10 @@ impl Pauses {
         }
     }
 
-    pub fn watching(self: &Arc<Self>, inner: Arc<dyn FaultInjector>) -> Arc<dyn FaultInjector> {
+    pub fn wrap_injector(
+        self: &Arc<Self>,
+        inner: Arc<dyn FaultInjector>,
+    ) -> Arc<dyn FaultInjector> {
         Arc::new(Watching { pauses: self.clone(), inner })
     }
 

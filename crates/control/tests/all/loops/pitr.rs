@@ -23,7 +23,9 @@ use mainstay_model::{Error, OperationId, Result, Time, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::DeleteSnapshots;
 use mainstay_store as store;
-use mainstay_world::{Ack, Desk, World, cluster, project, test_actor, topology, wish};
+use mainstay_world::{
+    Ack, ControlPlane, World, cluster, cluster_request, project, test_actor, topology,
+};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -36,7 +38,7 @@ fn switched(on: bool) -> pitr::Wanted {
 /// Whether anything on the host keeps the log of the shop.
 async fn is_kept(world: &World, app: &App) -> Result<bool> {
     let shop = cluster(app, "shop").await?;
-    Ok(world.outside.data_dir().join("logs").join(shop.id.as_str()).exists())
+    Ok(world.fakes.data_dir().join("logs").join(shop.id.as_str()).exists())
 }
 
 #[derive(Clone)]
@@ -47,8 +49,8 @@ impl Story for On {
     fn kind(&self) -> &'static str {
         SetPitr::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         pitr::set(app, &test_actor(), &cluster(app, "shop").await?, &switched(true)).await
@@ -76,10 +78,11 @@ impl Story for Off {
     fn kind(&self) -> &'static str {
         SetPitr::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
-        let shop = cluster(&desk.app, "shop").await?;
-        desk.done(&pitr::set(&desk.app, &test_actor(), &shop, &switched(true)).await?)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
+        let shop = cluster(&control.app, "shop").await?;
+        control
+            .await_success(&pitr::set(&control.app, &test_actor(), &shop, &switched(true)).await?)
             .await
             .map(drop)
     }
@@ -132,15 +135,17 @@ impl Story for Moment {
     fn kind(&self) -> &'static str {
         if self.1 { RestoreInPlace::KIND } else { RestoreNew::KIND }
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, _) = self.0.open(world, desk).await?;
-        desk.done(&pitr::set(&desk.app, &test_actor(), &shop, &switched(true)).await?).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, _) = self.0.open(world, control).await?;
+        control
+            .await_success(&pitr::set(&control.app, &test_actor(), &shop, &switched(true)).await?)
+            .await?;
         world.write(&shop, "c")?;
-        stored(&desk.app).await?;
-        *self.2.lock().unwrap() = Some(desk.app.now());
+        stored(&control.app).await?;
+        *self.2.lock().unwrap() = Some(control.app.now());
         tokio::time::sleep(Duration::from_millis(2)).await;
         world.write(&shop, "d")?;
-        stored(&desk.app).await
+        stored(&control.app).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let named = (self.1.then(|| "shop".to_string()), (!self.1).then(|| "copy".to_string()));
@@ -187,21 +192,21 @@ fn request(until: Option<Time>, to: &str) -> RestoreRequest {
 }
 
 /// A shop whose log is kept, with a row before and one after the moment.
-async fn shop_with_a_moment(world: &World) -> (Desk, Time) {
-    let desk = world.desk().await.unwrap();
+async fn shop_with_a_moment(world: &World) -> (ControlPlane, Time) {
+    let control = world.start_control().await.unwrap();
     let moment = Moment::in_place(Shop { engine: "ledger", replicas: 0 });
-    moment.prepare(world, &desk).await.unwrap();
+    moment.prepare(world, &control).await.unwrap();
     let until = moment.moment();
-    (desk, until)
+    (control, until)
 }
 
 #[tokio::test]
 async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     let world = World::new().await.unwrap();
-    let (desk, until) = shop_with_a_moment(&world).await;
-    let project = project(&desk.app).await.unwrap().id;
+    let (control, until) = shop_with_a_moment(&world).await;
+    let project = project(&control.app).await.unwrap().id;
     let plan = async |until: Time| {
-        restores::plan(&desk.app, &project, &request(Some(until), "shop")).await
+        restores::plan(&control.app, &project, &request(Some(until), "shop")).await
     };
     let planned = plan(until).await.unwrap().plan;
     let window = planned.window.unwrap();
@@ -211,7 +216,7 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     assert!(planned.gaps.is_empty(), "{planned:?}");
     assert_eq!(planned.recovery_point, until);
     for (moment, code) in [
-        (desk.app.now().plus_days(1), "until_in_future"),
+        (control.app.now().plus_days(1), "until_in_future"),
         (window.from.plus_seconds(-60), "until_before_window"),
     ] {
         let e = plan(moment).await.unwrap_err();
@@ -221,87 +226,95 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
             "{e}"
         );
     }
-    let nothing = restores::plan(&desk.app, &project, &request(None, "shop")).await.unwrap_err();
+    let nothing = restores::plan(&control.app, &project, &request(None, "shop")).await.unwrap_err();
     assert_eq!(nothing.field.as_deref(), Some("backup"));
     // Another engine's log is not kept, and that is said before anything is done.
-    desk.deploy("notes", "memo", 0).await.unwrap();
+    control.deploy("notes", "memo", 0).await.unwrap();
     let e = pitr::set(
-        &desk.app,
+        &control.app,
         &test_actor(),
-        &cluster(&desk.app, "notes").await.unwrap(),
+        &cluster(&control.app, "notes").await.unwrap(),
         &switched(true),
     )
     .await
     .unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
-    desk.close().await;
+    control.close().await;
 }
 
 /// A storage that is away is no reason to have no cluster; archiving begins when it is back.
 #[tokio::test]
 async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let new = |engine: &str| create::NewCluster { pitr: switched(true), ..wish("shop", engine, 0) };
-    let project = project(&desk.app).await.unwrap();
-    let e = create::create(&desk.app, &test_actor(), &project, new("memo")).await.unwrap_err();
+    let control = world.start_control().await.unwrap();
+    let new = |engine: &str| create::NewCluster {
+        pitr: switched(true),
+        ..cluster_request("shop", engine, 0)
+    };
+    let project = project(&control.app).await.unwrap();
+    let e = create::create(&control.app, &test_actor(), &project, new("memo")).await.unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
-    world.outside.faults.fail(
+    world.fakes.faults.fail(
         "storage.put",
         9,
         Error::unavailable("away".into(), "it does not answer"),
     );
     let (_, creation) =
-        create::create(&desk.app, &test_actor(), &project, new("ledger")).await.unwrap();
-    desk.done(&creation).await.unwrap();
-    let shop = cluster(&desk.app, "shop").await.unwrap();
+        create::create(&control.app, &test_actor(), &project, new("ledger")).await.unwrap();
+    control.await_success(&creation).await.unwrap();
+    let shop = cluster(&control.app, "shop").await.unwrap();
     world.write(&shop, "a").unwrap();
-    let trouble = async || pitr::view(&desk.app, &shop).await.unwrap().places[0].trouble.clone();
+    let trouble = async || pitr::view(&control.app, &shop).await.unwrap().places[0].trouble.clone();
     for _ in 0..500 {
-        archive_wal::all(&desk.app).await.unwrap();
+        archive_wal::all(&control.app).await.unwrap();
         if trouble().await.is_some() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(trouble().await.unwrap().contains("it does not answer"));
-    stored(&desk.app).await.unwrap();
+    stored(&control.app).await.unwrap();
     assert_eq!(trouble().await, None);
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn missing_log_is_named_before_anything_is_done() {
     let world = World::new().await.unwrap();
-    let (desk, until) = shop_with_a_moment(&world).await;
-    let shop = cluster(&desk.app, "shop").await.unwrap();
+    let (control, until) = shop_with_a_moment(&world).await;
+    let shop = cluster(&control.app, "shop").await.unwrap();
     let parts =
-        store::wal::parts(&mut desk.app.store.read().await.unwrap(), &shop.id).await.unwrap();
-    let repository = repositories::repository(&desk.app, &shop, &parts[0].storage).await.unwrap();
+        store::wal::parts(&mut control.app.store.read().await.unwrap(), &shop.id).await.unwrap();
+    let repository =
+        repositories::repository(&control.app, &shop, &parts[0].storage).await.unwrap();
     let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
-    desk.app.agent.call(&DeleteSnapshots { repository, snapshots, prune: false }).await.unwrap();
-    let project = project(&desk.app).await.unwrap().id;
-    let e = restores::plan(&desk.app, &project, &request(Some(until), "shop")).await.unwrap_err();
+    control.app.agent.call(&DeleteSnapshots { repository, snapshots, prune: false }).await.unwrap();
+    let project = project(&control.app).await.unwrap().id;
+    let e =
+        restores::plan(&control.app, &project, &request(Some(until), "shop")).await.unwrap_err();
     assert_eq!(
         (e.code.as_str(), e.message.contains(parts[0].id.as_str())),
         ("log_missing", true),
         "{e}"
     );
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
     let world = World::new().await.unwrap();
-    let (desk, _) = shop_with_a_moment(&world).await;
-    let shop = cluster(&desk.app, "shop").await.unwrap();
+    let (control, _) = shop_with_a_moment(&world).await;
+    let shop = cluster(&control.app, "shop").await.unwrap();
     let count = async || {
-        store::wal::parts(&mut desk.app.store.read().await.unwrap(), &shop.id).await.unwrap().len()
+        store::wal::parts(&mut control.app.store.read().await.unwrap(), &shop.id)
+            .await
+            .unwrap()
+            .len()
     };
     let before = count().await;
-    assert_eq!(pitr::expire(&desk.app, &shop).await.unwrap(), 0);
+    assert_eq!(pitr::expire(&control.app, &shop).await.unwrap(), 0);
     // A part from before every backup there is.
-    let mut tx = desk.app.store.begin_write().await.unwrap();
+    let mut tx = control.app.store.begin_write().await.unwrap();
     let mut old = store::wal::parts(&mut tx, &shop.id).await.unwrap().remove(0);
     (old.id, old.snapshot, old.until) =
         (mainstay_model::BackupId::new(), "gone already".into(), Time(1));
@@ -310,56 +323,58 @@ async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
     store::wal::put_part(&mut tx, &old).await.unwrap();
     store::commit(tx).await.unwrap();
     assert_eq!(
-        (count().await, pitr::expire(&desk.app, &shop).await.unwrap(), count().await),
+        (count().await, pitr::expire(&control.app, &shop).await.unwrap(), count().await),
         (before + 1, 1, before)
     );
-    desk.close().await;
+    control.close().await;
 }
 
 /// The log grows there as everywhere; what has a newer form stays.
 #[tokio::test]
 async fn log_goes_on_where_nobody_may_delete() {
     let world = World::new().await.unwrap();
-    let (desk, _) = shop_with_a_moment(&world).await;
-    let shop = cluster(&desk.app, "shop").await.unwrap();
-    world.outside.faults.switch("storage.append_only.local", true);
+    let (control, _) = shop_with_a_moment(&world).await;
+    let shop = cluster(&control.app, "shop").await.unwrap();
+    world.fakes.faults.switch("storage.append_only.local", true);
     for row in ["e", "f", "g"] {
         world.write(&shop, row).unwrap();
-        stored(&desk.app).await.unwrap();
+        stored(&control.app).await.unwrap();
     }
-    let view = pitr::view(&desk.app, &shop).await.unwrap();
+    let view = pitr::view(&control.app, &shop).await.unwrap();
     assert!(view.places.iter().all(|p| p.trouble.is_none()), "{view:?}");
     assert!(view.gaps().is_empty(), "{view:?}");
-    let mut conn = desk.app.store.read().await.unwrap();
+    let mut conn = control.app.store.read().await.unwrap();
     let left = store::undeletable_objects::of_cluster(&mut conn, &shop.id).await.unwrap();
     let archive = store::wal::archive_state(&mut conn, &shop.id).await.unwrap().unwrap();
     let waiting: usize = archive.storages.values().map(|p| p.garbage.len()).sum();
     assert!(!left.is_empty(), "{left:?} {archive:?}");
     assert!(waiting <= 1, "{left:?} {archive:?}");
-    desk.close().await;
+    control.close().await;
 }
 
 /// Nor does a storage that does not answer to that.
 #[tokio::test]
 async fn what_cannot_be_removed_now_is_removed_with_the_next_part() {
     let world = World::new().await.unwrap();
-    let (desk, _) = shop_with_a_moment(&world).await;
-    let shop = cluster(&desk.app, "shop").await.unwrap();
-    world.outside.faults.fail(
+    let (control, _) = shop_with_a_moment(&world).await;
+    let shop = cluster(&control.app, "shop").await.unwrap();
+    world.fakes.faults.fail(
         "storage.delete",
         1,
         Error::unavailable("away".into(), "it does not answer"),
     );
     for row in ["e", "f", "g"] {
         world.write(&shop, row).unwrap();
-        stored(&desk.app).await.unwrap();
+        stored(&control.app).await.unwrap();
     }
-    assert!(pitr::view(&desk.app, &shop).await.unwrap().places.iter().all(|p| p.trouble.is_none()));
-    let mut conn = desk.app.store.read().await.unwrap();
+    assert!(
+        pitr::view(&control.app, &shop).await.unwrap().places.iter().all(|p| p.trouble.is_none())
+    );
+    let mut conn = control.app.store.read().await.unwrap();
     let archive = store::wal::archive_state(&mut conn, &shop.id).await.unwrap().unwrap();
     assert!(archive.storages.values().all(|p| p.garbage.len() <= 1), "{archive:?}");
     assert!(store::undeletable_objects::of_cluster(&mut conn, &shop.id).await.unwrap().is_empty());
-    desk.close().await;
+    control.close().await;
 }
 
 /// A storage with log in it is in use, also when the log goes elsewhere by now. One that is gone
@@ -367,9 +382,9 @@ async fn what_cannot_be_removed_now_is_removed_with_the_next_part() {
 #[tokio::test]
 async fn a_storage_stays_while_a_log_needs_it() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    Shop { engine: "ledger", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let project = project(&desk.app).await.unwrap().id;
+    let control = world.start_control().await.unwrap();
+    Shop { engine: "ledger", replicas: 0 }.open(&world, &control).await.unwrap();
+    let project = project(&control.app).await.unwrap().id;
     let place = StorageLocation::Local { path: "/srv/far".into() };
     let new = NewStorage {
         name: "far".into(),
@@ -379,21 +394,22 @@ async fn a_storage_stays_while_a_log_needs_it() {
         limits: Default::default(),
         offsite: None,
     };
-    let (far, _) = storages::add(&desk.app, &project, new).await.unwrap();
+    let (far, _) = storages::add(&control.app, &project, new).await.unwrap();
     let to = async |name: &str| {
         let wanted = pitr::Wanted { storages: vec![name.into()], ..switched(true) };
-        let shop = cluster(&desk.app, "shop").await.unwrap();
-        desk.done(&pitr::set(&desk.app, &test_actor(), &shop, &wanted).await.unwrap())
+        let shop = cluster(&control.app, "shop").await.unwrap();
+        control
+            .await_success(&pitr::set(&control.app, &test_actor(), &shop, &wanted).await.unwrap())
             .await
             .unwrap();
-        archive_wal::all(&desk.app).await.unwrap();
-        stored(&desk.app).await.unwrap();
+        archive_wal::all(&control.app).await.unwrap();
+        stored(&control.app).await.unwrap();
     };
-    let refused = async || storages::remove(&desk.app, &far).await.unwrap_err();
+    let refused = async || storages::remove(&control.app, &far).await.unwrap_err();
     to("far").await;
     // The backup a window begins with is in it as well; without that the log alone is reason
     // enough.
-    let mut tx = desk.app.store.begin_write().await.unwrap();
+    let mut tx = control.app.store.begin_write().await.unwrap();
     let all = world.backups().await.unwrap();
     for mut backup in all.into_iter().filter(|b| b.copies.iter().any(|c| c.storage == far.id)) {
         backup
@@ -411,7 +427,7 @@ async fn a_storage_stays_while_a_log_needs_it() {
     assert!(e.code == "storage_in_use", "{e}");
     assert!(e.message.contains("has parts of the WAL archive"), "{e}");
 
-    let mut tx = desk.app.store.begin_write().await.unwrap();
+    let mut tx = control.app.store.begin_write().await.unwrap();
     store::storages::delete(&mut tx, &far.id).await.unwrap();
     store::commit(tx).await.unwrap();
     let how = clusters::Deletion {
@@ -420,9 +436,10 @@ async fn a_storage_stays_while_a_log_needs_it() {
         delete_backups: true,
         ..Default::default()
     };
-    let shop = cluster(&desk.app, "shop").await.unwrap();
-    desk.done(&clusters::delete(&desk.app, &test_actor(), &shop, how).await.unwrap())
+    let shop = cluster(&control.app, "shop").await.unwrap();
+    control
+        .await_success(&clusters::delete(&control.app, &test_actor(), &shop, how).await.unwrap())
         .await
         .unwrap();
-    desk.close().await;
+    control.close().await;
 }

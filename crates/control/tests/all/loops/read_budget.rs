@@ -19,7 +19,7 @@ use mainstay_model::{
 };
 use mainstay_operations::ExecutionStatus;
 use mainstay_store::{Paging, storages::StorageRow};
-use mainstay_world::{ended, test_actor};
+use mainstay_world::{await_end, test_actor};
 
 async fn second(s: &Stand) -> StorageRow {
     services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()
@@ -31,14 +31,14 @@ async fn back_up(s: &Stand, into: &[&str]) -> Backup {
         ..NewBackup::default()
     };
     let (backup, id) = backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     services::backups::get(s.app(), &backup.id).await.unwrap()
 }
 
 /// A cluster with a backup in these storages, of which `second` has the budget.
 async fn with_budget(budget: u32, into: &[&str]) -> (Stand, Backup) {
     let s = stand().await;
-    add_second(&s.desk, None).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
     storages::set_limits(s.app(), &second(&s).await, |now| StorageLimits {
         read_budget: Some(budget),
         ..now
@@ -94,10 +94,10 @@ async fn tests_read_the_free_copy_and_the_other_is_scrubbed_once_a_month() {
 async fn the_only_storage_is_tested_and_scrubbed_in_turn_without_an_alert() {
     let (s, backup) = with_budget(1, &["second"]).await;
     pass_days(&s, 1).await;
-    let verified = s.world.outside.faults.visits("storage.verify");
+    let verified = s.world.fakes.faults.visits("storage.verify");
     pass_days(&s, 20).await;
     assert_eq!(
-        (tests(&s).await.len(), s.world.outside.faults.visits("storage.verify")),
+        (tests(&s).await.len(), s.world.fakes.faults.visits("storage.verify")),
         (1, verified)
     );
     assert_eq!(report(&s).await.postponed.len(), 2);
@@ -135,13 +135,13 @@ async fn an_older_free_backup_is_tested_once_while_the_newest_waits() {
 #[tokio::test]
 async fn a_storage_that_is_down_keeps_its_budget() {
     let (s, _) = with_budget(1, &["second"]).await;
-    s.world.outside.faults.switch("storage.gone.second", true);
+    s.world.fakes.faults.switch("storage.gone.second", true);
     pass_days(&s, 8).await;
     assert_eq!(
         (readers(&s).await, s.alerts().await.contains(&AlertKind::CopyUnreadable)),
         (vec![], true)
     );
-    s.world.outside.faults.switch("storage.gone.second", false);
+    s.world.fakes.faults.switch("storage.gone.second", false);
     s.clock.pass(DAY);
     scrub::all(s.app()).await.unwrap();
     assert_eq!(
@@ -156,12 +156,12 @@ async fn the_alert_of_a_scrub_that_found_damage_does_not_wait_for_the_budget() {
         let (s, _) = with_budget(1, &["local", "second"]).await;
         s.clock.pass(60);
         let newest = back_up(&s, &["second"]).await;
-        s.world.outside.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
+        s.world.fakes.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
         s.clock.pass(8 * DAY);
         scrub::all(s.app()).await.unwrap();
         assert!(s.alerts().await.contains(&AlertKind::CopyUnreadable));
         if is_repaired {
-            ended(
+            await_end(
                 &s.app().runner,
                 &storages::repair(s.app(), &test_actor(), &second(&s).await).await.unwrap(),
             )

@@ -12,13 +12,16 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, cluster::Cluster};
 use mainstay_operations::Operation;
-use mainstay_world::{Ack, Desk, World, cluster, project, test_actor};
+use mainstay_world::{Ack, ControlPlane, World, cluster, project, test_actor};
 
 /// The cluster `shop`, with its final backup in the bin.
-async fn throw_away(shop: Shop, world: &World, desk: &Desk) -> Result<()> {
-    let (shop, _) = shop.open(world, desk).await?;
+async fn throw_away(shop: Shop, world: &World, control: &ControlPlane) -> Result<()> {
+    let (shop, _) = shop.open(world, control).await?;
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-    desk.done(&clusters::delete(&desk.app, &test_actor(), &shop, how).await?).await.map(drop)
+    control
+        .await_success(&clusters::delete(&control.app, &test_actor(), &shop, how).await?)
+        .await
+        .map(drop)
 }
 
 async fn thrown_away(app: &App) -> Result<Cluster> {
@@ -33,8 +36,8 @@ impl Story for Undelete {
     fn kind(&self) -> &'static str {
         UndeleteCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        throw_away(self.0, world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        throw_away(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         Ok(recycle_bin::undelete(app, &test_actor(), &thrown_away(app).await?, None).await?.1)
@@ -70,15 +73,15 @@ impl Story for Purge {
     fn kind(&self) -> &'static str {
         PurgeCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        throw_away(self.0, world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        throw_away(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         recycle_bin::purge(app, &test_actor(), &thrown_away(app).await?, Some("shop")).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;
-        let published = world.outside.storages.published();
+        let published = world.fakes.storages.published();
         if succeeded && all.is_empty() && published.is_empty() {
             return Ok(());
         }

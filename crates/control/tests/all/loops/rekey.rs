@@ -23,7 +23,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_world::{Desk, World, cluster, project, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, project, test_actor};
 
 async fn named(app: &App, name: &str) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, name).await
@@ -37,8 +37,8 @@ impl Story for Rekey {
     fn kind(&self) -> &'static str {
         RekeyStorage::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         requests::storages::rekey(app, &test_actor(), &named(app, "local").await?).await
@@ -84,7 +84,7 @@ impl Story for Rekey {
 
 struct Stand {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     shop: Cluster,
     old: Backup,
 }
@@ -93,24 +93,25 @@ impl Stand {
     /// A backup before, the storage rekeyed, a row and a backup since.
     async fn rekeyed() -> (Stand, Backup) {
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        world.clients.stay_away(true);
-        let (shop, old) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
+        let control = world.start_control().await.unwrap();
+        world.clients.set_idle(true);
+        let (shop, old) =
+            Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
         let id = requests::storages::rekey(
-            &desk.app,
+            &control.app,
             &test_actor(),
-            &named(&desk.app, "local").await.unwrap(),
+            &named(&control.app, "local").await.unwrap(),
         )
         .await
         .unwrap();
-        desk.done(&id).await.unwrap();
-        let new = desk.back_up(&shop).await.unwrap();
-        let old = services::backups::get(&desk.app, &old.id).await.unwrap();
-        (Stand { world, desk, shop, old }, new)
+        control.await_success(&id).await.unwrap();
+        let new = control.back_up(&shop).await.unwrap();
+        let old = services::backups::get(&control.app, &old.id).await.unwrap();
+        (Stand { world, control, shop, old }, new)
     }
 
     fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
 
     async fn restored(&self, backup: &Backup, name: &str) -> Vec<String> {
@@ -124,7 +125,7 @@ impl Stand {
         let (_, id) = restores::run(self.app(), &test_actor(), &project.id, &request, &plan.hash)
             .await
             .unwrap();
-        self.desk.done(&id).await.unwrap();
+        self.control.await_success(&id).await.unwrap();
         self.world.rows(&cluster(self.app(), name).await.unwrap().primary.unwrap())
     }
 }
@@ -132,7 +133,7 @@ impl Stand {
 #[tokio::test]
 async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
     let (s, new) = Stand::rekeyed().await;
-    let published = s.world.outside.storages.published();
+    let published = s.world.fakes.storages.published();
     let of = |b: &Backup| {
         published
             .iter()
@@ -147,7 +148,7 @@ async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
     );
     for backup in [&s.old, &new] {
         let id = requests::backups::verify(s.app(), &test_actor(), backup).await.unwrap();
-        s.desk.done(&id).await.unwrap();
+        s.control.await_success(&id).await.unwrap();
         assert!(services::backups::get(s.app(), &backup.id).await.unwrap().is_good());
     }
     assert_eq!(s.restored(&s.old, "before").await, ["a"]);
@@ -180,14 +181,14 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
     );
     assert_eq!(requests::storages::remove(s.app(), &old).await.unwrap_err().code, "storage_in_use");
     let id = requests::backups::delete(s.app(), &test_actor(), &s.old).await.unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     requests::storages::remove(s.app(), &old).await.unwrap();
     // And once more.
     let id =
         requests::storages::rekey(s.app(), &test_actor(), &named(s.app(), "local").await.unwrap())
             .await
             .unwrap();
-    s.desk.done(&id).await.unwrap();
+    s.control.await_success(&id).await.unwrap();
     assert_eq!(named(s.app(), "local-edition-2").await.unwrap().edition, 2);
     assert_eq!(named(s.app(), "local").await.unwrap().edition, 3);
 }
@@ -196,31 +197,31 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
 #[tokio::test]
 async fn what_is_under_way_ends_where_it_began() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.outside.faults.switch("storage.stalls.local", true);
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let shop = control.deploy("shop", "memo", 0).await.unwrap();
+    world.fakes.faults.switch("storage.stalls.local", true);
     let (backup, making) =
-        requests::backups::create(&desk.app, &test_actor(), &shop, NewBackup::default())
+        requests::backups::create(&control.app, &test_actor(), &shop, NewBackup::default())
             .await
             .unwrap();
     let id = requests::storages::rekey(
-        &desk.app,
+        &control.app,
         &test_actor(),
-        &named(&desk.app, "local").await.unwrap(),
+        &named(&control.app, "local").await.unwrap(),
     )
     .await
     .unwrap();
-    desk.done(&id).await.unwrap();
-    world.outside.faults.switch("storage.stalls.local", false);
-    desk.done(&making).await.unwrap();
-    let made = services::backups::get(&desk.app, &backup.id).await.unwrap();
+    control.await_success(&id).await.unwrap();
+    world.fakes.faults.switch("storage.stalls.local", false);
+    control.await_success(&making).await.unwrap();
+    let made = services::backups::get(&control.app, &backup.id).await.unwrap();
     assert_eq!(
         (made.status, made.copies[0].storage_name.as_str()),
         (BackupStatus::Completed, "local-edition-1")
     );
-    let id = requests::backups::verify(&desk.app, &test_actor(), &made).await.unwrap();
-    desk.done(&id).await.unwrap();
+    let id = requests::backups::verify(&control.app, &test_actor(), &made).await.unwrap();
+    control.await_success(&id).await.unwrap();
 }
 
 /// With nothing but the place and a key both are found, and the newest is brought back.
@@ -251,7 +252,7 @@ async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
     let key = projects::recovery_key(s.app(), &project.id).await.unwrap();
     let from = RecoverySource::Storage(Box::new(named(s.app(), "local").await.unwrap()));
     let mut found = recovery::list(s.app(), &from, &key).await.unwrap();
-    s.world.outside.faults.switch("storage.gone.local", true);
+    s.world.fakes.faults.switch("storage.gone.local", true);
     let unread = recovery::list(s.app(), &from, &key).await.unwrap();
     let refusal = recovery::choose(&unread, "shop", None).unwrap_err().message;
     assert!(refusal.contains("could not be checked: storage local does not answer"), "{refusal}");

@@ -27,7 +27,9 @@ use mainstay_model::{
     cluster::{Cluster, ClusterMode},
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
-use mainstay_world::{Desk, Saved, World, cluster, ended, project, test_actor, topology, wish};
+use mainstay_world::{
+    ControlPlane, Saved, World, await_end, cluster, cluster_request, project, test_actor, topology,
+};
 use operator::Operator;
 use std::{sync::Arc, time::Duration};
 
@@ -85,9 +87,9 @@ async fn all_seeds(shape: Shape) {
     let (world, saved, backup) = prepare(shape).await.unwrap();
     let mut failed = vec![];
     for seed in seeds {
-        world.put_back(&saved).await.unwrap();
+        world.reset_to(&saved).await.unwrap();
         world.hosts.reconnect_all();
-        world.outside.faults.switch(VOTES, shape.votes);
+        world.fakes.faults.switch(VOTES, shape.votes);
         // Shapes with the same seed get different stories.
         let salt = u64::from(shape.replicas) * 8
             + shape.engine.len() as u64 * 64
@@ -112,36 +114,32 @@ async fn all_seeds(shape: Shape) {
 #[tokio::test]
 async fn a_replica_that_missed_an_abandoned_rotation_gets_the_password_when_it_returns() {
     let (world, saved, _) = prepare(replicated("memo", 1)).await.unwrap();
-    world.put_back(&saved).await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
+    world.reset_to(&saved).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
     let settle = async || {
         for task in ["hosts", "observe"] {
-            desk.run_task(task).await.unwrap();
+            control.run_task(task).await.unwrap();
         }
         keep_running::once(app).await.unwrap();
         let shop = cluster(app, "shop").await.unwrap();
         if let Some(start) = app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
-            desk.done(&start.id).await.unwrap();
+            control.await_success(&start.id).await.unwrap();
         }
     };
     settle().await;
     // The step fails and so does its undo, which leaves the new password stored.
-    world.outside.faults.fail(
-        "engine.accounts",
-        20,
-        Error::failed("broken".into(), "it is broken"),
-    );
+    world.fakes.faults.fail("engine.accounts", 20, Error::failed("broken".into(), "it is broken"));
     let shop = cluster(app, "shop").await.unwrap();
     let rotation = clusters::rotate(app, &test_actor(), &shop).await.unwrap();
-    ended(&app.runner, &rotation).await.unwrap();
-    world.outside.faults.clear();
+    await_end(&app.runner, &rotation).await.unwrap();
+    world.fakes.faults.clear();
     app.runner.abandon(&rotation, "test").await.unwrap();
 
     let topology = topology(app, "shop").await.unwrap();
     let replica = topology.replicas().next().unwrap();
     let user = &topology.accounts.user;
-    let engine = world.outside.engine("memo");
+    let engine = world.fakes.engine("memo");
     let password_works = || engine.log_in(&replica.id, &user.user, user.password.reveal()).unwrap();
     world.hosts.silence(replica.host.as_ref().unwrap());
     settle().await;
@@ -150,46 +148,54 @@ async fn a_replica_that_missed_an_abandoned_rotation_gets_the_password_when_it_r
     world.hosts.reconnect_all();
     settle().await;
     assert!(password_works());
-    desk.close().await;
+    control.close().await;
 }
 
 /// A cluster with one node on each of several hosts, and a backup.
 async fn prepare(shape: Shape) -> Result<(Arc<World>, Saved, Backup)> {
     let world = Arc::new(World::new().await?);
-    world.outside.faults.switch(VOTES, shape.votes);
+    world.fakes.faults.switch(VOTES, shape.votes);
     world.relay_storages().await?;
-    let desk = world.desk().await?;
-    crate::loops::machines::open(&world, &desk.app).await?;
+    let control = world.start_control().await?;
+    crate::loops::machines::open(&world, &control.app).await?;
     let mut hosts = vec![];
     for number in 1..=shape.replicas + 1 {
-        desk.done(&crate::loops::machines::add_host(&desk.app).await?).await?;
+        control.await_success(&crate::loops::machines::add_host(&control.app).await?).await?;
         hosts.push(format!("cloud-here-{number}"));
     }
     let mode = shape.is_multi_primary.then_some(ClusterMode::MultiPrimary);
-    let new = create::NewCluster { hosts, mode, ..wish("shop", shape.engine, shape.replicas) };
-    desk.done(&create::create(&desk.app, &test_actor(), &project(&desk.app).await?, new).await?.1)
+    let new =
+        create::NewCluster { hosts, mode, ..cluster_request("shop", shape.engine, shape.replicas) };
+    control
+        .await_success(
+            &create::create(&control.app, &test_actor(), &project(&control.app).await?, new)
+                .await?
+                .1,
+        )
         .await?;
-    let shop = cluster(&desk.app, "shop").await?;
+    let shop = cluster(&control.app, "shop").await?;
     world.write(&shop, "a")?;
-    let backup = desk.back_up(&shop).await?;
+    let backup = control.back_up(&shop).await?;
     if shape.is_rewound {
-        rewind_second_node(&desk).await?;
+        rewind_second_node(&control).await?;
     }
-    desk.close().await;
-    *world.stall.lock() = Some(Duration::from_millis(300));
+    control.close().await;
+    *world.stall_timeout.lock() = Some(Duration::from_millis(300));
     let saved = world.save().await?;
     Ok((world, saved, backup))
 }
 
 /// `shop-1` is the primary again afterwards.
-async fn rewind_second_node(desk: &Desk) -> Result<()> {
-    let app = &desk.app;
+async fn rewind_second_node(control: &ControlPlane) -> Result<()> {
+    let app = &control.app;
     let by = &test_actor();
     let shop = cluster(app, "shop").await?;
-    desk.done(&nodes::promote(app, by, &shop, "shop-2", false, Some("shop-2")).await?).await?;
-    desk.done(&force_promotion(app, "shop-1").await?).await?;
+    control
+        .await_success(&nodes::promote(app, by, &shop, "shop-2", false, Some("shop-2")).await?)
+        .await?;
+    control.await_success(&force_promotion(app, "shop-1").await?).await?;
     let shop = cluster(app, "shop").await?;
-    desk.done(&nodes::rebuild(app, by, &shop, &[], Some("shop"), true).await?).await?;
+    control.await_success(&nodes::rebuild(app, by, &shop, &[], Some("shop"), true).await?).await?;
     assert!(!topology(app, "shop").await?.nodes[1].is_verified());
     Ok(())
 }

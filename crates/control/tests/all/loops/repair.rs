@@ -15,7 +15,7 @@ use mainstay_control::{
 use mainstay_model::{ErrorKind, OperationId, Result, backup::BackupStatus};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store::storages::StorageRow;
-use mainstay_world::{Desk, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, project, test_actor};
 
 async fn local(app: &App) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, "local").await
@@ -29,15 +29,15 @@ impl Story for Repair {
     fn kind(&self) -> &'static str {
         RepairStorage::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let cluster = desk.deploy("shop", self.0.engine, self.0.replicas).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let cluster = control.deploy("shop", self.0.engine, self.0.replicas).await?;
         world.write(&cluster, "a")?;
-        add_second(desk, None).await?;
-        let backup = into_both(desk, &cluster).await?;
+        add_second(control, None).await?;
+        let backup = into_both(control, &cluster).await?;
         backup.copies[0]
             .snapshot
             .iter()
-            .for_each(|snapshot| world.outside.storages.damage_in("local", snapshot));
+            .for_each(|snapshot| world.fakes.storages.damage_in("local", snapshot));
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -59,10 +59,10 @@ impl Story for Repair {
 async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     let s = Stand::new().await;
     let (cluster, alone) =
-        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
-    add_second(&s.desk, None).await.unwrap();
+        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
     s.world.write(&cluster, "later").unwrap();
-    let twice = into_both(&s.desk, &cluster).await.unwrap();
+    let twice = into_both(&s.control, &cluster).await.unwrap();
     let is_healthy = async || local(s.app()).await.unwrap().last_check.unwrap().ok;
     let repair = async || {
         s.end(
@@ -77,7 +77,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
 
     for backup in [&alone, &twice] {
         s.world
-            .outside
+            .fakes
             .storages
             .damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     }
@@ -94,8 +94,8 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     assert!(!is_healthy().await, "that it can be written to does not undo damage");
 
     let lost = s.look(&alone).await;
-    s.desk
-        .done(&requests::backups::delete(s.app(), &test_actor(), &lost).await.unwrap())
+    s.control
+        .await_success(&requests::backups::delete(s.app(), &test_actor(), &lost).await.unwrap())
         .await
         .unwrap();
     damage::all(s.app()).await.unwrap();
@@ -105,8 +105,11 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
 #[tokio::test]
 async fn copies_that_were_never_stored_are_made() {
     let s = Stand::new().await;
-    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
     let second = services::storages::resolve(s.app(), &backup.project, "second").await.unwrap();
-    s.desk.done(&storages::repair(s.app(), &test_actor(), &second).await.unwrap()).await.unwrap();
+    s.control
+        .await_success(&storages::repair(s.app(), &test_actor(), &second).await.unwrap())
+        .await
+        .unwrap();
     assert_eq!(s.look(&backup).await.status, BackupStatus::Completed);
 }

@@ -9,7 +9,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_world::{Desk, World, cluster, test_actor, topology};
+use mainstay_world::{ControlPlane, World, cluster, test_actor, topology};
 
 const MEMORY_BYTES: u64 = 512 << 20;
 
@@ -22,22 +22,23 @@ impl Story for Resize {
         ops::clusters::resize::Resize::KIND
     }
     /// With a setting that waits for a restart, so that the resize has one.
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, _) = self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, _) = self.0.open(world, control).await?;
         let changes = [("shelves".to_string(), Some("50".to_string()))].into();
-        desk.done(&clusters::configure(&desk.app, &test_actor(), &shop, changes).await?)
+        control
+            .await_success(&clusters::configure(&control.app, &test_actor(), &shop, changes).await?)
             .await
             .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
-        let wish = SizeRequest {
+        let request = SizeRequest {
             plan: None,
             cpus: Some(1),
             memory_bytes: Some(MEMORY_BYTES),
             storage_bytes: Some(1 << 30),
         };
-        let planned = resize::plan(app, &shop, resize::choose(app, &shop, &wish).await?).await?;
+        let planned = resize::plan(app, &shop, resize::choose(app, &shop, &request).await?).await?;
         resize::resize(app, &test_actor(), &shop, planned).await
     }
     fn leaves(&self) -> Option<BackupKind> {

@@ -16,7 +16,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, cluster, ended, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, cluster, test_actor, topology};
 
 /// An extension that the server loads at its start, created or removed again.
 #[derive(Clone)]
@@ -33,10 +33,13 @@ impl Story for Extend {
     fn kind(&self) -> &'static str {
         SetExtension::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, _) = self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, _) = self.0.open(world, control).await?;
         if !self.1 {
-            desk.done(&extensions::set(&desk.app, &test_actor(), &shop, change(true)).await?)
+            control
+                .await_success(
+                    &extensions::set(&control.app, &test_actor(), &shop, change(true)).await?,
+                )
                 .await?;
         }
         Ok(())
@@ -58,31 +61,34 @@ impl Story for Extend {
     }
 }
 
-async fn set(desk: &Desk, shelves: &str) {
-    let shop = cluster(&desk.app, "shop").await.unwrap();
+async fn set(control: &ControlPlane, shelves: &str) {
+    let shop = cluster(&control.app, "shop").await.unwrap();
     let changes = [("shelves".to_string(), Some(shelves.to_string()))].into();
-    desk.done(&clusters::configure(&desk.app, &test_actor(), &shop, changes).await.unwrap())
+    control
+        .await_success(
+            &clusters::configure(&control.app, &test_actor(), &shop, changes).await.unwrap(),
+        )
         .await
         .unwrap();
 }
 
-async fn restart(desk: &Desk) -> mainstay_operations::OperationView {
-    let shop = cluster(&desk.app, "shop").await.unwrap();
-    let id = clusters::restart(&desk.app, &test_actor(), &shop).await.unwrap();
-    ended(&desk.app.runner, &id).await.unwrap()
+async fn restart(control: &ControlPlane) -> mainstay_operations::OperationView {
+    let shop = cluster(&control.app, "shop").await.unwrap();
+    let id = clusters::restart(&control.app, &test_actor(), &shop).await.unwrap();
+    await_end(&control.app.runner, &id).await.unwrap()
 }
 
 /// What each node was started with.
 fn started_with(world: &World, nodes: &[Node]) -> Vec<Option<String>> {
-    let processes = world.outside.runtime.processes();
+    let processes = world.fakes.runtime.processes();
     nodes
         .iter()
         .map(|n| processes[&InstanceId(n.id.to_string())].argument("--shelves").map(String::from))
         .collect()
 }
 
-async fn alerts(desk: &Desk, shop: &Cluster) -> Vec<String> {
-    let all = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
+async fn alerts(control: &ControlPlane, shop: &Cluster) -> Vec<String> {
+    let all = store::alerts::all_open(&mut control.app.store.read().await.unwrap()).await.unwrap();
     let of_shop = all
         .into_iter()
         .filter(|a| a.condition.is_about(AlertKind::SettingsRefused, shop.id.as_str()));
@@ -93,114 +99,121 @@ async fn alerts(desk: &Desk, shop: &Cluster) -> Vec<String> {
 async fn a_limit_that_is_raised_or_lowered_reaches_every_node() {
     for engine in ["memo", "ledger"] {
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        desk.deploy("shop", engine, 2).await.unwrap();
+        let control = world.start_control().await.unwrap();
+        control.deploy("shop", engine, 2).await.unwrap();
         for shelves in ["50", "20", "60"] {
-            set(&desk, shelves).await;
-            let ended = restart(&desk).await;
+            set(&control, shelves).await;
+            let ended = restart(&control).await;
             assert_eq!(ended.status, ExecutionStatus::Succeeded, "{:?}", ended.error);
-            let nodes = topology(&desk.app, "shop").await.unwrap().nodes;
+            let nodes = topology(&control.app, "shop").await.unwrap().nodes;
             assert_eq!(
                 started_with(&world, &nodes),
                 vec![Some(shelves.to_string()); 3],
                 "{engine}"
             );
         }
-        desk.close().await;
+        control.close().await;
     }
 }
 
 #[tokio::test]
 async fn a_primary_does_not_restart_with_a_raised_limit_before_its_replicas() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    desk.deploy("shop", "ledger", 1).await.unwrap();
-    set(&desk, "50").await;
-    let shop = cluster(&desk.app, "shop").await.unwrap();
+    let control = world.start_control().await.unwrap();
+    control.deploy("shop", "ledger", 1).await.unwrap();
+    set(&control, "50").await;
+    let shop = cluster(&control.app, "shop").await.unwrap();
     let restart_node = async |name| {
-        mainstay_control::requests::nodes::reboot(&desk.app, &test_actor(), &shop, name).await
+        mainstay_control::requests::nodes::reboot(&control.app, &test_actor(), &shop, name).await
     };
     let refusal = restart_node("shop-1").await.unwrap_err();
     assert!(refusal.message.contains("shop-2"), "{refusal:?}");
     assert!(refusal.message.contains("shelves"), "{refusal:?}");
     for name in ["shop-2", "shop-1"] {
-        desk.done(&restart_node(name).await.unwrap()).await.unwrap();
+        control.await_success(&restart_node(name).await.unwrap()).await.unwrap();
     }
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn settings_that_a_server_does_not_start_with_are_taken_back() {
     for replicas in [0, 1] {
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        desk.deploy("shop", "ledger", replicas).await.unwrap();
-        set(&desk, "30").await;
-        assert_eq!(restart(&desk).await.status, ExecutionStatus::Succeeded);
+        let control = world.start_control().await.unwrap();
+        control.deploy("shop", "ledger", replicas).await.unwrap();
+        set(&control, "30").await;
+        assert_eq!(restart(&control).await.status, ExecutionStatus::Succeeded);
 
-        set(&desk, "900000").await;
-        let failed = restart(&desk).await;
+        set(&control, "900000").await;
+        let failed = restart(&control).await;
         assert_eq!(failed.status, ExecutionStatus::Failed, "{failed:?}");
         let why = failed.error.unwrap().message;
         assert!(why.contains("shelves=900000"), "{why}");
         assert!(why.contains("no room for 900000 shelves"), "{why}");
-        let shop = topology(&desk.app, "shop").await.unwrap();
+        let shop = topology(&control.app, "shop").await.unwrap();
         world.write(&shop.cluster, "still served").unwrap();
 
-        settings::all(&desk.app).await.unwrap();
+        settings::all(&control.app).await.unwrap();
         mainstay_testkit::eventually("the operation ends", async || {
             mainstay_testkit::saw(
-                desk.app.runner.lock_holder(shop.cluster.id.as_str()).await.unwrap(),
+                control.app.runner.lock_holder(shop.cluster.id.as_str()).await.unwrap(),
             )
             .is_none()
         })
         .await;
-        let back = cluster(&desk.app, "shop").await.unwrap();
+        let back = cluster(&control.app, "shop").await.unwrap();
         assert_eq!(back.settings["shelves"], "30");
         assert!(back.setup.refused.is_some());
-        assert_eq!(alerts(&desk, &back).await.len(), 1);
+        assert_eq!(alerts(&control, &back).await.len(), 1);
         assert_eq!(
             started_with(&world, &shop.nodes),
             vec![Some("30".to_string()); shop.nodes.len()]
         );
 
         // Nothing is left to do, and other settings end the matter.
-        observe::all(&desk.app).await.unwrap();
-        settings::all(&desk.app).await.unwrap();
-        assert!(desk.app.runner.lock_holder(shop.cluster.id.as_str()).await.unwrap().is_none());
-        set(&desk, "40").await;
-        assert_eq!(restart(&desk).await.status, ExecutionStatus::Succeeded);
-        assert_eq!(alerts(&desk, &back).await, [""; 0]);
-        assert_eq!(cluster(&desk.app, "shop").await.unwrap().setup.refused, None);
-        desk.close().await;
+        observe::all(&control.app).await.unwrap();
+        settings::all(&control.app).await.unwrap();
+        assert!(control.app.runner.lock_holder(shop.cluster.id.as_str()).await.unwrap().is_none());
+        set(&control, "40").await;
+        assert_eq!(restart(&control).await.status, ExecutionStatus::Succeeded);
+        assert_eq!(alerts(&control, &back).await, [""; 0]);
+        assert_eq!(cluster(&control.app, "shop").await.unwrap().setup.refused, None);
+        control.close().await;
     }
 }
 
 #[tokio::test]
 async fn settings_can_be_changed_while_a_start_is_stuck() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "ledger", 1).await.unwrap();
-    let replica = topology(&desk.app, "shop").await.unwrap().replicas().next().unwrap().id.clone();
-    world.outside.runtime.stop(&InstanceId(replica.to_string()), StopMode::Kill).await.unwrap();
-    world.outside.faults.fail(
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "ledger", 1).await.unwrap();
+    let replica =
+        topology(&control.app, "shop").await.unwrap().replicas().next().unwrap().id.clone();
+    world.fakes.runtime.stop(&InstanceId(replica.to_string()), StopMode::Kill).await.unwrap();
+    world.fakes.faults.fail(
         "runtime.ensure",
         100,
         Error::failed("broken".into(), "the machine starts nothing"),
     );
-    let start = clusters::start(&desk.app, &test_actor(), &shop).await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &start).await.unwrap().status, ExecutionStatus::Stuck);
+    let start = clusters::start(&control.app, &test_actor(), &shop).await.unwrap();
+    assert_eq!(
+        await_end(&control.app.runner, &start).await.unwrap().status,
+        ExecutionStatus::Stuck
+    );
 
     // What is asked for next ends it.
-    set(&desk, "20").await;
-    assert_eq!(desk.app.runner.get(&start).await.unwrap().status, ExecutionStatus::Failed);
-    world.outside.faults.clear();
-    desk.done(&clusters::start(&desk.app, &test_actor(), &shop).await.unwrap()).await.unwrap();
-    let nodes = topology(&desk.app, "shop").await.unwrap().nodes;
+    set(&control, "20").await;
+    assert_eq!(control.app.runner.get(&start).await.unwrap().status, ExecutionStatus::Failed);
+    world.fakes.faults.clear();
+    control
+        .await_success(&clusters::start(&control.app, &test_actor(), &shop).await.unwrap())
+        .await
+        .unwrap();
+    let nodes = topology(&control.app, "shop").await.unwrap().nodes;
     assert_eq!(
         started_with(&world, &nodes),
         [None, Some("20".into())],
         "the primary was not restarted"
     );
-    desk.close().await;
+    control.close().await;
 }

@@ -25,7 +25,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_world::{Ack, Desk, World, project, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, project, test_actor, topology};
 
 async fn request(app: &App, request: RestoreRequest) -> Result<OperationId> {
     let project = project(app).await?.id;
@@ -70,10 +70,14 @@ impl Story for InPlaceStopped {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
-        let shop = clusters::resolve(&desk.app, &project(&desk.app).await?.id, "shop").await?;
-        desk.done(&clusters::stop(&desk.app, &test_actor(), &shop).await?).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
+        let shop =
+            clusters::resolve(&control.app, &project(&control.app).await?.id, "shop").await?;
+        control
+            .await_success(&clusters::stop(&control.app, &test_actor(), &shop).await?)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, into("shop")).await
@@ -118,10 +122,10 @@ impl Story for InPlace {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
         if self.1 != "shop" {
-            let other = desk.deploy(self.1, self.0.engine, self.0.replicas).await?;
+            let other = control.deploy(self.1, self.0.engine, self.0.replicas).await?;
             for row in ["a", "b"] {
                 world.write(&other, row)?;
             }
@@ -188,8 +192,8 @@ impl Story for Delta {
     fn kind(&self) -> &'static str {
         DeltaRestore::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, RestoreRequest { delta: true, ..into("shop") }).await
@@ -235,8 +239,8 @@ impl Story for New {
     fn kind(&self) -> &'static str {
         RestoreNew::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, RestoreRequest { new: Some("copy".into()), ..RestoreRequest::default() }).await
@@ -268,9 +272,9 @@ impl Story for Undo {
     fn kind(&self) -> &'static str {
         UndoRestore::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
-        desk.done(&request(&desk.app, into("shop")).await?).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
+        control.await_success(&request(&control.app, into("shop")).await?).await?;
         world.write(&cluster, "c")
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -322,9 +326,9 @@ impl Story for Recover {
     fn kind(&self) -> &'static str {
         RecoverCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, _) = self.0.open(world, desk).await?;
-        let mut tx = desk.app.store.begin_write().await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, _) = self.0.open(world, control).await?;
+        let mut tx = control.app.store.begin_write().await?;
         mainstay_store::secrets::delete_owner(&mut tx, &format!("{}/repository", shop.id)).await?;
         mainstay_store::commit(tx).await
     }
@@ -365,13 +369,13 @@ impl Story for Recover {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_takes_an_unreadable_storage_neither_for_damaged_nor_for_empty() {
     let world = World::new().await.unwrap();
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
-    let older = desk.back_up(&shop).await.unwrap();
-    let newer = desk.back_up(&shop).await.unwrap();
-    let app = &desk.app;
-    let faults = &world.outside.faults;
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "memo", 0).await.unwrap();
+    let older = control.back_up(&shop).await.unwrap();
+    let newer = control.back_up(&shop).await.unwrap();
+    let app = &control.app;
+    let faults = &world.fakes.faults;
     let asked = request_recovery(app).await.unwrap();
     for (point, times) in [("storage.list", 1), ("storage.facts", 2)] {
         faults.fail(point, times, Error::forbidden("access denied"));
@@ -404,22 +408,22 @@ async fn a_recovery_takes_an_unreadable_storage_neither_for_damaged_nor_for_empt
     let project = project(app).await.unwrap();
     let (submitted, ()) =
         tokio::join!(recovery::recover(app, &by, &project.id, asked), fail_next_listing);
-    desk.done(&submitted.unwrap().1).await.unwrap();
+    control.await_success(&submitted.unwrap().1).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_not_deleted_while_it_is_restored() {
     let world = World::new().await.unwrap();
-    world.clients.stay_away(true);
-    let desk = world.desk().await.unwrap();
-    let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let app = &desk.app;
+    world.clients.set_idle(true);
+    let control = world.start_control().await.unwrap();
+    let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
+    let app = &control.app;
     let by = test_actor();
-    let other = desk.deploy("other", "memo", 0).await.unwrap();
+    let other = control.deploy("other", "memo", 0).await.unwrap();
     // In the safety backup, nothing has opened the backup yet.
-    world.outside.faults.hold("engine.capture");
+    world.fakes.faults.hold("engine.capture");
     let restore = request(app, into("other")).await.unwrap();
-    world.outside.faults.reached("engine.capture").await;
+    world.fakes.faults.reached("engine.capture").await;
     assert_eq!(backups::delete(app, &by, &backup).await.unwrap_err().code, "backup_in_use");
     let how = |delete_backups| clusters::Deletion {
         skip_final_backup: true,
@@ -431,7 +435,10 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
         clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code,
         "backup_in_use"
     );
-    desk.done(&clusters::delete(app, &by, &shop, how(false)).await.unwrap()).await.unwrap();
+    control
+        .await_success(&clusters::delete(app, &by, &shop, how(false)).await.unwrap())
+        .await
+        .unwrap();
     let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id)
         .await
         .unwrap();
@@ -442,9 +449,9 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
             .message
             .contains("is being restored to other")
     );
-    world.outside.faults.release("engine.capture");
-    desk.done(&restore).await.unwrap();
+    world.fakes.faults.release("engine.capture");
+    control.await_success(&restore).await.unwrap();
     assert_eq!(world.rows(other.primary.as_ref().unwrap()), ["a"]);
-    desk.done(&backups::delete(app, &by, &backup).await.unwrap()).await.unwrap();
-    desk.close().await;
+    control.await_success(&backups::delete(app, &by, &backup).await.unwrap()).await.unwrap();
+    control.close().await;
 }

@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, ExecutionStatus, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{Desk, World, test_actor};
+use mainstay_world::{ControlPlane, World, test_actor};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -51,7 +51,7 @@ impl Hand {
 
 pub struct Stand {
     pub world: World,
-    pub desk: Desk,
+    pub control: ControlPlane,
     pub clock: Arc<Hand>,
     pub shop: Cluster,
     /// What was promised to each good backup when it was made.
@@ -62,16 +62,16 @@ pub async fn stand() -> Stand {
     let world = World::new().await.unwrap();
     let clock = Hand::at("2026-01-01T03:00:00Z");
     world.set_clock(clock.clone());
-    let desk = world.desk().await.unwrap();
-    let shop = desk.deploy("shop", "memo", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let shop = control.deploy("shop", "memo", 0).await.unwrap();
     // What retention looks at first is the clock.
-    expire::all(&desk.app).await.unwrap();
-    Stand { world, desk, clock, shop, promised: BTreeMap::new() }
+    expire::all(&control.app).await.unwrap();
+    Stand { world, control, clock, shop, promised: BTreeMap::new() }
 }
 
 impl Stand {
     pub fn app(&self) -> &Arc<App> {
-        &self.desk.app
+        &self.control.app
     }
 
     pub async fn all(&self) -> Vec<Backup> {
@@ -101,7 +101,7 @@ impl Stand {
             backups::create(self.app(), &test_actor(), &self.shop, NewBackup::default())
                 .await
                 .unwrap();
-        let _ = mainstay_world::ended(&self.app().runner, &id).await.unwrap();
+        let _ = mainstay_world::await_end(&self.app().runner, &id).await.unwrap();
         let mut tx = self.app().store.begin_write().await.unwrap();
         let mut row = store::backups::get(&mut tx, &backup.id).await.unwrap();
         (row.kind, row.retention) = (BackupKind::Scheduled, Some(rules.clone()));
@@ -123,7 +123,7 @@ impl Stand {
 
     pub async fn drill(&self, backup: &Backup, end: ExecutionStatus) {
         let id = backups::drill(self.app(), &test_actor(), backup).await.unwrap();
-        assert_eq!(mainstay_world::ended(&self.app().runner, &id).await.unwrap().status, end);
+        assert_eq!(mainstay_world::await_end(&self.app().runner, &id).await.unwrap().status, end);
     }
 
     /// What the watchdog says now.
@@ -155,7 +155,7 @@ impl Stand {
             assert!(good.iter().any(|b| &b.id == id), "{when}: {id} was promised for longer");
         }
         let published =
-            self.world.outside.storages.published().into_values().flatten().collect::<Vec<_>>();
+            self.world.fakes.storages.published().into_values().flatten().collect::<Vec<_>>();
         for backup in all
             .iter()
             .filter(|b| b.is_good() || b.deleting.is_some() && b.copies.iter().any(|c| c.is_good()))
@@ -178,7 +178,7 @@ impl Stand {
 impl Stand {
     pub fn published(&self) -> Vec<String> {
         let mut all: Vec<_> =
-            self.world.outside.storages.published().into_values().flatten().collect();
+            self.world.fakes.storages.published().into_values().flatten().collect();
         all.sort();
         all
     }

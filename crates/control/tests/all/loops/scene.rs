@@ -13,7 +13,7 @@ use mainstay_operations::{
     ExecutionStatus, OperationRunner, RunnerOptions,
     harness::{self, BootedRunner, FaultScenario, FaultTestReport, ScenarioEnv},
 };
-use mainstay_world::{Ack, Desk, Saved, World, test_actor};
+use mainstay_world::{Ack, ControlPlane, Saved, World, test_actor};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -28,7 +28,7 @@ pub trait Story: Send + Sync + 'static {
     fn kind(&self) -> &'static str;
 
     /// What there must be before, made by a desk that nothing disturbs.
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()>;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()>;
 
     async fn submit(&self, app: &App) -> Result<OperationId>;
 
@@ -63,18 +63,21 @@ pub struct Shop {
 }
 
 impl Shop {
-    pub async fn open(&self, world: &World, desk: &Desk) -> Result<(Cluster, Backup)> {
-        let cluster = desk.deploy("shop", self.engine, self.replicas).await?;
+    pub async fn open(&self, world: &World, control: &ControlPlane) -> Result<(Cluster, Backup)> {
+        let cluster = control.deploy("shop", self.engine, self.replicas).await?;
         world.write(&cluster, "a")?;
-        let backup = desk.back_up(&cluster).await?;
+        let backup = control.back_up(&cluster).await?;
         world.write(&cluster, "b")?;
         Ok((cluster, backup))
     }
 
     /// The same, and stopped.
-    pub async fn close(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.open(world, desk).await?;
-        desk.done(&clusters::stop(&desk.app, &test_actor(), &cluster).await?).await.map(drop)
+    pub async fn close(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.open(world, control).await?;
+        control
+            .await_success(&clusters::stop(&control.app, &test_actor(), &cluster).await?)
+            .await
+            .map(drop)
     }
 }
 
@@ -115,7 +118,7 @@ impl FaultScenario for Scene {
 
     async fn set_up(&self) -> Result<Box<dyn ScenarioEnv<App>>> {
         let Made { world, begin } = self.made.get_or_try_init(|| self.make()).await?;
-        world.put_back(begin).await?;
+        world.reset_to(begin).await?;
         let backups = world.backups().await?.into_iter().map(|b| b.id).collect();
         let story = self.story.clone();
         let world = world.clone();
@@ -135,11 +138,11 @@ impl FaultScenario for Scene {
 impl Scene {
     async fn make(&self) -> Result<Made> {
         let world = Arc::new(World::new().await?);
-        let desk = world.desk().await?;
-        world.clients.stay_away(true);
-        self.story.prepare(&world, &desk).await.map_err(|e| e.context("preparing"))?;
-        world.clients.stay_away(false);
-        desk.close().await;
+        let control = world.start_control().await?;
+        world.clients.set_idle(true);
+        self.story.prepare(&world, &control).await.map_err(|e| e.context("preparing"))?;
+        world.clients.set_idle(false);
+        control.close().await;
         Ok(Made { begin: world.save().await?, world })
     }
 }
@@ -165,7 +168,7 @@ impl Set {
         let app = self.app();
         let succeeded = app.runner.get(&id).await?.status == ExecutionStatus::Succeeded;
         let faults =
-            self.world.faults(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
+            self.world.violations(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
         if !faults.is_empty() {
             return Err(Error::failed(
                 "faults".into(),
@@ -185,7 +188,7 @@ impl Set {
 impl ScenarioEnv<App> for Set {
     /// Every second time the agent is a new one too.
     async fn boot(&self, mut options: RunnerOptions) -> Result<BootedRunner<App>> {
-        options.faults = self.pauses.watching(options.faults);
+        options.faults = self.pauses.wrap_injector(options.faults);
         if self.boots.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
             self.world.kill_agent().await;
             self.world.start_agent().await?;

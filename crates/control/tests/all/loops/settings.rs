@@ -20,7 +20,7 @@ use mainstay_drivers::storage::RepositoryKeys;
 use mainstay_model::{AllowEntry, OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckKey;
-use mainstay_world::{Desk, World, cluster, project, test_actor, topology};
+use mainstay_world::{ControlPlane, World, cluster, project, test_actor, topology};
 use std::sync::{Arc, Mutex};
 
 #[derive(Clone)]
@@ -31,10 +31,13 @@ impl Story for Configure {
     fn kind(&self) -> &'static str {
         configure::Configure::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
         let before = [("pages".to_string(), Some("50".to_string()))].into();
-        desk.done(&clusters::configure(&desk.app, &test_actor(), &cluster, before).await?)
+        control
+            .await_success(
+                &clusters::configure(&control.app, &test_actor(), &cluster, before).await?,
+            )
             .await
             .map(drop)
     }
@@ -49,7 +52,7 @@ impl Story for Configure {
         let wanted = if succeeded { "" } else { "pages = 50\n" };
         for node in topology(app, "shop").await?.nodes {
             let file =
-                world.outside.data_dir().join("nodes").join(node.id.as_str()).join("run/fake.conf");
+                world.fakes.data_dir().join("nodes").join(node.id.as_str()).join("run/fake.conf");
             let has = std::fs::read_to_string(file)?;
             if has != wanted {
                 return wrong(format!("{} has {has:?}", node.name));
@@ -71,20 +74,23 @@ impl Story for SetAllowList {
     fn kind(&self) -> &'static str {
         set_allow_list::SetAllowList::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
-        desk.done(
-            &clusters::set_allow_list(
-                &desk.app,
-                &test_actor(),
-                &cluster,
-                vec![entry("10.0.0.0/8")],
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
+        control
+            .await_success(
+                &clusters::set_allow_list(
+                    &control.app,
+                    &test_actor(),
+                    &cluster,
+                    vec![entry("10.0.0.0/8")],
+                )
+                .await?,
             )
-            .await?,
-        )
-        .await?;
+            .await?;
         if self.1 == Is::Stopped {
-            desk.done(&clusters::stop(&desk.app, &test_actor(), &cluster).await?).await?;
+            control
+                .await_success(&clusters::stop(&control.app, &test_actor(), &cluster).await?)
+                .await?;
         }
         Ok(())
     }
@@ -102,8 +108,8 @@ impl Story for RequireTls {
     fn kind(&self) -> &'static str {
         set_tls::SetTls::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::tls::set(app, &test_actor(), &cluster(app, "shop").await?, true).await
@@ -111,7 +117,7 @@ impl Story for RequireTls {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
         let saved = shop.setup.require_tls;
-        let applied = world.outside.endpoint.routes()[&shop.id].require_tls;
+        let applied = world.fakes.endpoint.routes()[&shop.id].require_tls;
         if saved == succeeded && applied == succeeded {
             Ok(())
         } else {
@@ -131,30 +137,31 @@ impl Story for MoveEndpoint {
     fn kind(&self) -> &'static str {
         move_endpoint::MoveEndpoint::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
         let cluster =
-            clusters::set_switch(&desk.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
+            clusters::set_switch(&control.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
                 .await?;
         // Which has the gateway told.
-        desk.done(
-            &clusters::set_allow_list(
-                &desk.app,
-                &test_actor(),
-                &cluster,
-                vec![entry("127.0.0.0/8")],
+        control
+            .await_success(
+                &clusters::set_allow_list(
+                    &control.app,
+                    &test_actor(),
+                    &cluster,
+                    vec![entry("127.0.0.0/8")],
+                )
+                .await?,
             )
-            .await?,
-        )
-        .await
-        .map(drop)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::move_endpoint(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
-        let told = world.outside.endpoint.routes()[&shop.id].read_write.listen.clone();
+        let told = world.fakes.endpoint.routes()[&shop.id].read_write.listen.clone();
         match (shop.read_write.host == ELSEWHERE) == succeeded || told != shop.read_write {
             true => wrong(format!("it is at {}, the gateway listens at {told}", shop.read_write)),
             false => Ok(()),
@@ -171,12 +178,12 @@ impl Story for PoolingOff {
     fn kind(&self) -> &'static str {
         mainstay_control::ops::clusters::set_pooling::SetPooling::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         use mainstay_model::{
             cluster::SocketAddress,
             pooling::{PoolMode, PooledRoute, Pooling},
         };
-        let (cluster, _) = self.0.open(world, desk).await?;
+        let (cluster, _) = self.0.open(world, control).await?;
         let [listen, pooler, pooler_upstream] =
             [1, 2, 3].map(|port| SocketAddress { port, ..cluster.read_write.clone() });
         let pooling = Pooling {
@@ -185,19 +192,21 @@ impl Story for PoolingOff {
             route: PooledRoute { listen, pooler, pooler_upstream },
         };
         let cluster =
-            clusters::set_switch(&desk.app, &cluster, |c| c.setup.pooling = Some(pooling)).await?;
+            clusters::set_switch(&control.app, &cluster, |c| c.setup.pooling = Some(pooling))
+                .await?;
         // Which has the gateway told.
-        desk.done(
-            &clusters::set_allow_list(
-                &desk.app,
-                &test_actor(),
-                &cluster,
-                vec![entry("127.0.0.0/8")],
+        control
+            .await_success(
+                &clusters::set_allow_list(
+                    &control.app,
+                    &test_actor(),
+                    &cluster,
+                    vec![entry("127.0.0.0/8")],
+                )
+                .await?,
             )
-            .await?,
-        )
-        .await
-        .map(drop)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         mainstay_control::requests::clusters::pooling::set(
@@ -213,7 +222,7 @@ impl Story for PoolingOff {
         let shop = cluster(app, "shop").await?;
         let is_off = [
             shop.setup.pooling.is_none(),
-            world.outside.endpoint.routes()[&shop.id].pooled.is_none(),
+            world.fakes.endpoint.routes()[&shop.id].pooled.is_none(),
         ];
         if is_off == [succeeded; 2] {
             Ok(())
@@ -232,14 +241,15 @@ impl Story for ExtraEndpointOff {
     fn kind(&self) -> &'static str {
         mainstay_control::ops::clusters::set_extra_endpoint::SetExtraEndpoint::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (cluster, _) = self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (cluster, _) = self.0.open(world, control).await?;
         let cluster =
-            clusters::set_switch(&desk.app, &cluster, |c| c.setup.extra_port = Some(1)).await?;
+            clusters::set_switch(&control.app, &cluster, |c| c.setup.extra_port = Some(1)).await?;
         // A new allow-list sends the route to the gateway.
         let list = vec![entry("127.0.0.0/8")];
-        let operation = clusters::set_allow_list(&desk.app, &test_actor(), &cluster, list).await?;
-        desk.done(&operation).await.map(drop)
+        let operation =
+            clusters::set_allow_list(&control.app, &test_actor(), &cluster, list).await?;
+        control.await_success(&operation).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::extra_endpoint::set(app, &test_actor(), &cluster(app, "shop").await?, false).await
@@ -248,7 +258,7 @@ impl Story for ExtraEndpointOff {
         let shop = cluster(app, "shop").await?;
         let is_off = [
             shop.setup.extra_port.is_none(),
-            world.outside.endpoint.routes()[&shop.id].extra.is_none(),
+            world.fakes.endpoint.routes()[&shop.id].extra.is_none(),
         ];
         if is_off == [succeeded; 2] {
             Ok(())
@@ -267,10 +277,10 @@ impl Story for Rotate {
     fn kind(&self) -> &'static str {
         rotate_password::Rotate::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
         *self.1.lock().unwrap() =
-            topology(&desk.app, "shop").await?.accounts.user.password.reveal().into();
+            topology(&control.app, "shop").await?.accounts.user.password.reveal().into();
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -282,7 +292,7 @@ impl Story for Rotate {
         let before = self.1.lock().unwrap().clone();
         for node in &shop.nodes {
             let opens = |password: &str| {
-                world.outside.engine(self.0.engine).log_in(
+                world.fakes.engine(self.0.engine).log_in(
                     &node.id,
                     &shop.accounts.user.user,
                     password,
@@ -321,16 +331,16 @@ impl Story for Keys {
     fn kind(&self) -> &'static str {
         SetRecoveryKeys::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
         let (_, operation) = requests::restores::recovery_keys::add(
-            &desk.app,
+            &control.app,
             &test_actor(),
-            &project(&desk.app).await?,
+            &project(&control.app).await?,
             "safe",
         )
         .await?;
-        desk.done(&operation).await.map(drop)
+        control.await_success(&operation).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let project = project(app).await?;

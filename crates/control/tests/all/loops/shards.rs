@@ -21,13 +21,15 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_world::{Ack, Desk, World, cluster, project, test_actor, topology, wish};
+use mainstay_world::{
+    Ack, ControlPlane, World, cluster, cluster_request, project, test_actor, topology,
+};
 use std::sync::atomic::Ordering;
 
 /// An error unless the cluster has so many shards, and of the story's own rows exactly these.
 async fn has(world: &World, app: &App, name: &str, shards: usize, own: &str) -> Result<()> {
     let topology = topology(app, name).await?;
-    let mut rows = world.all_of(&topology)?;
+    let mut rows = world.cluster_rows(&topology)?;
     rows.retain(|row| !row.starts_with('w'));
     rows.sort();
     match (topology.cluster.setup.shards.len(), rows.concat()) {
@@ -46,9 +48,9 @@ impl<S: Story> Story for Sharded<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        desk.shards.store(2, Ordering::Relaxed);
-        self.0.prepare(world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        control.shards.store(2, Ordering::Relaxed);
+        self.0.prepare(world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         self.0.submit(app).await
@@ -71,12 +73,12 @@ impl Story for Create {
     fn kind(&self) -> &'static str {
         CreateCluster::KIND
     }
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
-        desk.deploy("other", "memo", 0).await.map(drop)
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        control.deploy("other", "memo", 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let wish = NewCluster { shards: Some(2), ..wish("shop", "memo", 1) };
-        Ok(create::create(app, &test_actor(), &project(app).await?, wish).await?.1)
+        let request = NewCluster { shards: Some(2), ..cluster_request("shop", "memo", 1) };
+        Ok(create::create(app, &test_actor(), &project(app).await?, request).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         if succeeded { has(world, app, "shop", 2, "").await } else { Ok(()) }
@@ -91,9 +93,9 @@ impl Story for Set {
     fn kind(&self) -> &'static str {
         if self.1 == 0 { ConvertToShards::KIND } else { Reshard::KIND }
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        desk.shards.store(self.1, Ordering::Relaxed);
-        let (cluster, _) = self.0.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        control.shards.store(self.1, Ordering::Relaxed);
+        let (cluster, _) = self.0.open(world, control).await?;
         ["c", "d", "e", "f"].into_iter().try_for_each(|row| world.write(&cluster, row))
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -122,9 +124,9 @@ impl Story for Promote {
     fn kind(&self) -> &'static str {
         PromoteInShard::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        desk.shards.store(2, Ordering::Relaxed);
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        control.shards.store(2, Ordering::Relaxed);
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         nodes::promote(
@@ -151,9 +153,9 @@ impl Story for RestoreAnew {
     fn kind(&self) -> &'static str {
         RestoreNew::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        desk.shards.store(2, Ordering::Relaxed);
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        control.shards.store(2, Ordering::Relaxed);
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let project = project(app).await?.id;

@@ -13,15 +13,15 @@ fn bad(backup: &Backup) -> Vec<&str> {
 #[tokio::test]
 async fn damage_found_for_one_is_told_of_all_that_need_the_data() {
     let s = Stand::new().await;
-    let cluster = s.desk.deploy("shop", "memo", 0).await.unwrap();
-    add_second(&s.desk, None).await.unwrap();
+    let cluster = s.control.deploy("shop", "memo", 0).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
     s.world.write(&cluster, "a").unwrap();
-    let one = into_both(&s.desk, &cluster).await.unwrap();
-    let two = into_both(&s.desk, &cluster).await.unwrap();
+    let one = into_both(&s.control, &cluster).await.unwrap();
+    let two = into_both(&s.control, &cluster).await.unwrap();
     s.world.write(&cluster, "b").unwrap();
-    let other = into_both(&s.desk, &cluster).await.unwrap();
+    let other = into_both(&s.control, &cluster).await.unwrap();
     let local = one.copies.iter().find(|c| c.storage_name == "local").unwrap();
-    s.world.outside.storages.damage_shared_in("local", local.snapshot.as_ref().unwrap());
+    s.world.fakes.storages.damage_shared_in("local", local.snapshot.as_ref().unwrap());
 
     let verify = async |backup: &Backup| {
         s.end(&requests::backups::verify(s.app(), &test_actor(), backup).await.unwrap())

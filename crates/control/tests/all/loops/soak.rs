@@ -26,7 +26,9 @@ use mainstay_operations::{
     OperationView,
 };
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_world::{Ack, Desk, World, hasty, project, test_actor, topology, wish};
+use mainstay_world::{
+    Ack, ControlPlane, World, cluster_request, fast_retries, project, test_actor, topology,
+};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -64,7 +66,7 @@ impl FaultInjector for Chaos {
 
 struct Soak {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     chaos: Arc<Chaos>,
     dice: Dice,
     told: Vec<String>,
@@ -95,33 +97,33 @@ impl Soak {
     async fn new(seed: u64) -> Result<Soak> {
         let world = World::new().await?;
         let chaos = Arc::new(Chaos { calm: AtomicBool::new(true), dice: Mutex::new(Dice(!seed)) });
-        let desk = Self::start(&world, &chaos).await?;
+        let control = Self::start(&world, &chaos).await?;
         for (name, engine) in [("one", "memo"), ("two", "ledger")] {
-            let cluster = desk.deploy(name, engine, 1).await?;
+            let cluster = control.deploy(name, engine, 1).await?;
             world.write(&cluster, "a")?;
-            desk.back_up(&cluster).await?;
+            control.back_up(&cluster).await?;
         }
-        Ok(Soak { world, desk, chaos, dice: Dice(seed), told: vec![] })
+        Ok(Soak { world, control, chaos, dice: Dice(seed), told: vec![] })
     }
 
-    async fn start(world: &World, chaos: &Arc<Chaos>) -> Result<Desk> {
-        let mut options = hasty();
+    async fn start(world: &World, chaos: &Arc<Chaos>) -> Result<ControlPlane> {
+        let mut options = fast_retries();
         options.faults = chaos.clone();
-        world.desk_with(options).await
+        world.start_control_with(options).await
     }
 
     fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
 
     /// A new control plane takes over from one that died; the agent may have died with it.
     async fn reboot(&mut self) -> Result<()> {
-        self.desk.app.runner.stopped().await;
+        self.control.app.runner.stopped().await;
         if self.dice.one_in(2) {
             self.world.kill_agent().await;
             self.world.start_agent().await?;
         }
-        self.desk = Self::start(&self.world, &self.chaos).await?;
+        self.control = Self::start(&self.world, &self.chaos).await?;
         Ok(())
     }
 
@@ -129,7 +131,7 @@ impl Soak {
     async fn drive(&mut self, id: &OperationId) -> Result<OperationView> {
         let begun = Instant::now();
         loop {
-            let app = self.desk.app.clone();
+            let app = self.control.app.clone();
             let view = tokio::select! {
                 biased;
                 _ = app.runner.fatal_error() => None,
@@ -163,7 +165,7 @@ impl Soak {
     async fn turn(&mut self) -> Result<()> {
         if self.dice.one_in(2) {
             let point = POINTS[self.dice.below(POINTS.len())];
-            let faults = &self.world.outside.faults;
+            let faults = &self.world.fakes.faults;
             match self.dice.below(3) {
                 0 => faults.lose_reply(point),
                 1 => {
@@ -212,7 +214,7 @@ impl Soak {
     }
 
     async fn verb(&mut self, verb: &str) -> Result<Option<OperationId>> {
-        let app = self.desk.app.clone();
+        let app = self.control.app.clone();
         let by = test_actor();
         let all = self.clusters().await?;
         let project = project(&app).await?;
@@ -222,7 +224,9 @@ impl Soak {
             let engine = if self.dice.one_in(2) { "memo" } else { "ledger" };
             let replicas = self.dice.below(3) as u32;
             return Ok(Some(
-                create::create(&app, &by, &project, wish(name, engine, replicas)).await?.1,
+                create::create(&app, &by, &project, cluster_request(name, engine, replicas))
+                    .await?
+                    .1,
             ));
         }
         if let "verify" | "drill" | "delete_backup" | "restore_new" | "restore_in_place" = verb {
@@ -306,8 +310,9 @@ impl Soak {
     /// No more faults. What is under way ends, what is stuck is tried again, and each ends well.
     async fn lull(&mut self) -> Result<()> {
         self.chaos.calm.store(true, Ordering::SeqCst);
-        self.world.outside.faults.clear();
-        if tokio::time::timeout(Duration::ZERO, self.desk.app.runner.fatal_error()).await.is_ok() {
+        self.world.fakes.faults.clear();
+        if tokio::time::timeout(Duration::ZERO, self.control.app.runner.fatal_error()).await.is_ok()
+        {
             self.reboot().await?;
         }
         for _ in 0..4 {
@@ -358,19 +363,19 @@ impl Soak {
 
     /// Everything serves again, every backup that counts can be read, and nothing is wrong.
     async fn judge(&mut self) -> Result<()> {
-        let app = self.desk.app.clone();
+        let app = self.control.app.clone();
         let by = test_actor();
         for cluster in
             self.clusters().await?.iter().filter(|c| c.desired_state == DesiredState::Stopped)
         {
-            self.desk.done(&clusters::start(&app, &by, cluster).await?).await?;
+            self.control.await_success(&clusters::start(&app, &by, cluster).await?).await?;
         }
         for backup in self.world.backups().await?.iter().filter(|b| b.is_restorable()) {
-            self.desk.done(&backups::verify(&app, &by, backup).await?).await?;
+            self.control.await_success(&backups::verify(&app, &by, backup).await?).await?;
         }
         let until = self.given_up().await?;
         let excused = |a: &Ack| until.get(&a.cluster).is_some_and(|t| a.at <= *t);
-        let faults = self.world.faults(excused).await?;
+        let faults = self.world.violations(excused).await?;
         if faults.is_empty() {
             Ok(())
         } else {

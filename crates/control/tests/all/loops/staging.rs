@@ -22,18 +22,18 @@ use mainstay_control::{
 use mainstay_model::{ClusterId, OperationId, Result, backup::BackupKind, cluster::Cluster};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_world::{Ack, Desk, World, cluster, test_actor};
+use mainstay_world::{Ack, ControlPlane, World, cluster, test_actor};
 
-async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
+async fn copy(control: &ControlPlane, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
     let new = NewCopy {
         name: name.into(),
         script: Some(script.into()),
         refresh: Some("daily".into()),
         ..NewCopy::default()
     };
-    let (_, operation) = test_copies::create(&desk.app, &test_actor(), shop, &new).await?;
-    desk.done(&operation).await?;
-    cluster(&desk.app, name).await
+    let (_, operation) = test_copies::create(&control.app, &test_actor(), shop, &new).await?;
+    control.await_success(&operation).await?;
+    cluster(&control.app, name).await
 }
 
 async fn rows(world: &World, app: &App, name: &str) -> Vec<String> {
@@ -43,58 +43,65 @@ async fn rows(world: &World, app: &App, name: &str) -> Vec<String> {
 #[tokio::test]
 async fn a_copy_is_changed_before_anybody_connects_and_with_each_refresh() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
     world.write(&shop, "a").unwrap();
-    desk.back_up(&shop).await.unwrap();
+    control.back_up(&shop).await.unwrap();
 
-    let made = copy(&desk, &shop, "staging", "masked").await.unwrap();
-    assert_eq!(rows(&world, &desk.app, "staging").await, ["a", "masked"]);
-    assert!(made.setup.copy.as_ref().is_some_and(|copy| copy.next_at > Some(desk.app.now())));
-    let error = copy(&desk, &shop, "never", "?").await.unwrap_err();
+    let made = copy(&control, &shop, "staging", "masked").await.unwrap();
+    assert_eq!(rows(&world, &control.app, "staging").await, ["a", "masked"]);
+    assert!(made.setup.copy.as_ref().is_some_and(|copy| copy.next_at > Some(control.app.now())));
+    let error = copy(&control, &shop, "never", "?").await.unwrap_err();
     assert!(error.message.contains("what is that?"), "{error:?}");
-    assert!(cluster(&desk.app, "never").await.is_err(), "a copy whose script failed is not there");
+    assert!(
+        cluster(&control.app, "never").await.is_err(),
+        "a copy whose script failed is not there"
+    );
 
     world.write(&shop, "b").unwrap();
-    desk.back_up(&shop).await.unwrap();
+    control.back_up(&shop).await.unwrap();
     world.write(&made, "of a tester").unwrap();
-    desk.done(&test_copies::refresh(&desk.app, &test_actor(), &made).await.unwrap()).await.unwrap();
-    assert_eq!(rows(&world, &desk.app, "staging").await, ["a", "b", "masked"]);
-    let refreshed = cluster(&desk.app, "staging").await.unwrap();
+    control
+        .await_success(&test_copies::refresh(&control.app, &test_actor(), &made).await.unwrap())
+        .await
+        .unwrap();
+    assert_eq!(rows(&world, &control.app, "staging").await, ["a", "b", "masked"]);
+    let refreshed = cluster(&control.app, "staging").await.unwrap();
     assert_eq!(
         (&refreshed.read_write, &refreshed.allow_list),
         (&made.read_write, &made.allow_list)
     );
 
     assert_eq!(
-        test_copies::refresh(&desk.app, &test_actor(), &shop).await.unwrap_err().code,
+        test_copies::refresh(&control.app, &test_actor(), &shop).await.unwrap_err().code,
         "no_copy"
     );
-    let off = test_copies::set_refresh(&desk.app, &made, "off").await.unwrap().setup.copy.unwrap();
+    let off =
+        test_copies::set_refresh(&control.app, &made, "off").await.unwrap().setup.copy.unwrap();
     assert_eq!((off.refresh, off.next_at), (None, None));
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_copy_that_cannot_be_refreshed_says_why() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
-    desk.back_up(&shop).await.unwrap();
-    let mut made = copy(&desk, &shop, "staging", "masked").await.unwrap();
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
+    control.back_up(&shop).await.unwrap();
+    let mut made = copy(&control, &shop, "staging", "masked").await.unwrap();
     let of = made.setup.copy.as_mut().unwrap();
-    (of.source, of.next_at) = (ClusterId::new(), Some(desk.app.now()));
-    let mut tx = desk.app.store.begin_write().await.unwrap();
+    (of.source, of.next_at) = (ClusterId::new(), Some(control.app.now()));
+    let mut tx = control.app.store.begin_write().await.unwrap();
     store::clusters::update(&mut tx, &made).await.unwrap();
     store::commit(tx).await.unwrap();
 
-    tasks::clusters::refresh_copies::all(&desk.app).await.unwrap();
-    let stale = cluster(&desk.app, "staging").await.unwrap();
-    let notes = version_notes::notes(&stale, &[], desk.app.now());
+    tasks::clusters::refresh_copies::all(&control.app).await.unwrap();
+    let stale = cluster(&control.app, "staging").await.unwrap();
+    let notes = version_notes::notes(&stale, &[], control.app.now());
     assert!(notes.iter().any(|note| note.contains("was not replaced")), "{notes:?}");
-    desk.close().await;
+    control.close().await;
 }
 
 /// The source has a newer major version than its copy.
@@ -106,16 +113,23 @@ impl Story for RefreshUpgraded {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, _) = self.0.open(world, desk).await?;
-        copy(desk, &shop, "staging", "masked").await?;
-        let planned = upgrades::plan(&desk.app, &shop, Some("4")).await?;
-        desk.done(&upgrades::upgrade(&desk.app, &test_actor(), &shop, planned, false).await?)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, _) = self.0.open(world, control).await?;
+        copy(control, &shop, "staging", "masked").await?;
+        let planned = upgrades::plan(&control.app, &shop, Some("4")).await?;
+        control
+            .await_success(
+                &upgrades::upgrade(&control.app, &test_actor(), &shop, planned, false).await?,
+            )
             .await?;
         // The first backup of a new version counts after its restore test.
-        let all = store::backups::of_cluster(&mut *desk.app.store.read().await?, &shop.id).await?;
+        let all =
+            store::backups::of_cluster(&mut *control.app.store.read().await?, &shop.id).await?;
         let first = all.iter().find(|backup| backup.engine_version != shop.version).unwrap();
-        desk.done(&backups::drill(&desk.app, &test_actor(), first).await?).await.map(drop)
+        control
+            .await_success(&backups::drill(&control.app, &test_actor(), first).await?)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         test_copies::refresh(app, &test_actor(), &cluster(app, "staging").await?).await
@@ -160,10 +174,10 @@ impl Story for Latest {
             Latest::Refresh => RefreshLatest::KIND,
         }
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, backup) = crate::loops::LEDGER.open(world, desk).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, backup) = crate::loops::LEDGER.open(world, control).await?;
         if *self == Latest::Refresh {
-            desk.done(&copy_latest(&desk.app).await?).await?;
+            control.await_success(&copy_latest(&control.app).await?).await?;
             // Writes to the replaced data are recognized by their timeline, so the source needs a
             // new one.
             let to = Some("shop".to_string());
@@ -173,11 +187,14 @@ impl Story for Latest {
                 to,
                 ..RestoreRequest::default()
             };
-            let hash = restores::plan(&desk.app, &shop.project, &request).await?.hash;
-            desk.done(
-                &restores::run(&desk.app, &test_actor(), &shop.project, &request, &hash).await?.1,
-            )
-            .await?;
+            let hash = restores::plan(&control.app, &shop.project, &request).await?.hash;
+            control
+                .await_success(
+                    &restores::run(&control.app, &test_actor(), &shop.project, &request, &hash)
+                        .await?
+                        .1,
+                )
+                .await?;
         }
         world.write(&shop, "c")?;
         Ok(())

@@ -10,7 +10,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::RemoveNode;
-use mainstay_world::{Ack, Desk, World, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, test_actor, topology};
 
 #[derive(Clone)]
 pub struct StartEmpty(pub Shop);
@@ -20,13 +20,14 @@ impl Story for StartEmpty {
     fn kind(&self) -> &'static str {
         start_empty::StartEmpty::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
-        let app = &desk.app;
-        desk.done(
-            &clusters::stop(app, &test_actor(), &topology(app, "shop").await?.cluster).await?,
-        )
-        .await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
+        let app = &control.app;
+        control
+            .await_success(
+                &clusters::stop(app, &test_actor(), &topology(app, "shop").await?.cluster).await?,
+            )
+            .await?;
         assert_eq!(self.submit(app).await.unwrap_err().code.as_str(), "has_data");
         let generation = app.runner.last_generation().await?;
         for node in topology(app, "shop").await?.nodes {

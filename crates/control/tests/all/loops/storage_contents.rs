@@ -40,7 +40,7 @@ async fn repository(s: &Stand, name: &str) -> RepositoryRef {
 }
 
 async fn lose_repository(s: &Stand, name: &str) {
-    s.world.outside.storages.remove(&repository(s, name).await).await.unwrap();
+    s.world.fakes.storages.remove(&repository(s, name).await).await.unwrap();
 }
 
 /// Copies the snapshot behind the back of the control plane.
@@ -68,14 +68,14 @@ async fn pass(s: &Stand, seconds: i64) {
     s.clock.pass(seconds);
     check_storages::all(s.app(), &mut Default::default()).await.unwrap();
     compare_storages::all(s.app()).await.unwrap();
-    s.desk.run_task("offsite_copies").await.unwrap();
+    s.control.run_task("offsite_copies").await.unwrap();
     s.calm().await;
 }
 
 async fn in_both() -> (Stand, Backup) {
     let s = stand().await;
-    add_second(&s.desk, None).await.unwrap();
-    let backup = into_both(&s.desk, &s.shop).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
+    let backup = into_both(&s.control, &s.shop).await.unwrap();
     (s, backup)
 }
 
@@ -105,7 +105,7 @@ async fn a_check_withdraws_what_is_missing_until_it_returns() {
 async fn a_storage_that_cannot_be_listed_withdraws_nothing() {
     let (s, _) = in_both().await;
     let unmounted = Error::unavailable(ErrorCode::StorageEmpty, "it is not mounted");
-    s.world.outside.faults.fail("storage.open", 100, unmounted);
+    s.world.fakes.faults.fail("storage.open", 100, unmounted);
     assert!(!check(&s, "second").await.ok);
     assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
 }
@@ -114,10 +114,10 @@ async fn a_storage_that_cannot_be_listed_withdraws_nothing() {
 async fn a_storage_that_returns_is_compared_and_gets_its_copy_again() {
     let (s, _) = in_both().await;
     pass(&s, 0).await;
-    s.world.outside.faults.switch("storage.gone.second", true);
+    s.world.fakes.faults.switch("storage.gone.second", true);
     storages::check(s.app(), &row(&s, "second").await).await.unwrap_err();
     lose_repository(&s, "second").await;
-    s.world.outside.faults.switch("storage.gone.second", false);
+    s.world.fakes.faults.switch("storage.gone.second", false);
     pass(&s, 120).await;
     assert_eq!(statuses(&s).await, [BackupStatus::Partial]);
     pass(&s, 600).await;
@@ -128,7 +128,7 @@ async fn a_storage_that_returns_is_compared_and_gets_its_copy_again() {
 #[tokio::test]
 async fn a_backup_that_is_lost_everywhere_raises_an_alert_and_is_replaced_once() {
     let s = stand().await;
-    s.desk.back_up(&s.shop).await.unwrap();
+    s.control.back_up(&s.shop).await.unwrap();
     pass(&s, 0).await;
     lose_repository(&s, "local").await;
     pass(&s, HOUR).await;
@@ -155,8 +155,11 @@ async fn a_backup_without_a_record_is_listed_with_all_its_copies() {
 #[tokio::test]
 async fn a_deleted_backup_that_its_storage_keeps_stays_deleted() {
     let (s, backup) = in_both().await;
-    s.world.outside.faults.switch("storage.append_only.second", true);
-    s.desk.done(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap()).await.unwrap();
+    s.world.fakes.faults.switch("storage.append_only.second", true);
+    s.control
+        .await_success(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap())
+        .await
+        .unwrap();
     assert_eq!(s.published().len(), 1);
     pass(&s, 60).await;
     assert!(s.all().await.is_empty());
@@ -168,9 +171,9 @@ async fn a_backup_that_was_known_before_is_declined_and_read_only_once() {
     pass(&s, 60).await;
     forget(&s, &backup).await;
     pass(&s, DAY).await;
-    let reads = s.world.outside.faults.visits("storage.facts");
+    let reads = s.world.fakes.faults.visits("storage.facts");
     pass(&s, DAY).await;
-    assert_eq!(s.world.outside.faults.visits("storage.facts"), reads);
+    assert_eq!(s.world.fakes.faults.visits("storage.facts"), reads);
     assert!(s.all().await.is_empty());
 }
 
@@ -181,12 +184,12 @@ async fn local(app: &App) -> StorageRow {
 #[tokio::test]
 async fn parts_of_the_wal_archive_are_listed_and_withdrawn() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
-    world.clients.stay_away(true);
-    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    world.clients.set_idle(true);
+    let shop = control.deploy("shop", "ledger", 0).await.unwrap();
     let on = pitr::Wanted { on: true, ..pitr::Wanted::default() };
-    desk.done(&pitr::set(app, &test_actor(), &shop, &on).await.unwrap()).await.unwrap();
+    control.await_success(&pitr::set(app, &test_actor(), &shop, &on).await.unwrap()).await.unwrap();
     world.write(&shop, "a").unwrap();
     let parts =
         async || store::wal::parts(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();
@@ -213,7 +216,7 @@ async fn parts_of_the_wal_archive_are_listed_and_withdrawn() {
     assert_eq!(ends(&parts().await), ends(&stored));
 
     let repository = repositories::repository(app, &shop, &row.id).await.unwrap();
-    world.outside.storages.remove(&repository).await.unwrap();
+    world.fakes.storages.remove(&repository).await.unwrap();
     contents::compare(app, &row).await.unwrap();
     assert!(parts().await.iter().all(|part| part.damage.is_some()));
 }
@@ -222,8 +225,8 @@ async fn parts_of_the_wal_archive_are_listed_and_withdrawn() {
 async fn a_missing_backup_of_mainstay_itself_is_withdrawn() {
     let world = World::new().await.unwrap();
     world.backs_itself_up.store(true, Ordering::Relaxed);
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
     let dir = app.options.self_backup_dir.clone().unwrap();
     self_backup::check(app, &dir, &mut None, true).await.unwrap();
     let row = local(app).await;
@@ -233,7 +236,7 @@ async fn a_missing_backup_of_mainstay_itself_is_withdrawn() {
     };
     assert!(has_last().await);
 
-    let storages = &world.outside.storages;
+    let storages = &world.fakes.storages;
     let spec = services::storages::spec(&app.store, &row).await.unwrap();
     let (project, cluster, _) = storages.discover(&spec).await.unwrap().remove(0);
     let keys = RepositoryKeys { own: Secret::new("unused"), recovery: vec![] };

@@ -17,7 +17,7 @@ use mainstay_model::{
     wal::{ArchiveFailure, PitrConfig, StorageArchiveState, WalArchiveState},
 };
 use mainstay_store as store;
-use mainstay_world::{ended, test_actor};
+use mainstay_world::{await_end, test_actor};
 
 /// The failed checks of `second`. The storage `local` stays healthy.
 async fn failed_checks(s: &Stand) -> Vec<String> {
@@ -39,7 +39,7 @@ async fn failed_checks(s: &Stand) -> Vec<String> {
 
 async fn with_second() -> Stand {
     let s = stand().await;
-    add_second(&s.desk, None).await.unwrap();
+    add_second(&s.control, None).await.unwrap();
     check_storages::all(s.app(), &mut Default::default()).await.unwrap();
     s.clock.pass(60);
     s
@@ -49,8 +49,8 @@ async fn with_second() -> Stand {
 async fn a_missing_copy_shows_until_a_backup_is_stored() {
     let s = with_second().await;
     for (is_down, failed) in [(true, vec!["uploads"]), (false, vec![])] {
-        s.world.outside.faults.switch("storage.gone.second", is_down);
-        into_both(&s.desk, &s.shop).await.unwrap();
+        s.world.fakes.faults.switch("storage.gone.second", is_down);
+        into_both(&s.control, &s.shop).await.unwrap();
         assert_eq!(failed_checks(&s).await, failed);
         s.clock.pass(60);
     }
@@ -59,12 +59,12 @@ async fn a_missing_copy_shows_until_a_backup_is_stored() {
 #[tokio::test]
 async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
     let s = with_second().await;
-    s.world.outside.faults.switch("storage.breaks.second", true);
+    s.world.fakes.faults.switch("storage.breaks.second", true);
     let new = NewBackup { storages: vec!["second".into()], ..NewBackup::default() };
     let (_, id) = backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
-    ended(&s.app().runner, &id).await.unwrap();
+    await_end(&s.app().runner, &id).await.unwrap();
     for (is_down, failed) in [(true, vec!["reach"]), (false, vec![])] {
-        s.world.outside.faults.switch("storage.gone.second", is_down);
+        s.world.fakes.faults.switch("storage.gone.second", is_down);
         s.clock.pass(120);
         check_storages::all(s.app(), &mut Default::default()).await.unwrap();
         assert_eq!(failed_checks(&s).await, failed);
@@ -104,7 +104,7 @@ async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
 #[tokio::test]
 async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
     let s = with_second().await;
-    let faults = &s.world.outside.faults;
+    let faults = &s.world.fakes.faults;
     faults.switch("storage.locks.second", true);
     storages::check(
         s.app(),
@@ -112,7 +112,7 @@ async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
     )
     .await
     .unwrap();
-    into_both(&s.desk, &s.shop).await.unwrap();
+    into_both(&s.control, &s.shop).await.unwrap();
     for is_down in [true, false] {
         faults.switch("storage.gone.second", is_down);
         s.clock.pass(600);

@@ -16,12 +16,12 @@ use mainstay_world::project;
 #[tokio::test]
 async fn what_a_storage_missed_is_completed_where_there_is_room_for_it() {
     let s = Stand::new().await;
-    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
     age(&s, &backup, 11).await;
-    s.world.outside.faults.switch("storage.full.second", true);
+    s.world.fakes.faults.switch("storage.full.second", true);
     assert_eq!(task(&s, &backup).await, (0, false), "a full one costs no try");
-    s.world.outside.faults.switch("storage.full.second", false);
-    s.world.outside.faults.switch("storage.low.second", true);
+    s.world.fakes.faults.switch("storage.full.second", false);
+    s.world.fakes.faults.switch("storage.low.second", true);
     assert_eq!(task(&s, &backup).await, (0, true), "it fails its check, and the copy fits");
 }
 
@@ -50,13 +50,13 @@ async fn a_full_storage_takes_another_login_and_no_new_backups() {
     let project = project(s.app()).await.unwrap().id;
     let (row, _) = requests::storages::add(s.app(), &project, new("vault")).await.unwrap();
     for state in ["storage.low.vault", "storage.full.vault"] {
-        s.world.outside.faults.switch(state, true);
+        s.world.fakes.faults.switch(state, true);
         let login = Login { secret: Some(key(2)), ..Login::default() };
         requests::storages::set_login(s.app(), &row, login).await.unwrap();
-        s.world.outside.faults.switch(state, false);
+        s.world.fakes.faults.switch(state, false);
     }
     assert_eq!(services::storages::spec(&s.app().store, &row).await.unwrap().secret, Some(key(2)));
-    s.world.outside.faults.switch("storage.low.other", true);
+    s.world.fakes.faults.switch("storage.low.other", true);
     assert_eq!(
         requests::storages::add(s.app(), &project, new("other")).await.unwrap_err().code,
         "storage_unwell"

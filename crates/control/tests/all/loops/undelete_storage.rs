@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_store::storages::StorageRow;
-use mainstay_world::{Desk, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, project, test_actor};
 
 async fn cloud(app: &App) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, "cloud").await
@@ -26,7 +26,7 @@ impl Story for Undelete {
     fn kind(&self) -> &'static str {
         UndeleteStorage::KIND
     }
-    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
         let place = serde_json::json!({
             "kind": "s3", "endpoint": "https://192.0.2.7", "bucket": "backups", "access_key": "AK", "as_of": "2026-01-01T00:00:00Z",
         });
@@ -40,7 +40,7 @@ impl Story for Undelete {
             limits: Default::default(),
             offsite: None,
         };
-        storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
+        storages::add(&control.app, &project(&control.app).await?.id, new).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         deleted::undelete(app, &test_actor(), &cloud(app).await?, None).await

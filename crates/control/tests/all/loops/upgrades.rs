@@ -20,7 +20,7 @@ use mainstay_control::{
 use mainstay_model::{Error, ErrorCode, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
-use mainstay_world::{Ack, Desk, World, cluster, ended, test_actor};
+use mainstay_world::{Ack, ControlPlane, World, await_end, cluster, test_actor};
 
 pub const OLD: &str = "3.1.4";
 const NEW: &str = "4.0.1";
@@ -53,12 +53,12 @@ async fn aside(world: &World, app: &App) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_to_the_same_version_names_a_newer_one() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    desk.deploy("shop", "memo", 0).await.unwrap();
-    let refusal = upgrade(&desk.app, Some(OLD)).await.unwrap_err();
+    let control = world.start_control().await.unwrap();
+    control.deploy("shop", "memo", 0).await.unwrap();
+    let refusal = upgrade(&control.app, Some(OLD)).await.unwrap_err();
     assert!(refusal.code == "same_version", "{refusal}");
     assert!(refusal.message.contains(&format!("`--to {NEW}`")), "{refusal}");
-    desk.close().await;
+    control.close().await;
 }
 
 #[derive(Clone)]
@@ -69,8 +69,8 @@ impl Story for Upgrade {
     fn kind(&self) -> &'static str {
         UpgradeCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         upgrade(app, Some("4")).await
@@ -100,9 +100,9 @@ impl Story for Undo {
     fn kind(&self) -> &'static str {
         UndoUpgrade::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (shop, _) = self.0.open(world, desk).await?;
-        desk.done(&upgrade(&desk.app, Some(NEW)).await?).await?;
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        let (shop, _) = self.0.open(world, control).await?;
+        control.await_success(&upgrade(&control.app, Some(NEW)).await?).await?;
         world.write(&shop, "c")
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -130,8 +130,8 @@ impl Story for Rehearse {
     fn kind(&self) -> &'static str {
         RehearseUpgrade::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await.map(drop)
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
@@ -154,9 +154,9 @@ impl Story for Update {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        self.0.open(world, desk).await?;
-        set_version(&desk.app, GONE).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.open(world, control).await?;
+        set_version(&control.app, GONE).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let notes = version_notes::notes(
@@ -182,8 +182,8 @@ impl Story for Patch {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND
     }
-    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        Update(self.0).prepare(world, desk).await
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        Update(self.0).prepare(world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
@@ -217,41 +217,41 @@ const PAIR: Shop = Shop { engine: "memo", replicas: 1 };
 #[tokio::test]
 async fn backups_go_on_while_an_upgrade_is_rehearsed() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    let (shop, _) = PAIR.open(&world, &desk).await.unwrap();
-    world.outside.faults.hold("engine.convert");
-    let id = upgrade(&desk.app, Some(NEW)).await.unwrap();
-    world.outside.faults.reached("engine.convert").await;
-    desk.back_up(&shop).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    let (shop, _) = PAIR.open(&world, &control).await.unwrap();
+    world.fakes.faults.hold("engine.convert");
+    let id = upgrade(&control.app, Some(NEW)).await.unwrap();
+    world.fakes.faults.reached("engine.convert").await;
+    control.back_up(&shop).await.unwrap();
     assert!(
-        desk.app.runner.lock_holder(shop.id.as_str()).await.unwrap().is_none(),
+        control.app.runner.lock_holder(shop.id.as_str()).await.unwrap().is_none(),
         "nobody is kept waiting"
     );
-    assert_eq!(upgrade(&desk.app, Some(NEW)).await.unwrap_err().code, "operation_in_progress");
-    world.outside.faults.release("engine.convert");
-    desk.done(&id).await.unwrap();
-    has_version(&desk.app, NEW).await.unwrap();
-    desk.close().await;
+    assert_eq!(upgrade(&control.app, Some(NEW)).await.unwrap_err().code, "operation_in_progress");
+    world.fakes.faults.release("engine.convert");
+    control.await_success(&id).await.unwrap();
+    has_version(&control.app, NEW).await.unwrap();
+    control.close().await;
 }
 
 #[tokio::test]
 async fn an_upgrade_that_is_abandoned_after_clients_returned_can_be_undone() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.clients.stay_away(true);
-    PAIR.open(&world, &desk).await.unwrap();
-    world.outside.faults.fail(
+    let control = world.start_control().await.unwrap();
+    world.clients.set_idle(true);
+    PAIR.open(&world, &control).await.unwrap();
+    world.fakes.faults.fail(
         "engine.join",
         3,
         Error::failed(ErrorCode::NoCopy, "the replica cannot be rebuilt"),
     );
-    let id = upgrade(&desk.app, Some(NEW)).await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
-    desk.app.runner.abandon(&id, "somebody").await.unwrap();
-    let shop = cluster(&desk.app, "shop").await.unwrap();
+    let id = upgrade(&control.app, Some(NEW)).await.unwrap();
+    assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+    control.app.runner.abandon(&id, "somebody").await.unwrap();
+    let shop = cluster(&control.app, "shop").await.unwrap();
     assert_eq!((shop.phase, shop.version.as_str()), (None, NEW));
-    assert_eq!(aside(&world, &desk.app).await.unwrap(), ["a", "b"]);
-    upgrades::undoable(&desk.app, &shop).await.unwrap();
-    desk.close().await;
+    assert_eq!(aside(&world, &control.app).await.unwrap(), ["a", "b"]);
+    upgrades::undoable(&control.app, &shop).await.unwrap();
+    control.close().await;
 }

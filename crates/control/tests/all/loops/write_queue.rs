@@ -9,7 +9,7 @@ use mainstay_model::{
     OperationId, backup::BackupStatus, cluster::Cluster, storage_limits::StorageLimits,
 };
 use mainstay_operations::{ExecutionStatus, RunnerOptions};
-use mainstay_world::{Desk, World, hasty, project, test_actor};
+use mainstay_world::{ControlPlane, World, fast_retries, project, test_actor};
 use std::time::Duration;
 
 const MANY: usize = 6;
@@ -21,7 +21,7 @@ struct Stand {
 
 /// Two at once are all that Mainstay works on, so that those that wait would hold up the rest.
 fn narrow() -> RunnerOptions {
-    RunnerOptions { max_parallel: 2, ..hasty() }
+    RunnerOptions { max_parallel: 2, ..fast_retries() }
 }
 
 async fn limit(app: &App, parallel: Option<u32>) {
@@ -32,29 +32,30 @@ async fn limit(app: &App, parallel: Option<u32>) {
         .unwrap();
 }
 
-async fn stand() -> (Stand, Desk) {
+async fn stand() -> (Stand, ControlPlane) {
     let world = World::new().await.unwrap();
-    let desk = world.desk_with(narrow()).await.unwrap();
-    world.clients.stay_away(true);
+    let control = world.start_control_with(narrow()).await.unwrap();
+    world.clients.set_idle(true);
     let mut all = vec![];
     for n in 0..MANY {
-        all.push(desk.deploy(&format!("shop-{n}"), "memo", 0).await.unwrap());
+        all.push(control.deploy(&format!("shop-{n}"), "memo", 0).await.unwrap());
     }
-    limit(&desk.app, Some(1)).await;
-    world.outside.faults.switch("storage.stalls.local", true);
-    (Stand { world, clusters: all }, desk)
+    limit(&control.app, Some(1)).await;
+    world.fakes.faults.switch("storage.stalls.local", true);
+    (Stand { world, clusters: all }, control)
 }
 
-async fn begin(s: &Stand, desk: &Desk) -> Vec<OperationId> {
+async fn begin(s: &Stand, control: &ControlPlane) -> Vec<OperationId> {
     let mut all = vec![];
     for cluster in &s.clusters {
-        let (_, id) =
-            backups::create(&desk.app, &test_actor(), cluster, NewBackup::default()).await.unwrap();
+        let (_, id) = backups::create(&control.app, &test_actor(), cluster, NewBackup::default())
+            .await
+            .unwrap();
         // Ids of the same millisecond sort as they please.
         tokio::time::sleep(Duration::from_millis(3)).await;
         // Nobody stands before the place is taken, and whoever comes first has it.
         if all.is_empty() {
-            says(desk, &id, "reading").await;
+            says(control, &id, "reading").await;
         }
         all.push(id);
     }
@@ -63,17 +64,17 @@ async fn begin(s: &Stand, desk: &Desk) -> Vec<OperationId> {
 
 /// Until every operation but the first says how many come before it: as many as were asked for
 /// earlier.
-async fn stand_in_order(desk: &Desk, all: &[OperationId], ahead: usize) {
+async fn stand_in_order(control: &ControlPlane, all: &[OperationId], ahead: usize) {
     for (n, id) in all.iter().enumerate().skip(1) {
-        says(desk, id, &format!("waiting for storage local: {} ahead in the queue", n + ahead))
+        says(control, id, &format!("waiting for storage local: {} ahead in the queue", n + ahead))
             .await;
     }
 }
 
-async fn says(desk: &Desk, id: &OperationId, wanted: &str) {
+async fn says(control: &ControlPlane, id: &OperationId, wanted: &str) {
     let mut said = String::new();
     for _ in 0..3000 {
-        said = desk.app.runner.get(id).await.unwrap().sentence;
+        said = control.app.runner.get(id).await.unwrap().sentence;
         if said == wanted {
             return;
         }
@@ -82,9 +83,9 @@ async fn says(desk: &Desk, id: &OperationId, wanted: &str) {
     assert_eq!(said, wanted);
 }
 
-async fn ends(s: &Stand, desk: &Desk, all: &[OperationId]) {
+async fn ends(s: &Stand, control: &ControlPlane, all: &[OperationId]) {
     for id in all {
-        desk.done(id).await.unwrap();
+        control.await_success(id).await.unwrap();
     }
     let made = s.world.backups().await.unwrap();
     assert!(made.len() == MANY, "{made:?}");
@@ -93,41 +94,44 @@ async fn ends(s: &Stand, desk: &Desk, all: &[OperationId]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_wait_in_order_and_hold_up_nobody() {
-    let (s, desk) = stand().await;
-    let all = begin(&s, &desk).await;
-    stand_in_order(&desk, &all, 0).await;
+    let (s, control) = stand().await;
+    let all = begin(&s, &control).await;
+    stand_in_order(&control, &all, 0).await;
     // Six wait or write, two are worked on at once, and something else has its turn all the same.
-    desk.deploy("other", "memo", 0).await.unwrap();
+    control.deploy("other", "memo", 0).await.unwrap();
     // One in the middle is given up: those behind it move up.
-    desk.app.runner.cancel(&all[2], "somebody").await.unwrap();
-    let view = mainstay_world::ended(&desk.app.runner, &all[2]).await.unwrap();
+    control.app.runner.cancel(&all[2], "somebody").await.unwrap();
+    let view = mainstay_world::await_end(&control.app.runner, &all[2]).await.unwrap();
     assert_eq!(view.status, ExecutionStatus::Cancelled);
-    stand_in_order(&desk, &all[2..], 1).await;
-    s.world.outside.faults.switch("storage.stalls.local", false);
+    stand_in_order(&control, &all[2..], 1).await;
+    s.world.fakes.faults.switch("storage.stalls.local", false);
     for id in all.iter().enumerate().filter(|(n, _)| *n != 2).map(|(_, id)| id) {
-        desk.done(id).await.unwrap();
+        control.await_success(id).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
-    let (s, desk) = stand().await;
-    let all = begin(&s, &desk).await;
-    stand_in_order(&desk, &all, 0).await;
-    desk.done(&requests::clusters::rotate(&desk.app, &test_actor(), &s.clusters[1]).await.unwrap())
+    let (s, control) = stand().await;
+    let all = begin(&s, &control).await;
+    stand_in_order(&control, &all, 0).await;
+    control
+        .await_success(
+            &requests::clusters::rotate(&control.app, &test_actor(), &s.clusters[1]).await.unwrap(),
+        )
         .await
         .unwrap();
-    s.world.outside.faults.switch("storage.stalls.local", false);
-    ends(&s, &desk, &all).await;
+    s.world.fakes.faults.switch("storage.stalls.local", false);
+    ends(&s, &control, &all).await;
 }
 
 /// One of them has the place, who was the first to ask for it again, and the others stand behind it
 /// in the order of before.
-async fn stand_behind_one(desk: &Desk, all: &[OperationId]) {
+async fn stand_behind_one(control: &ControlPlane, all: &[OperationId]) {
     let said = async || {
         let mut said = vec![];
         for id in all {
-            said.push(desk.app.runner.get(id).await.unwrap().sentence);
+            said.push(control.app.runner.get(id).await.unwrap().sentence);
         }
         said
     };
@@ -150,29 +154,33 @@ async fn stand_behind_one(desk: &Desk, all: &[OperationId]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_kill_they_stand_as_before() {
-    let (s, desk) = stand().await;
-    let all = begin(&s, &desk).await;
-    stand_in_order(&desk, &all, 0).await;
-    desk.close().await;
+    let (s, control) = stand().await;
+    let all = begin(&s, &control).await;
+    stand_in_order(&control, &all, 0).await;
+    control.close().await;
     s.world.kill_agent().await;
     s.world.start_agent().await.unwrap();
-    let desk = s.world.desk_with(narrow()).await.unwrap();
-    stand_behind_one(&desk, &all).await;
-    s.world.outside.faults.switch("storage.stalls.local", false);
-    ends(&s, &desk, &all).await;
+    let control = s.world.start_control_with(narrow()).await.unwrap();
+    stand_behind_one(&control, &all).await;
+    s.world.fakes.faults.switch("storage.stalls.local", false);
+    ends(&s, &control, &all).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_that_is_taken_away_lets_them_all_go() {
-    let (s, desk) = stand().await;
-    let all = begin(&s, &desk).await;
-    stand_in_order(&desk, &all, 0).await;
-    limit(&desk.app, None).await;
+    let (s, control) = stand().await;
+    let all = begin(&s, &control).await;
+    stand_in_order(&control, &all, 0).await;
+    limit(&control.app, None).await;
     // Three at a time are the host's own limit.
     for (n, id) in all.iter().enumerate().skip(3) {
-        says(&desk, id, &format!("waiting for other backups on this host: {n} ahead in the queue"))
-            .await;
+        says(
+            &control,
+            id,
+            &format!("waiting for other backups on this host: {n} ahead in the queue"),
+        )
+        .await;
     }
-    s.world.outside.faults.switch("storage.stalls.local", false);
-    ends(&s, &desk, &all).await;
+    s.world.fakes.faults.switch("storage.stalls.local", false);
+    ends(&s, &control, &all).await;
 }

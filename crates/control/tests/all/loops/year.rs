@@ -22,7 +22,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{Desk, World};
+use mainstay_world::{ControlPlane, World};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -42,7 +42,7 @@ const ZONES: [(&str, u8); 4] = [
 
 struct Year {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     clock: Arc<Hand>,
     clusters: Vec<Cluster>,
     /// Every backup that was ever good: when it was made, and until when it was promised.
@@ -55,10 +55,10 @@ async fn begin() -> Year {
     let world = World::new().await.unwrap();
     let clock = Hand::at("2026-03-01T00:00:00Z");
     world.set_clock(clock.clone());
-    let desk = world.desk().await.unwrap();
+    let control = world.start_control().await.unwrap();
     let mut clusters = Vec::new();
     for (at, (zone, hour)) in ZONES.iter().enumerate() {
-        let cluster = desk.deploy(&format!("shop-{at}"), "memo", 0).await.unwrap();
+        let cluster = control.deploy(&format!("shop-{at}"), "memo", 0).await.unwrap();
         let rules = match at {
             0 => Retention::from_days(7),
             1 => Retention { keep_last: Some(3), ..Retention::default() },
@@ -70,23 +70,23 @@ async fn begin() -> Year {
             _ => Retention::from_days(1),
         };
         let timing = Timing::new(Timing::every_day(), [*hour].into(), zone).unwrap();
-        let wish = SetSchedule {
+        let request = SetSchedule {
             days: Some(timing.days.clone()),
             times: Some(schedules::ScheduleTimes::All(timing.times())),
             time_zone: Some(timing.time_zone.clone()),
             retention: Some(rules),
             ..SetSchedule::default()
         };
-        schedules::set(&desk.app, &cluster, wish).await.unwrap();
+        schedules::set(&control.app, &cluster, request).await.unwrap();
         clusters.push(cluster);
     }
     let latest = clock.now();
-    Year { world, desk, clock, clusters, promised: BTreeMap::new(), latest }
+    Year { world, control, clock, clusters, promised: BTreeMap::new(), latest }
 }
 
 impl Year {
     fn app(&self) -> &Arc<App> {
-        &self.desk.app
+        &self.control.app
     }
 
     fn set(&mut self, now: Time) {
@@ -139,13 +139,13 @@ impl Year {
             self.world.kill_agent().await;
             self.world.start_agent().await.unwrap();
         }
-        let fresh = self.world.desk().await.unwrap();
-        std::mem::replace(&mut self.desk, fresh).close().await;
+        let fresh = self.world.start_control().await.unwrap();
+        std::mem::replace(&mut self.control, fresh).close().await;
     }
 
     async fn holds(&self, when: &str) {
         let published: BTreeSet<String> =
-            self.world.outside.storages.published().into_values().flatten().collect();
+            self.world.fakes.storages.published().into_values().flatten().collect();
         let mut rows = BTreeSet::new();
         for cluster in &self.clusters {
             let all = self.of(cluster).await;
@@ -214,7 +214,7 @@ async fn seasons_of_schedules_and_retention() {
     let away = Error::unavailable("away".into(), "it does not answer");
     while y.clock.now() < end {
         let now = y.clock.now();
-        let faults = y.world.outside.faults.clone();
+        let faults = y.world.fakes.faults.clone();
         let then = match dice.throw(50) {
             0 | 1 => {
                 kills += 1;

@@ -20,15 +20,18 @@ async fn missing_copies_degrade_a_cluster_of_primaries_and_block_nothing() {
         let world = World::new().await.unwrap();
         let clock = Arc::new(Ahead::default());
         world.set_clock(clock.clone());
-        world.outside.faults.switch(VOTES, votes);
-        world.outside.faults.switch(TOO_FEW_COPIES, true);
-        world.clients.stay_away(true);
-        let desk = world.desk().await.unwrap();
-        let app = &desk.app;
-        desk.equals.store(true, Ordering::Relaxed);
-        let shop = desk.deploy("shop", "memo", 2).await.unwrap();
-        desk.back_up(&shop).await.unwrap();
-        desk.done(&clusters::restart(app, &test_actor(), &shop).await.unwrap()).await.unwrap();
+        world.fakes.faults.switch(VOTES, votes);
+        world.fakes.faults.switch(TOO_FEW_COPIES, true);
+        world.clients.set_idle(true);
+        let control = world.start_control().await.unwrap();
+        let app = &control.app;
+        control.multi_primary.store(true, Ordering::Relaxed);
+        let shop = control.deploy("shop", "memo", 2).await.unwrap();
+        control.back_up(&shop).await.unwrap();
+        control
+            .await_success(&clusters::restart(app, &test_actor(), &shop).await.unwrap())
+            .await
+            .unwrap();
 
         let view = eventually("the status has the warning", async || {
             mainstay_control::tasks::monitoring::observe::all(app).await.unwrap();
@@ -44,7 +47,7 @@ async fn missing_copies_degrade_a_cluster_of_primaries_and_block_nothing() {
                 let seen = NodeObservation { at: app.now(), ..node.observed.clone() };
                 app.probes.record(node.node.id.clone(), seen, Instant::now());
             }
-            desk.run_task("health").await.unwrap();
+            control.run_task("health").await.unwrap();
         }
         let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
         let sentences: Vec<&str> = open
@@ -53,6 +56,6 @@ async fn missing_copies_degrade_a_cluster_of_primaries_and_block_nothing() {
             .map(|alert| alert.condition.sentence.as_str())
             .collect();
         assert_eq!(sentences, ["in cluster shop, the queue orders has one copy"]);
-        desk.close().await;
+        control.close().await;
     }
 }

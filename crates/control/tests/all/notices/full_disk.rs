@@ -17,44 +17,46 @@ async fn execute(app: &App, statement: &'static str) {
 async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
     const REFUSE: &str = "CREATE TRIGGER no_space BEFORE UPDATE ON outbox BEGIN SELECT RAISE(ABORT, 'no space'); END";
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let row = notifier(&desk.app, "ops", "ok", &["backup_succeeded"]).await;
-    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let row = notifier(&control.app, "ops", "ok", &["backup_succeeded"]).await;
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
     for _ in 0..2 {
-        desk.back_up(&cluster).await.unwrap();
+        control.back_up(&cluster).await.unwrap();
     }
-    execute(&desk.app, REFUSE).await;
+    execute(&control.app, REFUSE).await;
     for _ in 0..3 {
-        assert_eq!(told(&world, &desk, "ops").await.len(), 2);
+        assert_eq!(told(&world, &control, "ops").await.len(), 2);
     }
-    execute(&desk.app, "DROP TRIGGER no_space").await;
-    assert_eq!(told(&world, &desk, "ops").await.len(), 2);
+    execute(&control.app, "DROP TRIGGER no_space").await;
+    assert_eq!(told(&world, &control, "ops").await.len(), 2);
     assert_eq!(
-        store::outbox::head(&mut desk.app.store.read().await.unwrap(), &row.id).await.unwrap(),
+        store::outbox::head(&mut control.app.store.read().await.unwrap(), &row.id).await.unwrap(),
         None
     );
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn the_data_before_a_restore_stays_on_a_disk_that_fills() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let cluster = desk.deploy("shop", "ledger", 0).await.unwrap();
-    let backup = desk.back_up(&cluster).await.unwrap();
-    let project = project(&desk.app).await.unwrap().id;
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "ledger", 0).await.unwrap();
+    let backup = control.back_up(&cluster).await.unwrap();
+    let project = project(&control.app).await.unwrap().id;
     let backup = Some(backup.id.to_string());
     let to = Some("shop".to_string());
     let request =
         restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
-    let planned = restores::plan(&desk.app, &project, &request).await.unwrap();
+    let planned = restores::plan(&control.app, &project, &request).await.unwrap();
     let (restore, operation) =
-        restores::run(&desk.app, &test_actor(), &project, &request, &planned.hash).await.unwrap();
-    desk.done(&operation).await.unwrap();
+        restores::run(&control.app, &test_actor(), &project, &request, &planned.hash)
+            .await
+            .unwrap();
+    control.await_success(&operation).await.unwrap();
     for free_bytes in [3 << 30, 1 << 30] {
-        world.outside.runtime.set_disk_free(free_bytes);
-        desk.run_task("disk_use").await.unwrap();
-        let mut conn = desk.app.store.read().await.unwrap();
+        world.fakes.runtime.set_disk_free(free_bytes);
+        control.run_task("disk_use").await.unwrap();
+        let mut conn = control.app.store.read().await.unwrap();
         assert!(
             store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some()
         );
@@ -64,5 +66,5 @@ async fn the_data_before_a_restore_stays_on_a_disk_that_fills() {
             "{open:?}"
         );
     }
-    desk.close().await;
+    control.close().await;
 }

@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, ExecutionStatus, SystemClock};
 use mainstay_store as store;
-use mainstay_world::{World, ended, test_actor, topology};
+use mainstay_world::{World, await_end, test_actor, topology};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The machine's clock, and so many seconds more.
@@ -27,14 +27,14 @@ impl Clock for Ahead {
     }
 }
 
-async fn conditions(desk: &Desk) -> Vec<AlertCondition> {
-    desk.run_task("health").await.unwrap();
-    let open = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
+async fn conditions(control: &ControlPlane) -> Vec<AlertCondition> {
+    control.run_task("health").await.unwrap();
+    let open = store::alerts::all_open(&mut control.app.store.read().await.unwrap()).await.unwrap();
     open.into_iter().map(|a| a.condition).collect()
 }
 
-async fn open(desk: &Desk) -> Vec<AlertKind> {
-    conditions(desk).await.into_iter().map(|c| c.kind).collect()
+async fn open(control: &ControlPlane) -> Vec<AlertKind> {
+    conditions(control).await.into_iter().map(|c| c.kind).collect()
 }
 
 #[tokio::test]
@@ -42,10 +42,10 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     let world = World::new().await.unwrap();
     let clock = Arc::new(Ahead::default());
     world.set_clock(clock.clone());
-    let desk = world.desk().await.unwrap();
-    notifier(&desk.app, "ops", "ok", &["alert_raised", "alert_cleared"]).await;
-    desk.deploy("shop", "memo", 1).await.unwrap();
-    let shop = topology(&desk.app, "shop").await.unwrap();
+    let control = world.start_control().await.unwrap();
+    notifier(&control.app, "ops", "ok", &["alert_raised", "alert_cleared"]).await;
+    control.deploy("shop", "memo", 1).await.unwrap();
+    let shop = topology(&control.app, "shop").await.unwrap();
     let see = |states: [EngineState; 2]| {
         for (node, state) in shop.nodes.iter().zip(states) {
             let role = if shop.is_primary(node) {
@@ -57,9 +57,9 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
                 state,
                 role: Some(role),
                 link_up: Some(true),
-                ..NodeObservation::unknown(desk.app.now(), "exit code 1")
+                ..NodeObservation::unknown(control.app.now(), "exit code 1")
             };
-            desk.app.probes.record(node.id.clone(), seen, std::time::Instant::now());
+            control.app.probes.record(node.id.clone(), seen, std::time::Instant::now());
         }
     };
     let mut looks = vec![];
@@ -71,11 +71,11 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     ] {
         clock.0.fetch_add(seconds, Ordering::SeqCst);
         see([EngineState::Ready, replica]);
-        looks.push(open(&desk).await);
+        looks.push(open(&control).await);
     }
     assert_eq!(looks, [vec![], vec![AlertKind::NodeDown], vec![AlertKind::NodeDown], vec![]]);
     assert_eq!(
-        told(&world, &desk, "ops").await,
+        told(&world, &control, "ops").await,
         [NotificationKind::AlertRaised, NotificationKind::AlertCleared]
     );
     let mail = &world.notifiers.sent("ops")[0];
@@ -89,43 +89,43 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
         mail.text.contains("exit code 1; for details, run `mainstay node logs shop shop-2`"),
         "{mail:?}"
     );
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.outside.faults.fail(
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
+    world.fakes.faults.fail(
         "runtime.ensure",
         1_000,
         Error::failed("broken".into(), "it does not start"),
     );
-    let id = nodes::reboot(&desk.app, &test_actor(), &cluster, "shop-1").await.unwrap();
-    assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
-    let alert = conditions(&desk).await.remove(0);
+    let id = nodes::reboot(&control.app, &test_actor(), &cluster, "shop-1").await.unwrap();
+    assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
+    let alert = conditions(&control).await.remove(0);
     assert!(alert.kind == AlertKind::OperationStuck, "{alert:?}");
     assert!(alert.object == id.as_str(), "{alert:?}");
     assert!(alert.cluster == Some(cluster.id), "{alert:?}");
     assert!(alert.sentence.contains("it does not start"), "{alert:?}");
     assert!(alert.sentence.contains("`mainstay operation retry "), "{alert:?}");
-    desk.app.runner.abandon(&id, "token:test").await.unwrap();
-    assert_eq!(open(&desk).await, []);
-    desk.close().await;
+    control.app.runner.abandon(&id, "token:test").await.unwrap();
+    assert_eq!(open(&control).await, []);
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_full_disk_is_named_by_status_and_alert_and_has_space_kept_aside() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    let reserve = world.outside.data_dir().join("agent/reserve");
-    let status = async || clusters::show(&desk.app, &cluster).await.unwrap();
-    assert_eq!(open(&desk).await, []);
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
+    let reserve = world.fakes.data_dir().join("agent/reserve");
+    let status = async || clusters::show(&control.app, &cluster).await.unwrap();
+    assert_eq!(open(&control).await, []);
     assert!(reserve.exists());
-    world.outside.runtime.set_disk_free(1 << 20);
-    let alert = conditions(&desk).await.remove(0);
+    world.fakes.runtime.set_disk_free(1 << 20);
+    let alert = conditions(&control).await.remove(0);
     assert!(alert.kind == AlertKind::DiskFull, "{alert:?}");
     assert!(alert.clusters == [cluster.id.clone()], "{alert:?}");
     assert!(alert.sentence.contains("`mainstay disk release`"), "{alert:?}");
@@ -133,39 +133,39 @@ async fn a_full_disk_is_named_by_status_and_alert_and_has_space_kept_aside() {
     assert!(full.status == ClusterStatus::Degraded);
     assert!(full.status_reason.unwrap().contains("is full"));
     assert_eq!(full.alerts.len(), 1, "it is the cluster's too");
-    assert!(disks::release(&desk.app, None).await.unwrap() > 0);
+    assert!(disks::release(&control.app, None).await.unwrap() > 0);
     assert!(!reserve.exists());
-    assert_eq!(open(&desk).await, [AlertKind::DiskFull]);
+    assert_eq!(open(&control).await, [AlertKind::DiskFull]);
     assert!(!reserve.exists(), "it is not taken again while there is no space");
-    world.outside.runtime.set_disk_free(150 << 30);
-    assert_eq!(open(&desk).await, []);
+    world.fakes.runtime.set_disk_free(150 << 30);
+    assert_eq!(open(&control).await, []);
     assert!(reserve.exists());
     assert!(status().await.status == ClusterStatus::Running);
-    desk.close().await;
+    control.close().await;
 }
 
 #[tokio::test]
 async fn a_crash_that_was_over_before_anybody_looked_is_an_event_once() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    let crashes = async |desk: &Desk| {
-        let app = &desk.app;
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
+    let crashes = async |control: &ControlPlane| {
+        let app = &control.app;
         probe::probe_cluster(app, &topology(app, "shop").await.unwrap()).await.unwrap();
-        desk.run_task("health").await.unwrap();
+        control.run_task("health").await.unwrap();
         let events = activity::latest(app, &cluster).await.unwrap();
         events.into_iter().filter(|e| e.noun == "node").map(|e| e.sentence).collect::<Vec<_>>()
     };
-    assert_eq!(crashes(&desk).await, [""; 0]);
-    world.outside.runtime.crash(&InstanceId(cluster.primary.as_ref().unwrap().to_string()));
+    assert_eq!(crashes(&control).await, [""; 0]);
+    world.fakes.runtime.crash(&InstanceId(cluster.primary.as_ref().unwrap().to_string()));
     for _ in 0..2 {
-        let told = crashes(&desk).await;
+        let told = crashes(&control).await;
         assert!(told.len() == 1, "{told:?}");
         assert!(told[0].starts_with("shop-1 signal 9; running again within"), "{told:?}");
     }
-    desk.close().await;
+    control.close().await;
     // Another process knows it from the audit.
-    let desk = world.desk().await.unwrap();
-    assert_eq!(crashes(&desk).await.len(), 1);
-    desk.close().await;
+    let control = world.start_control().await.unwrap();
+    assert_eq!(crashes(&control).await.len(), 1);
+    control.close().await;
 }

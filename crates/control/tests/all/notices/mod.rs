@@ -17,7 +17,7 @@ use mainstay_model::{
     notification::{EventFilter, Notification, NotificationKind},
 };
 use mainstay_store::notifiers::NotifierRow;
-use mainstay_world::{Desk, project};
+use mainstay_world::{ControlPlane, project};
 use std::{sync::Arc, time::Duration};
 
 /// A notifier that does what `does` says, see the fake.
@@ -37,8 +37,12 @@ async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> Notifie
 }
 
 /// What the notifier was told of since, once all that is due was delivered.
-async fn told(world: &mainstay_world::World, desk: &Desk, name: &str) -> Vec<NotificationKind> {
-    desk.deliver().await.unwrap();
+async fn told(
+    world: &mainstay_world::World,
+    control: &ControlPlane,
+    name: &str,
+) -> Vec<NotificationKind> {
+    control.deliver().await.unwrap();
     world.notifiers.sent(name).iter().map(|n| n.kind).collect()
 }
 

@@ -18,13 +18,13 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
     let world = World::new().await.unwrap();
     let clock = Arc::new(Ahead::default());
     world.set_clock(clock.clone());
-    let desk = world.desk().await.unwrap();
-    let app = &desk.app;
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
     notifier(app, "ops", "ok", &["alert_raised", "alert_cleared"]).await;
     let after_hours = async |hours: i64| {
         clock.0.fetch_add(hours * 3600, Ordering::SeqCst);
         settle_alerts(app).await.unwrap();
-        told(&world, &desk, "ops").await
+        told(&world, &control, "ops").await
     };
     let last_run = || app.task_results.all()["schedule"].last_run.map(|(_, succeeded)| succeeded);
 
@@ -38,7 +38,7 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
         assert_eq!(activate(app, "schedule", panics()).await, None);
     }
     assert_eq!(
-        (told(&world, &desk, "ops").await, app.task_results.all()["schedule"].panics),
+        (told(&world, &control, "ops").await, app.task_results.all()["schedule"].panics),
         (vec![AlertRaised], 2)
     );
     assert_eq!(after_hours(2).await, [AlertRaised], "it has not worked since");

@@ -17,14 +17,14 @@ use mainstay_model::{
 };
 use mainstay_operations::{OperationFilter, OperationView};
 use mainstay_store::{self as store, Paging};
-use mainstay_world::{Desk, World, ended};
+use mainstay_world::{ControlPlane, World, await_end};
 
 const RULES: Rules = Rules { interval_days: 7, quiet_seconds: 3600, again_seconds: 86_400 };
 const DAY: i64 = 86_400;
 
 struct Scene {
     world: World,
-    desk: Desk,
+    control: ControlPlane,
     cluster: Cluster,
 }
 
@@ -32,11 +32,11 @@ impl Scene {
     /// A cluster with a backup that is some hours old.
     async fn open() -> Scene {
         let world = World::new().await.unwrap();
-        let desk = world.desk().await.unwrap();
-        let cluster = desk.deploy("shop", "ledger", 0).await.unwrap();
+        let control = world.start_control().await.unwrap();
+        let cluster = control.deploy("shop", "ledger", 0).await.unwrap();
         world.write(&cluster, "a").unwrap();
-        desk.back_up(&cluster).await.unwrap();
-        let scene = Scene { world, desk, cluster };
+        control.back_up(&cluster).await.unwrap();
+        let scene = Scene { world, control, cluster };
         scene.change(|b| b.finished_at = Some(b.created_at.plus_seconds(-9_000))).await;
         scene
     }
@@ -44,7 +44,7 @@ impl Scene {
     async fn change(&self, change: impl Fn(&mut Backup)) {
         let mut backup = self.world.backups().await.unwrap().pop().unwrap();
         change(&mut backup);
-        let mut tx = self.desk.app.store.begin_write().await.unwrap();
+        let mut tx = self.control.app.store.begin_write().await.unwrap();
         store::backups::update(&mut tx, &backup).await.unwrap();
         store::commit(tx).await.unwrap();
     }
@@ -52,14 +52,14 @@ impl Scene {
     /// What the task begins.
     async fn once(&self) -> Option<OperationView> {
         let before = self.drills().await;
-        restore_tests::once(&self.desk.app).await.unwrap();
+        restore_tests::once(&self.control.app).await.unwrap();
         let id = self.drills().await.into_iter().find(|id| !before.contains(id))?;
-        Some(ended(&self.desk.app.runner, &id).await.unwrap())
+        Some(await_end(&self.control.app.runner, &id).await.unwrap())
     }
 
     async fn drills(&self) -> Vec<mainstay_model::OperationId> {
         let filter = OperationFilter { kind: Some("drill".into()), ..OperationFilter::default() };
-        self.desk
+        self.control
             .app
             .runner
             .list(filter, None, 100)
@@ -72,7 +72,7 @@ impl Scene {
     }
 
     async fn history(&self) -> Vec<RestoreTestRecord> {
-        let mut conn = self.desk.app.store.read().await.unwrap();
+        let mut conn = self.control.app.store.read().await.unwrap();
         store::restore_test_results::list(&mut conn, &self.cluster.id, &Paging::default())
             .await
             .unwrap()
@@ -201,7 +201,7 @@ async fn a_suspicious_backup_is_drilled_and_becomes_the_measure() {
     let scene = Scene::open().await;
     scene.change(|b| b.data_bytes = Some(1 << 40)).await;
     for _ in 0..2 {
-        scene.desk.back_up(&scene.cluster).await.unwrap();
+        scene.control.back_up(&scene.cluster).await.unwrap();
     }
     let proofs = async || {
         scene.world.backups().await.unwrap().iter().map(|b| b.verification).collect::<Vec<_>>()
@@ -217,7 +217,7 @@ async fn a_suspicious_backup_is_drilled_and_becomes_the_measure() {
         [Verification::Verified, Verification::Suspicious, Verification::Drilled],
         "the newest"
     );
-    scene.desk.back_up(&scene.cluster).await.unwrap();
+    scene.control.back_up(&scene.cluster).await.unwrap();
     assert_eq!(proofs().await[3], Verification::Verified);
     assert!(scene.once().await.is_none());
 }
@@ -255,7 +255,7 @@ fn mark_running(backup: &mut Backup) {
 
 /// Creates the folder, as a missing one would be an empty storage.
 fn storage_folder(scene: &Scene) -> std::path::PathBuf {
-    let folder = scene.world.outside.scratch().join("storage");
+    let folder = scene.world.fakes.scratch().join("storage");
     std::fs::create_dir_all(&folder).unwrap();
     folder
 }
@@ -266,11 +266,11 @@ fn storage_folder(scene: &Scene) -> std::path::PathBuf {
 async fn a_recovery_forgets_no_suspicion() {
     let scene = Scene::open().await;
     scene.change(|b| b.data_bytes = Some(1 << 40)).await;
-    let small = scene.desk.back_up(&scene.cluster).await.unwrap();
+    let small = scene.control.back_up(&scene.cluster).await.unwrap();
     scene.change(mark_running).await;
     let folder = storage_folder(&scene);
-    let store = &scene.desk.app.store;
-    let now = scene.desk.app.now();
+    let store = &scene.control.app.store;
+    let now = scene.control.app.now();
     let restore = Restore {
         id: RestoreId::new(),
         project: small.project.clone(),
@@ -303,7 +303,7 @@ async fn a_recovery_forgets_no_suspicion() {
         place: &StorageLocation::Local { path: folder.clone() },
         local: &folder,
     };
-    reconcile::settle(store, &*scene.world.outside.storages, &origin, found, now).await.unwrap();
+    reconcile::settle(store, &*scene.world.fakes.storages, &origin, found, now).await.unwrap();
     let proofs: Vec<Verification> =
         scene.world.backups().await.unwrap().iter().map(|b| b.verification).collect();
     assert_eq!(proofs, [Verification::Verified, Verification::Suspicious]);
@@ -314,16 +314,16 @@ async fn a_backup_that_a_recovery_cannot_read_is_not_damaged_and_is_found_later(
     let scene = Scene::open().await;
     scene.change(mark_running).await;
     let folder = storage_folder(&scene);
-    let store = &scene.desk.app.store;
-    let storages = &*scene.world.outside.storages;
-    let now = scene.desk.app.now();
+    let store = &scene.control.app.store;
+    let storages = &*scene.world.fakes.storages;
+    let now = scene.control.app.now();
     let origin = Origin {
         storage: None,
         secret: None,
         place: &StorageLocation::Local { path: folder.clone() },
         local: &folder,
     };
-    scene.world.outside.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
+    scene.world.fakes.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
     let gaps = reconcile::settle(store, storages, &origin, found, now).await.unwrap().gaps;
     assert_eq!((gaps.unread.len(), gaps.damage.len()), (1, 0), "{gaps:?}");
     reconcile::search_again(store, storages, &folder, found, now).await.unwrap();
@@ -334,10 +334,10 @@ async fn a_backup_that_a_recovery_cannot_read_is_not_damaged_and_is_found_later(
 async fn a_recovery_does_not_take_unreadable_test_results_for_none() {
     let scene = Scene::open().await;
     scene.once().await.unwrap();
-    let app = &scene.desk.app;
+    let app = &scene.control.app;
     mainstay_control::tasks::backups::store_test_results::all(app).await.unwrap();
     let folder = storage_folder(&scene);
-    let storages = &*scene.world.outside.storages;
+    let storages = &*scene.world.fakes.storages;
     let origin = Origin {
         storage: None,
         secret: None,
@@ -345,7 +345,7 @@ async fn a_recovery_does_not_take_unreadable_test_results_for_none() {
         local: &folder,
     };
     // The only backup is known, so only the test results are read.
-    scene.world.outside.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
+    scene.world.fakes.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
     let report = reconcile::settle(&app.store, storages, &origin, found, app.now()).await.unwrap();
     assert_eq!(report.gaps.unread.len(), 1, "{:?}", report.gaps);
 }

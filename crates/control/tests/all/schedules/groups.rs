@@ -2,7 +2,7 @@
 
 use crate::schedules::{
     plan::{at, timing},
-    world::{World, wish},
+    world::{World, schedule_request},
 };
 use mainstay_control::{
     Actor,
@@ -39,7 +39,7 @@ async fn scene() -> Scene {
     let mut tx = world.app.store.begin_write().await.unwrap();
     store::groups::insert(&mut tx, &group).await.unwrap();
     store::commit(tx).await.unwrap();
-    let daily = wish("nightly", &timing(&[], &[3], "UTC"));
+    let daily = schedule_request("nightly", &timing(&[], &[3], "UTC"));
     let schedule = schedules::set(&world.app, &group, daily).await.unwrap().schedule;
     Scene { world, members, group, schedule }
 }
@@ -137,7 +137,7 @@ async fn a_groups_time_waits_too_where_it_is_set_to() {
     let s = scene().await;
     let queue = schedules::SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
-        ..wish("nightly", &timing(&[], &[3], "UTC"))
+        ..schedule_request("nightly", &timing(&[], &[3], "UTC"))
     };
     schedules::set(&s.world.app, &s.group, queue).await.unwrap();
     s.at("2026-11-21T03:00:00Z").await;
@@ -284,7 +284,7 @@ async fn add_far(s: &Scene) {
 async fn a_backup_that_names_no_storage_goes_where_the_schedules_say() {
     let to = |storage: &str| schedules::SetSchedule {
         storages: Some(vec![storage.into()]),
-        ..wish("nightly", &timing(&[], &[3], "UTC"))
+        ..schedule_request("nightly", &timing(&[], &[3], "UTC"))
     };
     let s = scene().await;
     add_far(&s).await;

@@ -1,7 +1,7 @@
 //! Schedules from the creation of a cluster to its deletion, with a real runner and agent and fake
 //! drivers.
 
-use crate::schedules::world::wish;
+use crate::schedules::world::schedule_request;
 use mainstay_control::{
     requests::{
         backups::{groups, schedules},
@@ -19,42 +19,44 @@ use mainstay_model::{
     schedule::{OverlapPolicy, Schedule, Timing},
 };
 use mainstay_store as store;
-use mainstay_world::{Desk, World, ended, project, test_actor, wish as cluster_wish};
+use mainstay_world::{ControlPlane, World, await_end, cluster_request, project, test_actor};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},
 };
 
-async fn of(desk: &Desk, cluster: &Cluster) -> Vec<Schedule> {
-    store::schedules::of_cluster(&mut desk.app.store.read().await.unwrap(), &cluster.id)
+async fn of(control: &ControlPlane, cluster: &Cluster) -> Vec<Schedule> {
+    store::schedules::of_cluster(&mut control.app.store.read().await.unwrap(), &cluster.id)
         .await
         .unwrap()
 }
 
-async fn scene() -> (World, Desk, Cluster) {
+async fn scene() -> (World, ControlPlane, Cluster) {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
     world.write(&cluster, "a").unwrap();
-    (world, desk, cluster)
+    (world, control, cluster)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scheduled_backup_is_a_good_one() {
-    let (world, desk, cluster) = scene().await;
+    let (world, control, cluster) = scene().await;
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let mut schedule =
-        schedules::set(&desk.app, &cluster, wish("hourly", &hourly)).await.unwrap().schedule;
+    let mut schedule = schedules::set(&control.app, &cluster, schedule_request("hourly", &hourly))
+        .await
+        .unwrap()
+        .schedule;
     // As if it had been set two hours ago.
     (schedule.done_until, schedule.next_at) =
-        (desk.app.now().plus_seconds(-7200), Some(desk.app.now()));
-    let mut tx = desk.app.store.begin_write().await.unwrap();
+        (control.app.now().plus_seconds(-7200), Some(control.app.now()));
+    let mut tx = control.app.store.begin_write().await.unwrap();
     store::schedules::update(&mut tx, &schedule).await.unwrap();
     store::commit(tx).await.unwrap();
-    schedule::tick(&desk.app).await.unwrap();
+    schedule::tick(&control.app).await.unwrap();
     let operation =
-        desk.app.runner.list(Default::default(), None, 1).await.unwrap().items.remove(0);
-    ended(&desk.app.runner, &operation.id).await.unwrap();
+        control.app.runner.list(Default::default(), None, 1).await.unwrap().items.remove(0);
+    await_end(&control.app.runner, &operation.id).await.unwrap();
     let backup = world.backups().await.unwrap().pop().unwrap();
     assert_eq!(
         (backup.kind, backup.status, backup.schedule.as_ref()),
@@ -69,65 +71,68 @@ async fn a_scheduled_backup_is_a_good_one() {
 }
 
 /// As if it had been set two hours ago, and the clock came to its time.
-async fn comes_due(desk: &Desk, schedule: &Schedule) {
-    let mut tx = desk.app.store.begin_write().await.unwrap();
+async fn comes_due(control: &ControlPlane, schedule: &Schedule) {
+    let mut tx = control.app.store.begin_write().await.unwrap();
     let mut row = store::schedules::get(&mut tx, &schedule.id).await.unwrap();
-    (row.done_until, row.next_at) = (desk.app.now().plus_seconds(-7200), Some(desk.app.now()));
+    (row.done_until, row.next_at) =
+        (control.app.now().plus_seconds(-7200), Some(control.app.now()));
     store::schedules::update(&mut tx, &row).await.unwrap();
     store::commit(tx).await.unwrap();
-    schedule::tick(&desk.app).await.unwrap();
+    schedule::tick(&control.app).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_asked_of_a_backup_waits_for_a_verification_that_nobody_asked_for() {
     use mainstay_control::{Actor, requests::backups};
-    let (world, desk, cluster) = scene().await;
-    let backup = desk.back_up(&cluster).await.unwrap();
+    let (world, control, cluster) = scene().await;
+    let backup = control.back_up(&cluster).await.unwrap();
     let by = test_actor();
     for verb in ["verify", "test", "delete"] {
-        world.outside.faults.hold("storage.verify");
-        backups::verify(&desk.app, &Actor::mainstay(), &backup).await.unwrap();
-        world.outside.faults.reached("storage.verify").await;
+        world.fakes.faults.hold("storage.verify");
+        backups::verify(&control.app, &Actor::mainstay(), &backup).await.unwrap();
+        world.fakes.faults.reached("storage.verify").await;
         let let_go = async {
             tokio::time::sleep(std::time::Duration::from_millis(400)).await;
-            world.outside.faults.release("storage.verify");
+            world.fakes.faults.release("storage.verify");
         };
         let ask = async {
             match verb {
-                "verify" => backups::verify(&desk.app, &by, &backup).await,
-                "test" => backups::drill(&desk.app, &by, &backup).await,
-                _ => backups::delete(&desk.app, &by, &backup).await,
+                "verify" => backups::verify(&control.app, &by, &backup).await,
+                "test" => backups::drill(&control.app, &by, &backup).await,
+                _ => backups::delete(&control.app, &by, &backup).await,
             }
         };
         let (asked, ()) = tokio::join!(ask, let_go);
-        desk.done(&asked.unwrap()).await.unwrap();
+        control.await_success(&asked.unwrap()).await.unwrap();
     }
 }
 
 /// Nobody is refused for a backup that he did not start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_waits_for_a_backup_that_nobody_asked_for() {
-    let (world, desk, cluster) = scene().await;
+    let (world, control, cluster) = scene().await;
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let schedule =
-        schedules::set(&desk.app, &cluster, wish("hourly", &hourly)).await.unwrap().schedule;
-    world.outside.faults.hold("engine.capture");
-    comes_due(&desk, &schedule).await;
-    world.outside.faults.reached("engine.capture").await;
+    let schedule = schedules::set(&control.app, &cluster, schedule_request("hourly", &hourly))
+        .await
+        .unwrap()
+        .schedule;
+    world.fakes.faults.hold("engine.capture");
+    comes_due(&control, &schedule).await;
+    world.fakes.faults.reached("engine.capture").await;
     let by = test_actor();
-    let stopping = clusters::stop(&desk.app, &by, &cluster);
+    let stopping = clusters::stop(&control.app, &by, &cluster);
     let let_go = async {
         tokio::time::sleep(std::time::Duration::from_millis(400)).await;
         assert!(
-            desk.app.runner.list(Default::default(), None, 1).await.unwrap().items[0]
+            control.app.runner.list(Default::default(), None, 1).await.unwrap().items[0]
                 .kind
                 .contains("back"),
             "the backup goes on"
         );
-        world.outside.faults.release("engine.capture");
+        world.fakes.faults.release("engine.capture");
     };
     let (stopped, ()) = tokio::join!(stopping, let_go);
-    desk.done(&stopped.unwrap()).await.unwrap();
+    control.await_success(&stopped.unwrap()).await.unwrap();
     assert!(world.backups().await.unwrap().pop().unwrap().is_good());
 }
 
@@ -147,44 +152,48 @@ async fn a_time_that_waits_begins_when_the_backup_before_has_ended() {
     let clock =
         Arc::new(Hand(AtomicI64::new(Time::parse("2026-11-20T12:30:00Z").unwrap().micros())));
     world.set_clock(clock.clone());
-    let desk = world.desk().await.unwrap();
-    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let queue =
-        schedules::SetSchedule { overlap: Some(OverlapPolicy::Queue), ..wish("hourly", &hourly) };
-    let schedule = schedules::set(&desk.app, &cluster, queue).await.unwrap().schedule;
+    let queue = schedules::SetSchedule {
+        overlap: Some(OverlapPolicy::Queue),
+        ..schedule_request("hourly", &hourly)
+    };
+    let schedule = schedules::set(&control.app, &cluster, queue).await.unwrap().schedule;
     let begun = async || {
         let runs =
-            store::schedules::runs(&mut desk.app.store.read().await.unwrap(), &schedule.id, 10)
+            store::schedules::runs(&mut control.app.store.read().await.unwrap(), &schedule.id, 10)
                 .await
                 .unwrap();
         runs.into_iter().filter_map(|run| run.backup).collect::<Vec<_>>()
     };
     let later = async |seconds: i64| {
         clock.0.fetch_add(seconds * 1_000_000, Ordering::SeqCst);
-        schedule::tick(&desk.app).await.unwrap();
+        schedule::tick(&control.app).await.unwrap();
     };
     for breaks in [false, true] {
         let before = begun().await.len();
-        world.outside.faults.switch("storage.stalls.local", true);
+        world.fakes.faults.switch("storage.stalls.local", true);
         later(3600).await;
         assert_eq!(begun().await.len(), before + 1);
         later(3600).await;
         assert_eq!(begun().await.len(), before + 1, "it waits");
-        world.outside.faults.switch("storage.breaks.local", breaks);
-        world.outside.faults.switch("storage.stalls.local", false);
-        for operation in desk.app.runner.list(Default::default(), None, 50).await.unwrap().items {
-            ended(&desk.app.runner, &operation.id).await.unwrap();
+        world.fakes.faults.switch("storage.breaks.local", breaks);
+        world.fakes.faults.switch("storage.stalls.local", false);
+        for operation in control.app.runner.list(Default::default(), None, 50).await.unwrap().items
+        {
+            await_end(&control.app.runner, &operation.id).await.unwrap();
         }
-        world.outside.faults.switch("storage.breaks.local", false);
+        world.fakes.faults.switch("storage.breaks.local", false);
         later(0).await;
         let now = begun().await;
         assert_eq!(now.len(), before + 2, "breaks: {breaks}");
-        for operation in desk.app.runner.list(Default::default(), None, 50).await.unwrap().items {
-            ended(&desk.app.runner, &operation.id).await.unwrap();
+        for operation in control.app.runner.list(Default::default(), None, 50).await.unwrap().items
+        {
+            await_end(&control.app.runner, &operation.id).await.unwrap();
         }
         let all =
-            store::backups::of_cluster(&mut desk.app.store.read().await.unwrap(), &cluster.id)
+            store::backups::of_cluster(&mut control.app.store.read().await.unwrap(), &cluster.id)
                 .await
                 .unwrap();
         assert!(all.iter().find(|b| b.id == now[0]).unwrap().is_good(), "{all:?}");
@@ -193,26 +202,28 @@ async fn a_time_that_waits_begins_when_the_backup_before_has_ended() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_groups_schedule_makes_one_point_of_all_members() {
-    let (world, desk, _) = scene().await;
-    let other = desk.deploy("store", "ledger", 0).await.unwrap();
+    let (world, control, _) = scene().await;
+    let other = control.deploy("store", "ledger", 0).await.unwrap();
     world.write(&other, "b").unwrap();
-    let project = project(&desk.app).await.unwrap().id;
+    let project = project(&control.app).await.unwrap().id;
     let group =
-        groups::create(&desk.app, &project, "both", &["shop".to_string(), "store".to_string()])
+        groups::create(&control.app, &project, "both", &["shop".to_string(), "store".to_string()])
             .await
             .unwrap()
             .group;
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let schedule =
-        schedules::set(&desk.app, &group, wish("hourly", &hourly)).await.unwrap().schedule;
-    comes_due(&desk, &schedule).await;
+    let schedule = schedules::set(&control.app, &group, schedule_request("hourly", &hourly))
+        .await
+        .unwrap()
+        .schedule;
+    comes_due(&control, &schedule).await;
     let holder =
-        desk.app.runner.lock_holder(group.id.as_str()).await.unwrap().expect("it is begun");
+        control.app.runner.lock_holder(group.id.as_str()).await.unwrap().expect("it is begun");
     assert_eq!(
-        ended(&desk.app.runner, &holder.id).await.unwrap().status,
+        await_end(&control.app.runner, &holder.id).await.unwrap().status,
         mainstay_operations::ExecutionStatus::Succeeded
     );
-    let made = groups::backups(&desk.app, &project, Some(&group.id), &store::Paging::default())
+    let made = groups::backups(&control.app, &project, Some(&group.id), &store::Paging::default())
         .await
         .unwrap()
         .items
@@ -224,19 +235,20 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
     assert!(rows[0].contains(&"a".into()), "{rows:?}");
     assert!(rows[1].contains(&"b".into()), "{rows:?}");
     // The same time is not used again.
-    comes_due(&desk, &schedule).await;
-    let runs = store::schedules::runs(&mut desk.app.store.read().await.unwrap(), &schedule.id, 10)
-        .await
-        .unwrap();
+    comes_due(&control, &schedule).await;
+    let runs =
+        store::schedules::runs(&mut control.app.store.read().await.unwrap(), &schedule.id, 10)
+            .await
+            .unwrap();
     let begun = runs.iter().filter(|r| r.group_backup.is_some()).count();
     assert_eq!(begun, 1, "{runs:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn they_are_born_copied_and_gone_with_their_cluster() {
-    let (_world, desk, cluster) = scene().await;
-    let app = &desk.app;
-    let born = of(&desk, &cluster).await;
+    let (_world, control, cluster) = scene().await;
+    let app = &control.app;
+    let born = of(&control, &cluster).await;
     assert_eq!(
         (born.len(), born[0].name.as_str(), born[0].enabled, born[0].retention.days),
         (1, "default", true, Some(7))
@@ -246,9 +258,9 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
         (true, Some(&3), true)
     );
 
-    let backup = desk.back_up(&cluster).await.unwrap();
-    let copied = restore(&desk, backup.id.as_str(), "copy").await;
-    let copies = of(&desk, &copied).await;
+    let backup = control.back_up(&cluster).await.unwrap();
+    let copied = restore(&control, backup.id.as_str(), "copy").await;
+    let copies = of(&control, &copied).await;
     assert_eq!(
         (copies.len(), &copies[0].timing, copies[0].enabled, copies[0].next_at),
         (1, &born[0].timing, false, None)
@@ -258,23 +270,26 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
 
     let how =
         Deletion { skip_final_backup: true, confirm: Some("shop".into()), ..Deletion::default() };
-    desk.done(&clusters::delete(app, &test_actor(), &cluster, how).await.unwrap()).await.unwrap();
+    control
+        .await_success(&clusters::delete(app, &test_actor(), &cluster, how).await.unwrap())
+        .await
+        .unwrap();
     // It rests in the bin with its cluster, and nobody wakes it there.
-    let binned = of(&desk, &cluster).await;
+    let binned = of(&control, &cluster).await;
     assert_eq!((binned.len(), binned[0].next_at), (1, None));
     assert_eq!(
         schedules::set_enabled(app, &binned[0], true).await.unwrap_err().code,
         "cluster_deleted"
     );
-    assert_eq!(of(&desk, &copied).await.len(), 1);
+    assert_eq!(of(&control, &copied).await.len(), 1);
     // Of a cluster that is gone there is nothing to copy, and nobody else backs its data up.
-    let last = of(&desk, &restore(&desk, backup.id.as_str(), "last").await).await;
+    let last = of(&control, &restore(&control, backup.id.as_str(), "last").await).await;
     assert_eq!((last.len(), last[0].enabled), (1, true));
 }
 
-async fn restore(desk: &Desk, backup: &str, new: &str) -> Cluster {
-    let app = &desk.app;
-    let project = project(&desk.app).await.unwrap().id;
+async fn restore(control: &ControlPlane, backup: &str, new: &str) -> Cluster {
+    let app = &control.app;
+    let project = project(&control.app).await.unwrap().id;
     let request = RestoreRequest {
         backup: Some(backup.into()),
         new: Some(new.into()),
@@ -282,36 +297,36 @@ async fn restore(desk: &Desk, backup: &str, new: &str) -> Cluster {
     };
     let hash = restores::plan(app, &project, &request).await.unwrap().hash;
     let (_, id) = restores::run(app, &test_actor(), &project, &request, &hash).await.unwrap();
-    desk.done(&id).await.unwrap();
+    control.await_success(&id).await.unwrap();
     clusters::resolve(app, &project, new).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_never_came_to_be_leaves_none() {
     let world = World::new().await.unwrap();
-    let desk = world.desk().await.unwrap();
-    world.outside.faults.fail(
+    let control = world.start_control().await.unwrap();
+    world.fakes.faults.fail(
         "engine.bootstrap",
         100,
         Error::failed("broken".into(), "it does not start"),
     );
-    let project = project(&desk.app).await.unwrap();
+    let project = project(&control.app).await.unwrap();
     let (cluster, id) =
-        create::create(&desk.app, &test_actor(), &project, cluster_wish("shop", "memo", 0))
+        create::create(&control.app, &test_actor(), &project, cluster_request("shop", "memo", 0))
             .await
             .unwrap();
-    assert_eq!(of(&desk, &cluster).await.len(), 1);
+    assert_eq!(of(&control, &cluster).await.len(), 1);
     assert_eq!(
-        ended(&desk.app.runner, &id).await.unwrap().status,
+        await_end(&control.app.runner, &id).await.unwrap().status,
         mainstay_operations::ExecutionStatus::Failed
     );
-    assert_eq!(of(&desk, &cluster).await, []);
+    assert_eq!(of(&control, &cluster).await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_storage_that_a_schedule_goes_to_stays() {
-    let (world, desk, cluster) = scene().await;
-    let place = StorageLocation::Local { path: world.outside.scratch().join("second") };
+    let (world, control, cluster) = scene().await;
+    let place = StorageLocation::Local { path: world.fakes.scratch().join("second") };
     let new = NewStorage {
         name: "second".into(),
         place,
@@ -320,17 +335,17 @@ async fn a_storage_that_a_schedule_goes_to_stays() {
         limits: Default::default(),
         offsite: None,
     };
-    let second = storages::add(&desk.app, &cluster.project, new).await.unwrap().0;
+    let second = storages::add(&control.app, &cluster.project, new).await.unwrap().0;
     let there = schedules::SetSchedule {
         storages: Some(vec!["local".into(), "second".into()]),
         ..Default::default()
     };
-    schedules::set(&desk.app, &cluster, there).await.unwrap();
-    let refused = storages::remove(&desk.app, &second).await.unwrap_err();
+    schedules::set(&control.app, &cluster, there).await.unwrap();
+    let refused = storages::remove(&control.app, &second).await.unwrap_err();
     assert!(refused.code == "storage_in_use", "{refused:?}");
     assert!(refused.message.contains("schedule default of cluster shop"), "{refused:?}");
     let back =
         schedules::SetSchedule { storages: Some(vec!["local".into()]), ..Default::default() };
-    schedules::set(&desk.app, &cluster, back).await.unwrap();
-    storages::remove(&desk.app, &second).await.unwrap();
+    schedules::set(&control.app, &cluster, back).await.unwrap();
+    storages::remove(&control.app, &second).await.unwrap();
 }

@@ -3,7 +3,7 @@
 
 use crate::schedules::{
     plan::{at, timing},
-    world::{World, wish},
+    world::{World, schedule_request},
 };
 use mainstay_control::{
     App,
@@ -37,7 +37,7 @@ async fn world() -> (World, Cluster) {
 }
 
 async fn set(world: &World, cluster: &Cluster, name: &str, timing: &Timing) -> Schedule {
-    schedules::set(&world.app, cluster, wish(name, timing)).await.unwrap().schedule
+    schedules::set(&world.app, cluster, schedule_request(name, timing)).await.unwrap().schedule
 }
 
 /// What became of each time, oldest first.
@@ -73,7 +73,7 @@ async fn a_run_makes_a_backup_that_says_whose_it_is() {
     let (world, cluster) = world().await;
     let week = SetSchedule {
         retention: Some(Retention { days: Some(7), keep_last: Some(3), ..Retention::default() }),
-        ..wish("nightly", &daily())
+        ..schedule_request("nightly", &daily())
     };
     let nightly = schedules::set(&world.app, &cluster, week).await.unwrap();
     assert_eq!(nightly.next_runs.len(), 5);
@@ -206,7 +206,7 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     let (mut world, cluster) = world().await;
     let often = SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
-        ..wish("often", &timing(&[], &[], "UTC"))
+        ..schedule_request("often", &timing(&[], &[], "UTC"))
     };
     let schedule = schedules::set(&world.app, &cluster, often).await.unwrap().schedule;
     let waiting = async |world: &World| {
@@ -237,7 +237,7 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     // One that waited too long is missed, while the backup before goes on.
     let nightly = SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
-        ..wish("nightly", &timing(&[], &[3, 4], "UTC"))
+        ..schedule_request("nightly", &timing(&[], &[3, 4], "UTC"))
     };
     let schedule = schedules::set(&world.app, &cluster, nightly).await.unwrap().schedule;
     at_tick(&world, "2026-11-21T03:00:00Z").await;
@@ -252,7 +252,7 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     at_tick(&world, "2026-11-22T04:00:00Z").await;
     let skip = SetSchedule {
         overlap: Some(OverlapPolicy::Skip),
-        ..wish("nightly", &timing(&[], &[3, 4], "UTC"))
+        ..schedule_request("nightly", &timing(&[], &[3, 4], "UTC"))
     };
     schedules::set(&world.app, &cluster, skip).await.unwrap();
     at_tick(&world, "2026-11-22T04:00:30Z").await;
@@ -341,7 +341,7 @@ async fn several_schedules_do_not_touch_each_other() {
     let changed = SetSchedule {
         retention: Some(Retention::from_days(1)),
         times: Some(ScheduleTimes::Hours([5].into())),
-        ..wish("nightly", &daily())
+        ..schedule_request("nightly", &daily())
     };
     let changed = schedules::set(&world.app, &cluster, changed).await.unwrap();
     assert_eq!(
@@ -437,8 +437,8 @@ async fn what_is_set_is_checked_and_changed_by_name() {
             SetSchedule { retention: Some(Retention::from_days(0)), ..SetSchedule::default() },
         ),
     ];
-    for (field, wish) in bad {
-        let e = schedules::set(&world.app, &cluster, wish).await.unwrap_err();
+    for (field, request) in bad {
+        let e = schedules::set(&world.app, &cluster, request).await.unwrap_err();
         assert_eq!(e.field.as_deref(), Some(field), "{e:?}");
     }
     let short = |days: &[(&str, i64)]| SetSchedule {

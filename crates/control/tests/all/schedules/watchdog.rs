@@ -3,7 +3,7 @@
 
 use crate::schedules::{
     plan::{at, timing},
-    world::{World, wish},
+    world::{World, schedule_request},
 };
 use mainstay_control::{requests::backups::schedules, tasks::backups::overdue};
 use mainstay_model::{
@@ -51,10 +51,14 @@ impl World {
 async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     let mut world = World::at(at("2026-03-01T00:00:00Z")).await;
     let cluster = world.cluster("shop").await;
-    let schedule = schedules::set(&world.app, &cluster, wish("nightly", &timing(&[], &[3], "UTC")))
-        .await
-        .unwrap()
-        .schedule;
+    let schedule = schedules::set(
+        &world.app,
+        &cluster,
+        schedule_request("nightly", &timing(&[], &[3], "UTC")),
+    )
+    .await
+    .unwrap()
+    .schedule;
     for day in 1..=3 {
         world.set(Time::parse(&format!("2026-03-0{day}T03:00:01Z")).unwrap());
         world.tick().await;
@@ -104,9 +108,11 @@ async fn one_schedule_hides_no_other() {
     let cluster = world.cluster("shop").await;
     let hours = timing(&[], &[], "UTC");
     let nights = timing(&[], &[3], "UTC");
-    schedules::set(&world.app, &cluster, wish("hourly", &hours)).await.unwrap();
-    let nightly =
-        schedules::set(&world.app, &cluster, wish("nightly", &nights)).await.unwrap().schedule;
+    schedules::set(&world.app, &cluster, schedule_request("hourly", &hours)).await.unwrap();
+    let nightly = schedules::set(&world.app, &cluster, schedule_request("nightly", &nights))
+        .await
+        .unwrap()
+        .schedule;
     for hour in 1..=52 {
         world.set(at("2026-03-01T00:00:01Z").plus_seconds(hour * HOUR));
         world.tick().await;
@@ -137,10 +143,11 @@ async fn one_schedule_hides_no_other() {
 async fn a_scheduler_that_lies_is_noticed_too() {
     let world = World::at(at("2026-03-01T00:00:00Z")).await;
     let cluster = world.cluster("shop").await;
-    let schedule = schedules::set(&world.app, &cluster, wish("hourly", &timing(&[], &[], "UTC")))
-        .await
-        .unwrap()
-        .schedule;
+    let schedule =
+        schedules::set(&world.app, &cluster, schedule_request("hourly", &timing(&[], &[], "UTC")))
+            .await
+            .unwrap()
+            .schedule;
     for hour in 1..=3 {
         let now = at("2026-03-01T00:00:01Z").plus_seconds(hour * HOUR);
         world.set(now);

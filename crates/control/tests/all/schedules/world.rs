@@ -162,7 +162,10 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Arc<App> {
 }
 
 /// `schedule set` with days and hours; none of either is every.
-pub fn wish(name: &str, timing: &mainstay_model::schedule::Timing) -> schedules::SetSchedule {
+pub fn schedule_request(
+    name: &str,
+    timing: &mainstay_model::schedule::Timing,
+) -> schedules::SetSchedule {
     schedules::SetSchedule {
         name: Some(name.into()),
         days: Some(timing.days.clone()),

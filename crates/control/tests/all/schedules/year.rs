@@ -4,7 +4,7 @@
 
 use crate::schedules::{
     plan::{at, schedule as planned, timing},
-    world::{World, wish},
+    world::{World, schedule_request},
 };
 use mainstay_control::{
     plan::backups::schedule::slots, requests::backups::schedules, services::storages,
@@ -73,8 +73,10 @@ async fn a_year_of_exactly_the_runs_promised() {
             ("nightly", timing(&[], &[0, 2], zone)),
             ("work", timing(&[Weekday::Sun, Weekday::Wed], &[0, 1, 3, 23], zone)),
         ] {
-            let schedule =
-                schedules::set(&world.app, &cluster, wish(name, &timing)).await.unwrap().schedule;
+            let schedule = schedules::set(&world.app, &cluster, schedule_request(name, &timing))
+                .await
+                .unwrap()
+                .schedule;
             all.push((schedule, Promise { looked: at(BEGIN), ..Promise::default() }));
         }
     }
@@ -115,8 +117,10 @@ async fn a_year_of_times_that_wait() {
     let mut world = World::at(at(BEGIN)).await;
     let cluster = world.cluster("shop").await;
     let timing = timing(&[], &[0, 1, 2, 5, 14], ZONES[0]);
-    let queue =
-        schedules::SetSchedule { overlap: Some(OverlapPolicy::Queue), ..wish("often", &timing) };
+    let queue = schedules::SetSchedule {
+        overlap: Some(OverlapPolicy::Queue),
+        ..schedule_request("often", &timing)
+    };
     let schedule = schedules::set(&world.app, &cluster, queue).await.unwrap().schedule;
     let mut promise = Promise { looked: at(BEGIN), ..Promise::default() };
     let mut dice = Dice(7);

@@ -63,7 +63,7 @@ async fn read(storage: &dyn Storage, snapshot: &str) -> Result<Contents> {
 }
 
 async fn open_copy(scene: &Scene, place: &Place) -> Arc<dyn Storage> {
-    let path = scene.world.outside.scratch().join("audit");
+    let path = scene.world.fakes.scratch().join("audit");
     files::copy(&place.directory(), &path.join(place.repository.relative_path()));
     let storage = StorageSpec {
         place: storage::StorageLocation::Local { path },
@@ -172,7 +172,7 @@ pub async fn check_with_restic(scene: &Scene, place: usize) {
             .collect();
     assert!(repositories.len() >= 2, "{repositories:?}");
     for repository in repositories {
-        let copy = scene.world.outside.scratch().join("restic");
+        let copy = scene.world.fakes.scratch().join("restic");
         files::copy(&repository.path(), &copy);
         let id = ClusterId::parse(&repository.file_name().to_string_lossy());
         let key = if id.as_ref().is_some_and(control_plane_key::is_repository) {

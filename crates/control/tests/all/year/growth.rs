@@ -69,14 +69,14 @@ pub async fn sample(scene: &mut Scene, before: Option<&Sample>) -> Sample {
     let database = |suffix: &str| {
         scene
             .world
-            .outside
+            .fakes
             .scratch()
             .join(format!("mainstay.db{suffix}"))
             .metadata()
             .map_or(0, |m| m.len())
     };
     // The cluster's own rows grow, and the reserve for a full disk depends on the machine.
-    let mut directory = files::sizes(&scene.world.outside.data_dir());
+    let mut directory = files::sizes(&scene.world.fakes.data_dir());
     directory.retain(|path, _| {
         !path.starts_with(scene.data_directory(&scene.shop))
             && !path.to_string_lossy().contains("reserve")

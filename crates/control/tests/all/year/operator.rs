@@ -21,7 +21,7 @@ use mainstay_model::{
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::now;
-use mainstay_world::{cluster, ended, test_actor};
+use mainstay_world::{await_end, cluster, test_actor};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 async fn open_alerts(scene: &Scene) -> Vec<Alert> {
@@ -46,7 +46,7 @@ pub async fn attend(scene: &Scene) {
     {
         scene.log(&format!("the operator retries {}: {}", stuck.kind, stuck.sentence));
         app.runner.retry(&stuck.id, "operator").await.unwrap();
-        ended(&app.runner, &stuck.id).await.unwrap();
+        await_end(&app.runner, &stuck.id).await.unwrap();
     }
     for alert in open_alerts(scene)
         .await
@@ -76,7 +76,7 @@ pub async fn attend(scene: &Scene) {
 /// Also deletes the backups that stay lost.
 async fn repair(scene: &Scene, row: &StorageRow) {
     let app = scene.app();
-    let repair = ended(&app.runner, &storages::repair(app, &test_actor(), row).await.unwrap())
+    let repair = await_end(&app.runner, &storages::repair(app, &test_actor(), row).await.unwrap())
         .await
         .unwrap();
     scene.log(&format!("the operator repairs storage {}: {:.200}", row.name, repair.sentence));
@@ -84,7 +84,11 @@ async fn repair(scene: &Scene, row: &StorageRow) {
     for lost in scene.backups().await.iter().filter(|backup| backup.status == BackupStatus::Failed)
     {
         scene.log(&format!("the operator deletes backup {}: {:?}", lost.id, lost.error));
-        scene.desk.done(&backups::delete(app, &test_actor(), lost).await.unwrap()).await.unwrap();
+        scene
+            .control
+            .await_success(&backups::delete(app, &test_actor(), lost).await.unwrap())
+            .await
+            .unwrap();
     }
 }
 
@@ -119,7 +123,7 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
     let hash = restores::plan(app, &scene.shop.project, &request).await.unwrap().hash;
     let (restore, id) =
         restores::run(app, &test_actor(), &scene.shop.project, &request, &hash).await.unwrap();
-    scene.desk.done(&id).await.unwrap();
+    scene.control.await_success(&id).await.unwrap();
 
     let copy = cluster(app, "copy").await.unwrap();
     let file =
@@ -138,8 +142,8 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
         ..Default::default()
     };
     scene
-        .desk
-        .done(&clusters::delete(app, &test_actor(), &copy, how).await.unwrap())
+        .control
+        .await_success(&clusters::delete(app, &test_actor(), &copy, how).await.unwrap())
         .await
         .unwrap();
     scene.counts.restores += 1;

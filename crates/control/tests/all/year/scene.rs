@@ -31,7 +31,9 @@ use mainstay_operations::{Clock, ExecutionStatus, OperationFilter, OperationView
 use mainstay_storages::OpenStorages;
 use mainstay_store as store;
 use mainstay_testkit::{now, set_now};
-use mainstay_world::{Desk, World, cluster, hasty, project, test_actor, wish};
+use mainstay_world::{
+    ControlPlane, World, cluster, cluster_request, fast_retries, project, test_actor,
+};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -47,7 +49,7 @@ const STORAGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub struct Scene {
     pub world: World,
-    pub desk: Desk,
+    pub control: ControlPlane,
     pub s3: Arc<s3::Server>,
     pub shop: Cluster,
     pub data: Data,
@@ -121,14 +123,17 @@ impl Place {
 }
 
 /// Starts both as new processes would: with nothing in memory.
-async fn start_processes(world: &World) -> Desk {
-    let own = world.outside.data_dir().join("agent");
+async fn start_processes(world: &World) -> ControlPlane {
+    let own = world.fakes.data_dir().join("agent");
     let storages = OpenStorages::new().with_clock(Arc::new(now)).with_timeout(STORAGE_TIMEOUT);
     let storages = storages.with_uploads(own.join("uploads")).with_scratch(own);
     world.set_storages(Arc::new(storages));
     world.start_agent().await.unwrap();
     world
-        .desk_with(RunnerOptions { poll_interval: Duration::from_millis(40), ..hasty() })
+        .start_control_with(RunnerOptions {
+            poll_interval: Duration::from_millis(40),
+            ..fast_retries()
+        })
         .await
         .unwrap()
 }
@@ -138,8 +143,8 @@ pub fn read_budget() -> Option<u32> {
     if mainstay_testkit::soaks() { storage_limits::default_read_budget(true) } else { Some(5) }
 }
 
-async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
-    let project = project(&desk.app).await.unwrap();
+async fn set_up(control: &ControlPlane, s3: &s3::Server) -> Cluster {
+    let project = project(&control.app).await.unwrap();
     let secret = || Some(Secret::new(s3::SECRET));
     let limits = StorageLimits { read_budget: read_budget(), ..StorageLimits::default() };
     let cloud = || NewStorage {
@@ -152,7 +157,7 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
     };
     // With such a short timeout, the check can take a busy machine for a silent server.
     mainstay_testkit::eventually("the storage is added", async || {
-        storages::add(&desk.app, &project.id, cloud()).await.is_ok()
+        storages::add(&control.app, &project.id, cloud()).await.is_ok()
     })
     .await;
     let channel =
@@ -164,7 +169,7 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
         secret: Some(Secret::new("0123456789abcdef")),
         events,
     };
-    notifiers::add(&desk.app, &project.id, notifier).await.unwrap();
+    notifiers::add(&control.app, &project.id, notifier).await.unwrap();
     let schedule = SetSchedule {
         storages: Some(STORAGES.map(String::from).into()),
         time_zone: Some("UTC".into()),
@@ -173,11 +178,11 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
     let new = NewCluster {
         schedule,
         pitr: pitr::Wanted { on: true, ..Default::default() },
-        ..wish("shop", "ledger", 0)
+        ..cluster_request("shop", "ledger", 0)
     };
-    let (_, creation) = create::create(&desk.app, &test_actor(), &project, new).await.unwrap();
-    desk.done(&creation).await.unwrap();
-    cluster(&desk.app, "shop").await.unwrap()
+    let (_, creation) = create::create(&control.app, &test_actor(), &project, new).await.unwrap();
+    control.await_success(&creation).await.unwrap();
+    cluster(&control.app, "shop").await.unwrap()
 }
 
 /// How often a periodic task runs here. `None` if [`Scene::run_tasks`] has a place of its own for
@@ -198,19 +203,20 @@ impl Scene {
         let start = Time(0).plus_days(now().micros() / 1_000_000 / DAY + 1);
         set_now(start);
         let world = World::new().await.unwrap();
-        world.clients.stay_away(true);
+        world.clients.set_idle(true);
         world.set_clock(Arc::new(FastClock));
         world.backs_itself_up.store(true, Ordering::Relaxed);
         world.kill_agent().await;
-        let desk = start_processes(&world).await;
-        let s3 = s3::Server::start(&world.outside.scratch().join("s3")).await;
-        let shop = set_up(&desk, &s3).await;
+        let control = start_processes(&world).await;
+        let s3 = s3::Server::start(&world.fakes.scratch().join("s3")).await;
+        let shop = set_up(&control, &s3).await;
         let mut places = vec![];
-        for (name, root) in
-            STORAGES.into_iter().zip([s3.bucket.clone(), desk.app.options.default_storage.clone()])
+        for (name, root) in STORAGES
+            .into_iter()
+            .zip([s3.bucket.clone(), control.app.options.default_storage.clone()])
         {
-            let row = services::storages::resolve(&desk.app, &shop.project, name).await.unwrap();
-            let repository = repositories::repository(&desk.app, &shop, &row.id).await.unwrap();
+            let row = services::storages::resolve(&control.app, &shop.project, name).await.unwrap();
+            let repository = repositories::repository(&control.app, &shop, &row.id).await.unwrap();
             places.push(Place {
                 repository,
                 root,
@@ -221,13 +227,14 @@ impl Scene {
         }
         let data = Data::new();
         let counts = Counts::default();
-        let scene = Scene { world, desk, s3, shop, data, places, start, counts, uploads: vec![] };
+        let scene =
+            Scene { world, control, s3, shop, data, places, start, counts, uploads: vec![] };
         scene.settle().await;
         scene
     }
 
     pub fn app(&self) -> &Arc<App> {
-        &self.desk.app
+        &self.control.app
     }
 
     /// Prints an event with its time.
@@ -254,7 +261,7 @@ impl Scene {
 
     pub fn data_directory(&self, cluster: &Cluster) -> PathBuf {
         self.world
-            .outside
+            .fakes
             .data_dir()
             .join("nodes")
             .join(cluster.primary.as_ref().unwrap().as_str())
@@ -304,14 +311,14 @@ impl Scene {
     /// Ends the control plane and the agent in the middle of whatever they do.
     pub async fn restart(&mut self) {
         self.world.kill_agent().await;
-        self.desk.stop().await;
+        self.control.stop().await;
         mainstay_testkit::eventually("uploads notice", async || {
             !self.app().wal_uploads.is_uploading(&self.shop.id)
         })
         .await;
         // Unlike those of a killed process, the storages' threads finish their request.
         tokio::time::sleep(Duration::from_millis(300)).await;
-        self.desk = start_processes(&self.world).await;
+        self.control = start_processes(&self.world).await;
     }
 
     /// One step of the clock. To save time, most tasks run less often than in production.
@@ -331,7 +338,7 @@ impl Scene {
         self.settle().await;
         let mut results = vec![("expire", expire::all(&app).await)];
         self.settle().await;
-        for task in &self.desk.tasks {
+        for task in &self.control.tasks {
             if every_hours(task).is_some_and(|hours| (day * 24 + hour) % hours == 0) {
                 results.push((task.name, (task.run)(app.clone()).await));
             }
@@ -342,7 +349,7 @@ impl Scene {
             self.settle().await;
             results.extend([
                 ("overdue", overdue::all(&app).await),
-                ("deliver", self.desk.deliver().await),
+                ("deliver", self.control.deliver().await),
             ]);
         }
         if hour == 9 && day % 3 == 0 {
@@ -364,6 +371,6 @@ impl Scene {
             results.is_empty() || self.has_outage(),
             "tasks failed without an outage: {results:?}"
         );
-        self.world.outside.faults.forget_visits();
+        self.world.fakes.faults.forget_visits();
     }
 }

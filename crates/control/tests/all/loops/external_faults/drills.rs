@@ -5,13 +5,13 @@ use super::*;
 #[tokio::test]
 async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_does_not() {
     let s = stand("memo", 0).await;
-    s.world.outside.faults.fail("engine.prepare", 1, broken());
+    s.world.fakes.faults.fail("engine.prepare", 1, broken());
     let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     assert_eq!(s.look(&s.backup).await.verification, Verification::Verified);
     s.is_sound().await;
 
-    s.world.outside.faults.switch("engine.check_finds_loss", true);
+    s.world.fakes.faults.switch("engine.check_finds_loss", true);
     let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
     let found = s.look(&s.backup).await;
@@ -25,7 +25,7 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
     assert!(!found.is_restorable());
     assert!(found.verification == Verification::None);
     assert!(found.error.unwrap().starts_with("the restore test failed"));
-    s.world.outside.faults.switch("engine.check_finds_loss", false);
+    s.world.fakes.faults.switch("engine.check_finds_loss", false);
     let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
     let found = s.look(&s.backup).await;
@@ -91,11 +91,11 @@ async fn what_users_assert_is_asked_of_each_drill() {
     );
 
     // One that cannot be answered now says nothing of the backup.
-    s.world.outside.faults.fail("engine.ask", 9, away());
+    s.world.fakes.faults.fail("engine.ask", 9, away());
     let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
     let end = s.end(&id).await;
     let found = s.look(&s.backup).await;
-    s.world.outside.faults.clear();
+    s.world.fakes.faults.clear();
     assert_eq!((end.status, found.is_good()), (ExecutionStatus::Failed, true), "{end:?}");
     let record =
         restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);

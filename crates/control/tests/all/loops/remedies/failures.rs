@@ -142,11 +142,11 @@ impl Failures {
         };
         match failure {
             Failure::Crash(node) => {
-                self.world.outside.runtime.crash_guarded(&instance(&node.id)).await
+                self.world.fakes.runtime.crash_guarded(&instance(&node.id)).await
             }
             Failure::Break(node) => self.crash_with(&node.id, BROKEN).await,
             Failure::Hang(node) => {
-                self.world.outside.runtime.remember(&instance(&node.id), HANGS, Some("yes"))
+                self.world.fakes.runtime.remember(&instance(&node.id), HANGS, Some("yes"))
             }
             Failure::Loop(node) => self.crash_with(&node.id, LOOPS).await,
             Failure::LoseData(node) => {
@@ -159,7 +159,7 @@ impl Failures {
                 self.crash_with(&node.id, BROKEN).await;
                 self.state.lock().unwrap().lost.push(node.clone());
             }
-            Failure::DamageBackup(id) => self.world.outside.storages.damage(id),
+            Failure::DamageBackup(id) => self.world.fakes.storages.damage(id),
             Failure::RestartControlPlane => return true,
         }
         false
@@ -194,11 +194,11 @@ impl Failures {
     async fn crash_with(&self, node: &NodeId, file: &str) {
         // An operation may have moved the directory, or removed the node.
         std::fs::write(self.data(node).join(file), "").ok();
-        self.world.outside.runtime.crash_guarded(&instance(node)).await;
+        self.world.fakes.runtime.crash_guarded(&instance(node)).await;
     }
 
     fn data(&self, node: &NodeId) -> PathBuf {
-        self.world.outside.data_dir().join("nodes").join(node.as_str()).join("data")
+        self.world.fakes.data_dir().join("nodes").join(node.as_str()).join("data")
     }
 }
 

@@ -19,7 +19,7 @@ use mainstay_model::{
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView, RunnerOptions};
 use mainstay_rpc::verbs::RemoveNode;
 use mainstay_testkit::fake_engine::read_log;
-use mainstay_world::{Ack, Desk, World, cluster, hasty, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, cluster, fast_retries, test_actor, topology};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -35,7 +35,7 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
 pub struct Operator {
     world: Arc<World>,
-    desk: Desk,
+    control: ControlPlane,
     pub dice: Dice,
     pub failures: Arc<Failures>,
     /// Whether it always takes the first remedy that it has not tried, or any.
@@ -50,13 +50,13 @@ fn fail<T>(why: String) -> Result<T> {
     Err(Error::failed("remedies".into(), why))
 }
 
-async fn start(world: &World, failures: &Arc<Failures>) -> Result<Desk> {
+async fn start(world: &World, failures: &Arc<Failures>) -> Result<ControlPlane> {
     world
-        .desk_with(RunnerOptions {
+        .start_control_with(RunnerOptions {
             faults: failures.clone(),
             stall_timeout: Duration::from_secs(5),
             poll_interval: Duration::from_millis(200),
-            ..hasty()
+            ..fast_retries()
         })
         .await
 }
@@ -64,11 +64,11 @@ async fn start(world: &World, failures: &Arc<Failures>) -> Result<Desk> {
 impl Operator {
     pub async fn new(world: &Arc<World>, mut dice: Dice) -> Result<Operator> {
         let failures = Arc::new(Failures::new(world.clone()));
-        let desk = start(world, &failures).await?;
+        let control = start(world, &failures).await?;
         let is_careful = dice.one_in(2);
         Ok(Operator {
             world: world.clone(),
-            desk,
+            control,
             dice,
             failures,
             is_careful,
@@ -78,25 +78,25 @@ impl Operator {
     }
 
     pub fn app(&self) -> &App {
-        &self.desk.app
+        &self.control.app
     }
 
     pub async fn finish(self) -> Vec<String> {
-        self.desk.stop().await;
+        self.control.stop().await;
         self.failures.story()
     }
 
     pub async fn observe(&self) {
         for task in ["hosts", "observe"] {
             // As in the product, a task that fails runs again.
-            self.desk.run_task(task).await.ok();
+            self.control.run_task(task).await.ok();
         }
-        self.world.clients.turn("a quiet moment");
+        self.world.clients.run_round("a quiet moment");
     }
 
     async fn restart_control_plane(&mut self) -> Result<()> {
-        self.desk.stop().await;
-        self.desk = start(&self.world, &self.failures).await?;
+        self.control.stop().await;
+        self.control = start(&self.world, &self.failures).await?;
         self.observe().await;
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Operator {
         let list = |dir: PathBuf| {
             std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
         };
-        let stored: BTreeSet<_> = list(self.world.outside.data_dir().join("nodes"))
+        let stored: BTreeSet<_> = list(self.world.fakes.data_dir().join("nodes"))
             .flat_map(list)
             .flat_map(|dir| read_log(&dir))
             .collect();
@@ -199,7 +199,7 @@ impl Operator {
     async fn wait_for(&mut self, id: &OperationId) -> Result<OperationView> {
         let begun = Instant::now();
         while begun.elapsed() < OPERATION_TIMEOUT {
-            let app = self.desk.app.clone();
+            let app = self.control.app.clone();
             let waited = tokio::select! {
                 biased;
                 _ = app.runner.fatal_error() => None,
@@ -228,7 +228,7 @@ impl Operator {
     async fn settle(&mut self) -> Result<()> {
         self.observe().await;
         for task in ["fail_over", "resume_stuck", "verify_rewound", "bring_back"] {
-            self.desk.run_task(task).await.ok();
+            self.control.run_task(task).await.ok();
         }
         keep_running::once(self.app()).await.ok();
         loop {
@@ -308,7 +308,7 @@ impl Operator {
     }
 
     async fn follow(&mut self, remedy: &Remedy) -> Result<()> {
-        let app = self.desk.app.clone();
+        let app = self.control.app.clone();
         let target = remedy.target.as_deref().unwrap_or_default();
         let mut operation = None;
         match remedy.known_action() {
@@ -385,7 +385,7 @@ impl Operator {
             .count()
             * 2
             > topology.nodes.len();
-        let votes = self.world.outside.faults.is_on(mainstay_testkit::fake_engine::voters::VOTES);
+        let votes = self.world.fakes.faults.is_on(mainstay_testkit::fake_engine::voters::VOTES);
         self.recoverable = if self.is_careful && is_kept && is_decided && (has_majority || !votes) {
             acks
         } else {
@@ -403,8 +403,8 @@ impl Operator {
         let user = &topology.accounts.user;
         let before = world.clients.acks(&shop.id).len();
         // The first write may end a session on a former primary.
-        [(); 2].iter().for_each(|()| world.clients.turn("the end"));
-        let engine = world.outside.engine(&shop.engine);
+        [(); 2].iter().for_each(|()| world.clients.run_round("the end"));
+        let engine = world.fakes.engine(&shop.engine);
         let acks = world.clients.acks(&shop.id);
         let rows = engine.read(&primary.id)?;
         let failed_over = shop
@@ -453,7 +453,7 @@ impl Operator {
                 .then(|| format!("{given_up:?} were lost, although an intact node had them")),
         ];
         let problems: Vec<String> =
-            problems.into_iter().flatten().chain(world.clients.seen()).collect();
+            problems.into_iter().flatten().chain(world.clients.violations()).collect();
         if problems.is_empty() { Ok(()) } else { fail(problems.join("; ")) }
     }
 }
