@@ -64,7 +64,8 @@ impl World {
     }
 
     /// Renders the world without the rows and snapshots of the `excluded` backups. Failed backups
-    /// and restores are left out too: an undo keeps their rows, and [`World::violations`] checks them.
+    /// and restores are left out too: an undo keeps their rows, which [`World::violations`]
+    /// checks.
     pub async fn snapshot(&self, excluded: &BTreeSet<BackupId>) -> Result<String> {
         let rows = self.all_rows().await?;
         // An operation that was undone may have archived more WAL. Only parts without a row are

@@ -1,7 +1,7 @@
 //! A cluster that should be running is started again, even if an operation was interrupted or is
 //! stuck.
 
-use crate::loops::scene::Shop;
+use crate::loops::scenario::Shop;
 use async_trait::async_trait;
 use mainstay_control::{
     requests::{self, clusters, nodes},
@@ -33,20 +33,20 @@ impl FaultInjector for DiesAt {
     }
 }
 
-struct Stand {
+struct Fixture {
     world: World,
     cluster: Cluster,
 }
 
-impl Stand {
-    async fn new(engine: &'static str, replicas: u32) -> Stand {
+impl Fixture {
+    async fn new(engine: &'static str, replicas: u32) -> Fixture {
         let world = World::new().await.unwrap();
         world.clients.set_idle(true);
         let control = world.start_control().await.unwrap();
         let (cluster, _) = Shop { engine, replicas }.open(&world, &control).await.unwrap();
         world.clients.set_idle(false);
         control.close().await;
-        Stand { world, cluster }
+        Fixture { world, cluster }
     }
 
     /// What `begin` asked for is under way when all power goes, in this step of it.
@@ -99,7 +99,7 @@ impl Stand {
         panic!("it does not come up");
     }
 
-    async fn is_sound(&self) {
+    async fn assert_invariants(&self) {
         assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
@@ -107,22 +107,22 @@ impl Stand {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
     for (engine, replicas) in [("ledger", 0), ("memo", 1)] {
-        let s = Stand::new(engine, replicas).await;
-        let cluster = s.cluster.clone();
+        let fixture = Fixture::new(engine, replicas).await;
+        let cluster = fixture.cluster.clone();
         let begun = async |control: &ControlPlane| {
             requests::backups::create(&control.app, &test_actor(), &cluster, NewBackup::default())
                 .await
                 .unwrap()
                 .1
         };
-        let id = s.power_cut("back_up", "choose_source", begun).await;
-        let control = s.boot().await;
+        let id = fixture.power_cut("back_up", "choose_source", begun).await;
+        let control = fixture.boot().await;
         assert_eq!(
             await_end(&control.app.runner, &id).await.unwrap().status,
             ExecutionStatus::Succeeded
         );
-        s.comes_up(&control).await;
-        s.is_sound().await;
+        fixture.comes_up(&control).await;
+        fixture.assert_invariants().await;
     }
 }
 
@@ -140,8 +140,8 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
         "back_up",
     ] {
         for engine in ["memo", "ledger"] {
-            let s = Stand::new(engine, 1).await;
-            let cluster = s.cluster.clone();
+            let fixture = Fixture::new(engine, 1).await;
+            let cluster = fixture.cluster.clone();
             let begun = async |control: &ControlPlane| {
                 nodes::promote(
                     &control.app,
@@ -154,12 +154,12 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
                 .await
                 .unwrap()
             };
-            let id = s.power_cut("promote", step, begun).await;
-            let control = s.boot().await;
+            let id = fixture.power_cut("promote", step, begun).await;
+            let control = fixture.boot().await;
             let end = await_end(&control.app.runner, &id).await.unwrap();
             assert!(end.status.is_final(), "{engine} {step}: {end:?}");
-            s.comes_up(&control).await;
-            s.is_sound().await;
+            fixture.comes_up(&control).await;
+            fixture.assert_invariants().await;
         }
     }
 }
@@ -169,9 +169,9 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in() {
     for engine in ["memo", "ledger"] {
-        let s = Stand::new(engine, 1).await;
-        let control = s.world.start_control().await.unwrap();
-        s.world.fakes.faults.fail(
+        let fixture = Fixture::new(engine, 1).await;
+        let control = fixture.world.start_control().await.unwrap();
+        fixture.world.fakes.faults.fail(
             "engine.promote",
             20,
             Error::failed("broken".into(), "it is broken"),
@@ -179,7 +179,7 @@ async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in()
         let id = nodes::promote(
             &control.app,
             &test_actor(),
-            &s.cluster,
+            &fixture.cluster,
             "shop-2",
             false,
             Some("shop-2"),
@@ -192,38 +192,42 @@ async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in()
         );
         keep_running::once(&control.app).await.unwrap();
         assert_eq!(
-            control.app.runner.lock_holder(s.cluster.id.as_str()).await.unwrap().unwrap().id,
+            control.app.runner.lock_holder(fixture.cluster.id.as_str()).await.unwrap().unwrap().id,
             id
         );
-        s.world.fakes.faults.clear();
+        fixture.world.fakes.faults.clear();
         control.app.runner.retry(&id, "test").await.unwrap();
         control.await_success(&id).await.unwrap();
-        let before = s.world.clients.acks(&s.cluster.id).len();
-        s.world.clients.run_round("afterwards");
+        let before = fixture.world.clients.acks(&fixture.cluster.id).len();
+        fixture.world.clients.run_round("afterwards");
         assert!(
-            s.world.clients.acks(&s.cluster.id).len() > before,
+            fixture.world.clients.acks(&fixture.cluster.id).len() > before,
             "{engine}: clients write again"
         );
-        s.comes_up(&control).await;
-        s.is_sound().await;
+        fixture.comes_up(&control).await;
+        fixture.assert_invariants().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
-    let s = Stand::new("ledger", 1).await;
-    let control = s.world.start_control().await.unwrap();
-    s.world.fakes.faults.fail(
+    let fixture = Fixture::new("ledger", 1).await;
+    let control = fixture.world.start_control().await.unwrap();
+    fixture.world.fakes.faults.fail(
         "runtime.ensure",
         1_000,
         Error::failed("broken".into(), "it does not start"),
     );
-    let id = nodes::reboot(&control.app, &test_actor(), &s.cluster, "shop-1").await.unwrap();
+    let id = nodes::reboot(&control.app, &test_actor(), &fixture.cluster, "shop-1").await.unwrap();
     assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
-    let (backup, made) =
-        requests::backups::create(&control.app, &test_actor(), &s.cluster, NewBackup::default())
-            .await
-            .unwrap();
+    let (backup, made) = requests::backups::create(
+        &control.app,
+        &test_actor(),
+        &fixture.cluster,
+        NewBackup::default(),
+    )
+    .await
+    .unwrap();
     assert_eq!(
         await_end(&control.app.runner, &made).await.unwrap().status,
         ExecutionStatus::Succeeded
@@ -234,11 +238,11 @@ async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
         (BackupStatus::Completed, "shop-2")
     );
     // And so does what mends it.
-    s.world.fakes.faults.clear();
-    let id = clusters::start(&control.app, &test_actor(), &s.cluster).await.unwrap();
+    fixture.world.fakes.faults.clear();
+    let id = clusters::start(&control.app, &test_actor(), &fixture.cluster).await.unwrap();
     assert_eq!(
         await_end(&control.app.runner, &id).await.unwrap().status,
         ExecutionStatus::Succeeded
     );
-    s.is_sound().await;
+    fixture.assert_invariants().await;
 }

@@ -1,6 +1,6 @@
 //! Creating, verifying, restore-testing, deleting and expiring backups.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -27,7 +27,7 @@ use mainstay_world::{ControlPlane, World, cluster, project, test_actor};
 pub struct BackUp(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for BackUp {
+impl Scenario for BackUp {
     fn kind(&self) -> &'static str {
         back_up::BackUp::KIND
     }
@@ -49,7 +49,7 @@ impl Story for BackUp {
         if (good.len(), newest.contains(&"b".to_string())) != wanted
             || !newest.contains(&"a".to_string())
         {
-            return wrong(format!("{good:?} holds {newest:?}"));
+            return check_failed(format!("{good:?} holds {newest:?}"));
         }
         Ok(())
     }
@@ -74,7 +74,7 @@ pub async fn oldest(app: &App) -> Result<Backup> {
 pub struct Verify(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Verify {
+impl Scenario for Verify {
     fn kind(&self) -> &'static str {
         verify::Verify::KIND
     }
@@ -90,7 +90,7 @@ impl Story for Verify {
         if backup.is_good() && backup.verification == Verification::Verified {
             Ok(())
         } else {
-            wrong(format!("{backup:?}"))
+            check_failed(format!("{backup:?}"))
         }
     }
 }
@@ -99,7 +99,7 @@ impl Story for Verify {
 pub struct Drill(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Drill {
+impl Scenario for Drill {
     fn kind(&self) -> &'static str {
         restore_test::Drill::KIND
     }
@@ -115,7 +115,7 @@ impl Story for Drill {
         if backup.is_good() && backup.verification == proof {
             Ok(())
         } else {
-            wrong(format!("{backup:?}"))
+            check_failed(format!("{backup:?}"))
         }
     }
 }
@@ -125,7 +125,7 @@ impl Story for Drill {
 pub struct Delete(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Delete {
+impl Scenario for Delete {
     fn kind(&self) -> &'static str {
         DeleteBackup::KIND
     }
@@ -145,7 +145,7 @@ impl Story for Delete {
         {
             return Ok(());
         }
-        wrong(format!("{all:?}"))
+        check_failed(format!("{all:?}"))
     }
 }
 
@@ -154,7 +154,7 @@ impl Story for Delete {
 pub struct Expire(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Expire {
+impl Scenario for Expire {
     fn kind(&self) -> &'static str {
         ExpireBackups::KIND
     }
@@ -192,7 +192,7 @@ impl Story for Expire {
         if last == Some(vec!["a".into(), "b".into()]) && left == if succeeded { 0 } else { 2 } {
             return Ok(());
         }
-        wrong(format!("{all:?}"))
+        check_failed(format!("{all:?}"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Backups that stop being good: damaged in their storage, or failed in a restore test.
 
-use crate::loops::retention_fixture::{DAY, HOUR, Stand, stand};
+use crate::loops::retention_fixture::{DAY, Fixture, HOUR, set_up};
 use mainstay_control::{
     requests::{self, backups::retention},
     services,
@@ -17,26 +17,26 @@ use mainstay_world::test_actor;
 
 #[tokio::test]
 async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() {
-    let mut s = stand().await;
+    let mut fixture = set_up().await;
     let mut made = Vec::new();
     for _ in 0..4 {
-        made.push(s.scheduled(&Retention::from_days(1)).await);
-        s.clock.pass(HOUR);
+        made.push(fixture.scheduled_backup(&Retention::from_days(1)).await);
+        fixture.clock.advance(HOUR);
     }
     let drilled = made.pop().unwrap();
-    s.world.fakes.faults.switch("engine.check_finds_loss", true);
-    s.drill(&drilled, ExecutionStatus::Failed).await;
-    s.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let failed = services::backups::get(s.app(), &drilled.id).await.unwrap();
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", true);
+    fixture.drill(&drilled, ExecutionStatus::Failed).await;
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
+    let failed = services::backups::get(fixture.app(), &drilled.id).await.unwrap();
     assert_eq!((failed.status, failed.is_restorable()), (BackupStatus::Failed, false));
-    let alerts = s.alerts().await;
+    let alerts = fixture.alerts().await;
     assert!(alerts.contains(&AlertKind::DrillFailed), "{alerts:?}");
 
     for _ in 0..2 {
-        restore_tests::replace_failed(s.app()).await.unwrap();
-        s.calm().await;
+        restore_tests::replace_failed(fixture.app()).await.unwrap();
+        fixture.await_idle().await;
     }
-    let all = s.all().await;
+    let all = fixture.backups().await;
     let new = all.last().unwrap().clone();
     assert_eq!(
         (all.len(), new.is_good(), new.copies[0].storage == drilled.copies[0].storage),
@@ -45,28 +45,36 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
     );
     assert!(new.description.contains(drilled.id.as_str()));
 
-    s.clock.pass(30 * HOUR);
-    s.look().await;
-    assert!(s.all().await.iter().all(|b| b.deleting.is_none()), "all that might restore stays");
-    let said = s.warnings().await;
+    fixture.clock.advance(30 * HOUR);
+    fixture.run_expiry().await;
+    assert!(
+        fixture.backups().await.iter().all(|b| b.deleting.is_none()),
+        "all that might restore stays"
+    );
+    let said = fixture.warnings().await;
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("until a restore test passes"), "{said:?}");
     assert_eq!(
-        retention::apply(s.app(), &s.shop).await.unwrap().backups,
+        retention::apply(fixture.app(), &fixture.shop).await.unwrap().backups,
         0,
         "not even at a person's word"
     );
 
-    s.drill(&new, ExecutionStatus::Succeeded).await;
-    s.clock.pass(HOUR);
-    s.look().await;
-    let going: Vec<BackupId> =
-        s.all().await.into_iter().filter(|b| b.deleting.is_some()).map(|b| b.id).collect();
+    fixture.drill(&new, ExecutionStatus::Succeeded).await;
+    fixture.clock.advance(HOUR);
+    fixture.run_expiry().await;
+    let going: Vec<BackupId> = fixture
+        .backups()
+        .await
+        .into_iter()
+        .filter(|b| b.deleting.is_some())
+        .map(|b| b.id)
+        .collect();
     assert!(going.contains(&made[0].id), "{going:?}");
     assert!(going.contains(&made[1].id), "{going:?}");
     assert!(!going.contains(&made[2].id), "{going:?}");
     assert_eq!(
-        (s.warnings().await, s.alerts().await.contains(&AlertKind::DrillFailed)),
+        (fixture.warnings().await, fixture.alerts().await.contains(&AlertKind::DrillFailed)),
         (vec![], false)
     );
 }
@@ -74,44 +82,49 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
 /// Stored data is read again every week without a request.
 #[tokio::test]
 async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
-    let mut s = stand().await;
-    let read = async |s: &Stand| {
-        let before = s.world.fakes.faults.visits("storage.verify");
-        scrub::all(s.app()).await.unwrap();
-        s.world.fakes.faults.visits("storage.verify") - before
+    let mut fixture = set_up().await;
+    let read = async |fixture: &Fixture| {
+        let before = fixture.world.fakes.faults.visits("storage.verify");
+        scrub::all(fixture.app()).await.unwrap();
+        fixture.world.fakes.faults.visits("storage.verify") - before
     };
-    let told = async |s: &Stand| s.alerts().await.contains(&AlertKind::CopyUnreadable);
-    let old = s.scheduled(&Retention::from_days(90)).await;
-    s.scheduled(&Retention::from_days(90)).await;
-    assert_eq!(read(&s).await, 0, "it is young");
-    s.clock.pass(8 * DAY);
-    assert_eq!((read(&s).await, read(&s).await, told(&s).await), (2, 0, false), "both, once");
-    s.clock.pass(6 * DAY);
-    assert_eq!(read(&s).await, 0);
+    let is_alerted =
+        async |fixture: &Fixture| fixture.alerts().await.contains(&AlertKind::CopyUnreadable);
+    let old = fixture.scheduled_backup(&Retention::from_days(90)).await;
+    fixture.scheduled_backup(&Retention::from_days(90)).await;
+    assert_eq!(read(&fixture).await, 0, "it is young");
+    fixture.clock.advance(8 * DAY);
+    assert_eq!(
+        (read(&fixture).await, read(&fixture).await, is_alerted(&fixture).await),
+        (2, 0, false),
+        "both, once"
+    );
+    fixture.clock.advance(6 * DAY);
+    assert_eq!(read(&fixture).await, 0);
 
     // Away: nothing is known of it, and that is said until it can be read.
-    s.clock.pass(2 * DAY);
-    s.world.fakes.faults.switch("storage.gone.local", true);
-    assert_eq!((read(&s).await, told(&s).await), (0, true));
-    assert!(s.all().await.iter().all(Backup::is_good));
-    s.world.fakes.faults.switch("storage.gone.local", false);
-    assert_eq!(read(&s).await, 0, "not at once");
-    s.clock.pass(DAY);
-    assert_eq!((read(&s).await, told(&s).await), (2, false));
+    fixture.clock.advance(2 * DAY);
+    fixture.world.fakes.faults.switch("storage.gone.local", true);
+    assert_eq!((read(&fixture).await, is_alerted(&fixture).await), (0, true));
+    assert!(fixture.backups().await.iter().all(Backup::is_good));
+    fixture.world.fakes.faults.switch("storage.gone.local", false);
+    assert_eq!(read(&fixture).await, 0, "not at once");
+    fixture.clock.advance(DAY);
+    assert_eq!((read(&fixture).await, is_alerted(&fixture).await), (2, false));
 
     // Damaged: it stops counting, and the next day the one before it is the newest good one.
-    let newest = s.all().await.pop().unwrap();
-    s.world.fakes.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
-    s.clock.pass(8 * DAY);
-    assert_eq!((read(&s).await, told(&s).await), (2, true));
+    let newest = fixture.backups().await.pop().unwrap();
+    fixture.world.fakes.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
+    fixture.clock.advance(8 * DAY);
+    assert_eq!((read(&fixture).await, is_alerted(&fixture).await), (2, true));
     assert_eq!(
-        services::backups::get(s.app(), &newest.id).await.unwrap().status,
+        services::backups::get(fixture.app(), &newest.id).await.unwrap().status,
         BackupStatus::Failed
     );
-    s.clock.pass(DAY);
-    assert_eq!((read(&s).await, told(&s).await), (2, false));
+    fixture.clock.advance(DAY);
+    assert_eq!((read(&fixture).await, is_alerted(&fixture).await), (2, false));
     assert!(
-        services::backups::get(s.app(), &old.id)
+        services::backups::get(fixture.app(), &old.id)
             .await
             .unwrap()
             .checks
@@ -124,26 +137,27 @@ async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
 /// nothing over.
 #[tokio::test]
 async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
-    let mut s = stand().await;
+    let mut fixture = set_up().await;
     // What nobody writes to is taken over.
-    s.world.clients.set_idle(true);
+    fixture.world.clients.set_idle(true);
     let base = |b: &Backup| b.metadata.as_ref().unwrap().incremental.as_ref().unwrap().base.clone();
     let mut made = vec![];
     for _ in 0..3 {
-        let id = s.scheduled(&Retention::from_days(30)).await.id;
-        made.push(services::backups::get(s.app(), &id).await.unwrap());
-        s.clock.pass(60);
+        let id = fixture.scheduled_backup(&Retention::from_days(30)).await.id;
+        made.push(services::backups::get(fixture.app(), &id).await.unwrap());
+        fixture.clock.advance(60);
     }
     assert_eq!(
         made.iter().map(base).collect::<Vec<_>>(),
         [None, Some(made[0].id.clone()), Some(made[1].id.clone())]
     );
-    s.drill(&made[2], ExecutionStatus::Succeeded).await;
-    s.world.fakes.faults.switch("engine.check_finds_loss", true);
-    s.drill(&made[0], ExecutionStatus::Failed).await;
-    s.world.fakes.faults.switch("engine.check_finds_loss", false);
+    fixture.drill(&made[2], ExecutionStatus::Succeeded).await;
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", true);
+    fixture.drill(&made[0], ExecutionStatus::Failed).await;
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
     let proofs = async || {
-        s.world
+        fixture
+            .world
             .backups()
             .await
             .unwrap()
@@ -159,17 +173,17 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     ];
     assert_eq!(proofs().await, expected, "one that passed its own drill stands");
 
-    restore_tests::replace_failed(s.app()).await.unwrap();
-    s.calm().await;
-    let all = s.all().await;
+    restore_tests::replace_failed(fixture.app()).await.unwrap();
+    fixture.await_idle().await;
+    let all = fixture.backups().await;
     let new = all.last().unwrap();
     assert!(all.len() == 4, "{new:?}");
     assert!(new.is_good(), "{new:?}");
     assert!(base(new).is_none(), "{new:?}");
-    let id = requests::backups::drill(s.app(), &test_actor(), &all[1]).await.unwrap();
-    s.control.await_success(&id).await.unwrap();
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &all[1]).await.unwrap();
+    fixture.control.await_success(&id).await.unwrap();
     assert_eq!(
-        services::backups::get(s.app(), &made[1].id).await.unwrap().verification,
+        services::backups::get(fixture.app(), &made[1].id).await.unwrap().verification,
         Verification::Drilled
     );
 }

@@ -1,6 +1,6 @@
 //! A build is installed or removed completely, whatever goes wrong.
 
-use crate::loops::scene::{Story, wrong};
+use crate::loops::scenario::{Scenario, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -38,14 +38,14 @@ async fn is_installed(app: &App) -> Result<bool> {
     };
     match builds::verify(app, &placed).await.remove(0).1 {
         Ok(differences) if differences.is_empty() => Ok(true),
-        other => wrong(format!("{other:?}")),
+        other => check_failed(format!("{other:?}")),
     }
 }
 
 pub struct Install;
 
 #[async_trait(?Send)]
-impl Story for Install {
+impl Scenario for Install {
     fn kind(&self) -> &'static str {
         InstallEngine::KIND
     }
@@ -56,7 +56,11 @@ impl Story for Install {
         install(app).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
-        if is_installed(app).await? || !succeeded { Ok(()) } else { wrong("it is not installed") }
+        if is_installed(app).await? || !succeeded {
+            Ok(())
+        } else {
+            check_failed("it is not installed")
+        }
     }
 }
 
@@ -64,7 +68,7 @@ impl Story for Install {
 pub struct Update;
 
 #[async_trait(?Send)]
-impl Story for Update {
+impl Scenario for Update {
     fn kind(&self) -> &'static str {
         UpdateEngines::KIND
     }
@@ -76,14 +80,14 @@ impl Story for Update {
         build_updates::search(app, &test_actor(), &project(app).await?.id, None).await
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
-        if is_installed(app).await? { Ok(()) } else { wrong("the build is gone") }
+        if is_installed(app).await? { Ok(()) } else { check_failed("the build is gone") }
     }
 }
 
 pub struct Remove;
 
 #[async_trait(?Send)]
-impl Story for Remove {
+impl Scenario for Remove {
     fn kind(&self) -> &'static str {
         RemoveEngine::KIND
     }
@@ -101,6 +105,10 @@ impl Story for Remove {
         .await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
-        if is_installed(app).await? && succeeded { wrong("it is still installed") } else { Ok(()) }
+        if is_installed(app).await? && succeeded {
+            check_failed("it is still installed")
+        } else {
+            Ok(())
+        }
     }
 }

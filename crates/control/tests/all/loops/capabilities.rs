@@ -1,7 +1,7 @@
 //! Every request on each fake engine either succeeds or is refused before an operation starts. A
 //! request that an engine does not support never leaves the cluster locked.
 
-use crate::loops::scene::Shop;
+use crate::loops::scenario::Shop;
 use mainstay_control::{
     App,
     requests::{
@@ -31,8 +31,8 @@ const VERBS: [&str; 14] = [
     "start",
 ];
 
-/// The operation that was begun.
-async fn ask(app: &App, verb: &str, shop: &Cluster) -> Result<OperationId> {
+/// Submits the request that `verb` names, and returns its operation.
+async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationId> {
     let by = test_actor();
     match verb {
         "pitr on" => {
@@ -82,7 +82,7 @@ async fn every_verb_on_every_engine_is_done_or_refused() {
         Shop { engine, replicas: 1 }.open(&world, &control).await.unwrap();
         for verb in VERBS {
             let shop = cluster(&control.app, "shop").await.unwrap();
-            match ask(&control.app, verb, &shop).await {
+            match submit_verb(&control.app, verb, &shop).await {
                 Ok(id) => {
                     let end = await_end(&control.app.runner, &id).await.unwrap();
                     assert_eq!(end.status, ExecutionStatus::Succeeded, "{engine}, {verb}: {end:?}");

@@ -1,6 +1,6 @@
 //! Creating, attaching, stopping, starting, restarting and deleting a cluster.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -24,7 +24,7 @@ use mainstay_world::{ControlPlane, World, cluster, cluster_request, project, tes
 pub struct Attach;
 
 #[async_trait(?Send)]
-impl Story for Attach {
+impl Scenario for Attach {
     fn kind(&self) -> &'static str {
         AttachCluster::KIND
     }
@@ -39,7 +39,7 @@ impl Story for Attach {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if cluster(app, "shop").await.is_ok_and(|shop| shop.setup.attached) != succeeded {
-            return wrong("its row is there if and only if it succeeded");
+            return check_failed("its row is there if and only if it succeeded");
         }
         Ok(())
     }
@@ -49,7 +49,7 @@ impl Story for Attach {
 pub struct Create(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Create {
+impl Scenario for Create {
     fn kind(&self) -> &'static str {
         CreateCluster::KIND
     }
@@ -69,7 +69,7 @@ impl Story for Create {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if cluster(app, "shop").await.is_ok() != succeeded {
-            return wrong("its row is there if and only if it succeeded");
+            return check_failed("its row is there if and only if it succeeded");
         }
         Ok(())
     }
@@ -77,23 +77,23 @@ impl Story for Create {
 
 /// What a cluster is before.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Is {
+pub enum State {
     Running,
     Stopped,
 }
 
-async fn prepare(shop: Shop, is: Is, world: &World, control: &ControlPlane) -> Result<()> {
-    match is {
-        Is::Running => shop.open(world, control).await.map(drop),
-        Is::Stopped => shop.close(world, control).await,
+async fn prepare(shop: Shop, state: State, world: &World, control: &ControlPlane) -> Result<()> {
+    match state {
+        State::Running => shop.open(world, control).await.map(drop),
+        State::Stopped => shop.close(world, control).await,
     }
 }
 
 #[derive(Clone)]
-pub struct Stop(pub Shop, pub Is);
+pub struct Stop(pub Shop, pub State);
 
 #[async_trait(?Send)]
-impl Story for Stop {
+impl Scenario for Stop {
     fn kind(&self) -> &'static str {
         StopCluster::KIND
     }
@@ -106,10 +106,10 @@ impl Story for Stop {
 }
 
 #[derive(Clone)]
-pub struct Start(pub Shop, pub Is);
+pub struct Start(pub Shop, pub State);
 
 #[async_trait(?Send)]
-impl Story for Start {
+impl Scenario for Start {
     fn kind(&self) -> &'static str {
         StartCluster::KIND
     }
@@ -125,7 +125,7 @@ impl Story for Start {
 pub struct Restart(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Restart {
+impl Scenario for Restart {
     fn kind(&self) -> &'static str {
         RestartCluster::KIND
     }
@@ -135,26 +135,26 @@ impl Story for Restart {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::restart(app, &test_actor(), &cluster(app, "shop").await?).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
 }
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Backups {
-    /// A final one is made, all are kept.
+    /// A final backup is taken, and all backups are kept.
     Final,
-    /// A final one is made, the earlier ones go.
+    /// A final backup is taken, and the earlier ones are deleted.
     OnlyFinal,
     Kept,
     GivenUp,
 }
 
 #[derive(Clone)]
-pub struct Delete(pub Shop, pub Is, pub Backups);
+pub struct Delete(pub Shop, pub State, pub Backups);
 
 #[async_trait(?Send)]
-impl Story for Delete {
+impl Scenario for Delete {
     fn kind(&self) -> &'static str {
         DeleteCluster::KIND
     }
@@ -171,7 +171,7 @@ impl Story for Delete {
         };
         clusters::delete(app, &test_actor(), &cluster(app, "shop").await?, how).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         matches!(self.2, Backups::Final | Backups::OnlyFinal).then_some(BackupKind::Final)
     }
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
@@ -187,10 +187,10 @@ impl Story for Delete {
         if good < wanted
             || self.2 == Backups::GivenUp && succeeded && !(all.is_empty() && published.is_empty())
         {
-            return wrong(format!("{good} good backups of {all:?}, and {published:?}"));
+            return check_failed(format!("{good} good backups of {all:?}, and {published:?}"));
         }
         if self.2 == Backups::OnlyFinal && succeeded && published.len() != 1 {
-            return wrong(format!("{published:?} are left beside the final backup"));
+            return check_failed(format!("{published:?} are left beside the final backup"));
         }
         let Some(last) = all.iter().find(|b| b.kind == BackupKind::Final && b.is_good()) else {
             return Ok(());
@@ -206,7 +206,7 @@ impl Story for Delete {
         if good {
             Ok(())
         } else {
-            wrong(format!("the final backup holds {held:?}, acknowledged were {taken:?}"))
+            check_failed(format!("the final backup holds {held:?}, acknowledged were {taken:?}"))
         }
     }
 }

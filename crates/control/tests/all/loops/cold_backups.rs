@@ -1,6 +1,6 @@
 //! Backups that stop all nodes.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App, ops::backups::back_up_with_stop::BackUpWithStop, requests::backups,
@@ -11,12 +11,12 @@ use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::cold::COLD;
 use mainstay_world::{ControlPlane, World, cluster, test_actor};
 
-/// The same story with an engine that has cold backups.
+/// The same scenario with an engine that has cold backups.
 #[derive(Clone)]
 pub struct Cold<S>(pub S);
 
 #[async_trait(?Send)]
-impl<S: Story> Story for Cold<S> {
+impl<S: Scenario> Scenario for Cold<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
@@ -27,8 +27,8 @@ impl<S: Story> Story for Cold<S> {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         self.0.submit(app).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
-        self.0.leaves()
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
+        self.0.kept_backup_kind()
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         self.0.check(world, app, succeeded).await
@@ -45,7 +45,7 @@ async fn back_up(app: &App) -> Result<OperationId> {
 pub struct WithStop(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for WithStop {
+impl Scenario for WithStop {
     fn kind(&self) -> &'static str {
         BackUpWithStop::KIND
     }
@@ -61,7 +61,7 @@ impl Story for WithStop {
         let read = all.last().and_then(|backup| backup.metadata.as_ref());
         let nodes = read.map_or(0, |facts| facts.node.split(", ").count());
         if succeeded && nodes != self.0.replicas as usize + 1 {
-            return wrong(format!("the backup has {nodes} nodes: {read:?}"));
+            return check_failed(format!("the backup has {nodes} nodes: {read:?}"));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! After a collation change, a cluster is degraded and has an alert until it is reindexed.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
 use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
@@ -14,7 +14,7 @@ const CHANGED: &str = "engine.collation_changed";
 pub struct Reindex(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Reindex {
+impl Scenario for Reindex {
     fn kind(&self) -> &'static str {
         reindex::Reindex::KIND
     }
@@ -26,7 +26,7 @@ impl Story for Reindex {
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         let phase = cluster(app, "shop").await?.phase;
-        if phase.is_none() { Ok(()) } else { wrong(format!("the cluster is {phase:?}")) }
+        if phase.is_none() { Ok(()) } else { check_failed(format!("the cluster is {phase:?}")) }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Copies of a backup in several storages, one of which fails at times.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -58,7 +58,7 @@ pub(crate) async fn partial(world: &World, control: &ControlPlane, shop: Shop) -
     if partial.status == BackupStatus::Partial {
         Ok(partial)
     } else {
-        wrong(format!("{partial:?}"))
+        check_failed(format!("{partial:?}"))
     }
 }
 
@@ -75,7 +75,7 @@ async fn newest(app: &App) -> Result<Backup> {
 pub struct Copy(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Copy {
+impl Scenario for Copy {
     fn kind(&self) -> &'static str {
         CopyBackup::KIND
     }
@@ -97,26 +97,26 @@ impl Story for Copy {
             (BackupStatus::Partial, 1, true)
         };
         if (backup.status, good, told) != wanted || world.rows_in(&backup) != ["a", "b"] {
-            return wrong(format!("{backup:?}"));
+            return check_failed(format!("{backup:?}"));
         }
         let published = world.fakes.storages.published();
         let holders =
             published.values().filter(|all| all.iter().any(|b| b == backup.id.as_str())).count();
-        if holders == good { Ok(()) } else { wrong(format!("{published:?}")) }
+        if holders == good { Ok(()) } else { check_failed(format!("{published:?}")) }
     }
 }
 
-pub(crate) struct Stand {
+pub(crate) struct Fixture {
     pub(crate) world: World,
     pub(crate) control: ControlPlane,
 }
 
-impl Stand {
-    pub(crate) async fn new() -> Stand {
+impl Fixture {
+    pub(crate) async fn new() -> Fixture {
         let world = World::new().await.unwrap();
         let control = world.start_control().await.unwrap();
         world.clients.set_idle(true);
-        Stand { world, control }
+        Fixture { world, control }
     }
     pub(crate) fn app(&self) -> &App {
         &self.control.app
@@ -124,67 +124,73 @@ impl Stand {
     pub(crate) async fn end(&self, id: &OperationId) -> OperationView {
         await_end(&self.app().runner, id).await.unwrap()
     }
-    pub(crate) async fn look(&self, backup: &Backup) -> Backup {
+    pub(crate) async fn reload(&self, backup: &Backup) -> Backup {
         services::backups::get(self.app(), &backup.id).await.unwrap()
     }
     pub(crate) async fn copy(&self, backup: &Backup, storage: &str) -> Result<OperationView> {
-        let backup = self.look(backup).await;
+        let backup = self.reload(backup).await;
         Ok(self
             .end(&copy_to_storage::add(self.app(), &test_actor(), &backup, storage).await?)
             .await)
     }
-    pub(crate) async fn is_sound(&self) {
+    pub(crate) async fn assert_invariants(&self) {
         assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
 #[tokio::test]
 async fn a_copy_comes_later_and_a_damaged_one_is_made_good_for() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let (_, backup) =
-        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
-    add_second(&s.control, None).await.unwrap();
+        Shop { engine: "memo", replicas: 0 }.open(&fixture.world, &fixture.control).await.unwrap();
+    add_second(&fixture.control, None).await.unwrap();
     // One that fails leaves no trace in the backup.
-    s.world.fakes.faults.switch("storage.breaks.second", true);
-    assert_eq!(s.copy(&backup, "second").await.unwrap().error.unwrap().code, "storage_broken");
-    assert_eq!(s.look(&backup).await, backup);
-    s.world.fakes.faults.switch("storage.breaks.second", false);
-    assert_eq!(s.copy(&backup, "second").await.unwrap().status, ExecutionStatus::Succeeded);
-    assert_eq!(s.look(&backup).await.copies.iter().filter(|c| c.is_good()).count(), 2);
-    assert_eq!(s.copy(&backup, "second").await.unwrap_err().code, "copy_exists");
-    s.is_sound().await;
+    fixture.world.fakes.faults.switch("storage.breaks.second", true);
+    assert_eq!(
+        fixture.copy(&backup, "second").await.unwrap().error.unwrap().code,
+        "storage_broken"
+    );
+    assert_eq!(fixture.reload(&backup).await, backup);
+    fixture.world.fakes.faults.switch("storage.breaks.second", false);
+    assert_eq!(fixture.copy(&backup, "second").await.unwrap().status, ExecutionStatus::Succeeded);
+    assert_eq!(fixture.reload(&backup).await.copies.iter().filter(|c| c.is_good()).count(), 2);
+    assert_eq!(fixture.copy(&backup, "second").await.unwrap_err().code, "copy_exists");
+    fixture.assert_invariants().await;
 
-    s.world.fakes.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
+    fixture.world.fakes.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     let id =
-        requests::backups::verify(s.app(), &test_actor(), &s.look(&backup).await).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
-    assert_eq!(s.look(&backup).await.status, BackupStatus::Partial);
-    assert_eq!(s.copy(&backup, "local").await.unwrap().status, ExecutionStatus::Succeeded);
-    let mended = s.look(&backup).await;
+        requests::backups::verify(fixture.app(), &test_actor(), &fixture.reload(&backup).await)
+            .await
+            .unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
+    assert_eq!(fixture.reload(&backup).await.status, BackupStatus::Partial);
+    assert_eq!(fixture.copy(&backup, "local").await.unwrap().status, ExecutionStatus::Succeeded);
+    let mended = fixture.reload(&backup).await;
     assert_eq!((mended.status, &mended.error), (BackupStatus::Completed, &None));
-    let id = requests::backups::verify(s.app(), &test_actor(), &mended).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    s.is_sound().await;
+    let id = requests::backups::verify(fixture.app(), &test_actor(), &mended).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    fixture.assert_invariants().await;
 }
 
 /// One copy is damaged and another cannot be reached: what is known is recorded, and what is not is
 /// said.
 #[tokio::test]
 async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let (cluster, _) =
-        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
-    add_second(&s.control, None).await.unwrap();
-    let backup = into_both(&s.control, &cluster).await.unwrap();
-    s.world.fakes.faults.switch("storage.gone.second", true);
+        Shop { engine: "memo", replicas: 0 }.open(&fixture.world, &fixture.control).await.unwrap();
+    add_second(&fixture.control, None).await.unwrap();
+    let backup = into_both(&fixture.control, &cluster).await.unwrap();
+    fixture.world.fakes.faults.switch("storage.gone.second", true);
     let verify = async || {
-        let id = requests::backups::verify(s.app(), &test_actor(), &s.look(&backup).await)
-            .await
-            .unwrap();
-        s.end(&id).await
+        let id =
+            requests::backups::verify(fixture.app(), &test_actor(), &fixture.reload(&backup).await)
+                .await
+                .unwrap();
+        fixture.end(&id).await
     };
     let only_away = verify().await;
-    let found = s.look(&backup).await;
+    let found = fixture.reload(&backup).await;
     assert_eq!(
         (only_away.status, only_away.error.unwrap().code.as_str()),
         (ExecutionStatus::Failed, "copy_unreadable")
@@ -198,9 +204,9 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
         && c.optional
         && c.detail.starts_with("second: it could not be read")));
 
-    s.world.fakes.storages.damage_in("local", found.copies[0].snapshot.as_ref().unwrap());
+    fixture.world.fakes.storages.damage_in("local", found.copies[0].snapshot.as_ref().unwrap());
     let both = verify().await;
-    let found = s.look(&backup).await;
+    let found = fixture.reload(&backup).await;
     assert_eq!(
         (both.status, both.error.unwrap().kind),
         (ExecutionStatus::Failed, mainstay_model::ErrorKind::Integrity)
@@ -211,10 +217,10 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
 }
 
 /// As if the backup, and the last try, were so much longer ago.
-pub(crate) async fn age(s: &Stand, backup: &Backup, minutes: i64) {
-    let mut tx = s.app().store.begin_write().await.unwrap();
+pub(crate) async fn age(fixture: &Fixture, backup: &Backup, minutes: i64) {
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
     let mut row = store::backups::get(&mut tx, &backup.id).await.unwrap();
-    let earlier = Time(s.app().now().micros() - minutes * 60_000_000);
+    let earlier = Time(fixture.app().now().micros() - minutes * 60_000_000);
     row.finished_at = Some(earlier);
     row.copies.iter_mut().for_each(|c| c.tried_at = c.tried_at.map(|_| earlier));
     store::backups::update(&mut tx, &row).await.unwrap();
@@ -223,46 +229,48 @@ pub(crate) async fn age(s: &Stand, backup: &Backup, minutes: i64) {
 
 /// One look of the task, and what became of the copy: how often it was tried, and whether it is
 /// good.
-pub(crate) async fn task(s: &Stand, backup: &Backup) -> (u32, bool) {
-    retry_copies::all(&s.control.app).await.unwrap();
-    if let Some(holder) = s.app().runner.lock_holder(backup.id.as_str()).await.unwrap() {
-        s.end(&holder.id).await;
+pub(crate) async fn task(fixture: &Fixture, backup: &Backup) -> (u32, bool) {
+    retry_copies::all(&fixture.control.app).await.unwrap();
+    if let Some(holder) = fixture.app().runner.lock_holder(backup.id.as_str()).await.unwrap() {
+        fixture.end(&holder.id).await;
     }
-    let row = s.look(backup).await;
+    let row = fixture.reload(backup).await;
     let copy = row.copies.iter().find(|c| c.storage_name == "second").unwrap();
     (copy.tries, copy.is_good())
 }
 
 #[tokio::test]
 async fn what_a_storage_missed_is_completed_when_it_is_well_again() {
-    let s = Stand::new().await;
-    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    assert_eq!(task(&s, &backup).await, (0, false), "not at once");
-    s.world.fakes.faults.switch("storage.breaks.second", true);
-    age(&s, &backup, 11).await;
-    assert_eq!(task(&s, &backup).await, (1, false), "it is still not well");
-    s.world.fakes.faults.switch("storage.breaks.second", false);
-    age(&s, &backup, 11).await;
-    assert_eq!(task(&s, &backup).await, (1, false), "later and later");
-    age(&s, &backup, 41).await;
-    assert_eq!(task(&s, &backup).await, (0, true));
-    assert_eq!(s.look(&backup).await.status, BackupStatus::Completed);
-    s.is_sound().await;
+    let fixture = Fixture::new().await;
+    let backup = partial(&fixture.world, &fixture.control, Shop { engine: "memo", replicas: 0 })
+        .await
+        .unwrap();
+    assert_eq!(task(&fixture, &backup).await, (0, false), "not at once");
+    fixture.world.fakes.faults.switch("storage.breaks.second", true);
+    age(&fixture, &backup, 11).await;
+    assert_eq!(task(&fixture, &backup).await, (1, false), "it is still not well");
+    fixture.world.fakes.faults.switch("storage.breaks.second", false);
+    age(&fixture, &backup, 11).await;
+    assert_eq!(task(&fixture, &backup).await, (1, false), "later and later");
+    age(&fixture, &backup, 41).await;
+    assert_eq!(task(&fixture, &backup).await, (0, true));
+    assert_eq!(fixture.reload(&backup).await.status, BackupStatus::Completed);
+    fixture.assert_invariants().await;
 }
 
 #[tokio::test]
 async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_not_asked() {
-    let s = Stand::new().await;
-    let cluster = s.control.deploy("shop", "memo", 0).await.unwrap();
-    s.world.write(&cluster, "a").unwrap();
-    add_second(&s.control, None).await.unwrap();
-    let faults = &s.world.fakes.faults;
+    let fixture = Fixture::new().await;
+    let cluster = fixture.control.deploy("shop", "memo", 0).await.unwrap();
+    fixture.world.write(&cluster, "a").unwrap();
+    add_second(&fixture.control, None).await.unwrap();
+    let faults = &fixture.world.fakes.faults;
     faults.switch("storage.full.second", true);
-    let backup = into_both(&s.control, &cluster).await.unwrap();
+    let backup = into_both(&fixture.control, &cluster).await.unwrap();
     let said =
         backup.copies.iter().find(|c| c.storage_name == "second").unwrap().error.clone().unwrap();
     assert_eq!(
-        (backup.status, s.world.rows_in(&backup)),
+        (backup.status, fixture.world.rows_in(&backup)),
         (BackupStatus::Partial, vec!["a".to_string()])
     );
     assert!(said.starts_with("storage second has 1 MiB free, but at least "), "{said}");
@@ -272,23 +280,26 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     let captures = faults.visits("engine.capture");
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
     let (backup, id) =
-        requests::backups::create(s.app(), &test_actor(), &cluster, new).await.unwrap();
-    let view = s.end(&id).await;
+        requests::backups::create(fixture.app(), &test_actor(), &cluster, new).await.unwrap();
+    let view = fixture.end(&id).await;
     assert_eq!(
         (view.status, view.error.unwrap().code.as_str()),
         (ExecutionStatus::Failed, "no_room")
     );
     assert_eq!(
-        (s.look(&backup).await.status, faults.visits("engine.capture")),
+        (fixture.reload(&backup).await.status, faults.visits("engine.capture")),
         (BackupStatus::Failed, captures)
     );
-    s.is_sound().await;
+    fixture.assert_invariants().await;
     // A storage with an unknown amount of free space is used.
     ["local", "second"]
         .iter()
         .for_each(|name| faults.switch(&format!("storage.full.{name}"), false));
     faults.fail("storage.free", 2, Error::unavailable("away".into(), "it does not say"));
-    assert_eq!(into_both(&s.control, &cluster).await.unwrap().status, BackupStatus::Completed);
+    assert_eq!(
+        into_both(&fixture.control, &cluster).await.unwrap().status,
+        BackupStatus::Completed
+    );
 }
 
 #[tokio::test]
@@ -299,7 +310,7 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
             self.0
         }
     }
-    let Stand { world, control } = Stand::new().await;
+    let Fixture { world, control } = Fixture::new().await;
     let (cluster, first) =
         Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
     let finished =
@@ -323,22 +334,25 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
 
 #[tokio::test]
 async fn what_is_superseded_in_a_storage_is_not_made_good_for() {
-    let s = Stand::new().await;
-    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    let cluster = mainstay_world::cluster(s.app(), "shop").await.unwrap();
-    into_both(&s.control, &cluster).await.unwrap();
-    age(&s, &backup, 11).await;
-    assert_eq!(task(&s, &backup).await, (0, false));
-    assert_eq!(s.look(&backup).await.status, BackupStatus::Partial);
+    let fixture = Fixture::new().await;
+    let backup = partial(&fixture.world, &fixture.control, Shop { engine: "memo", replicas: 0 })
+        .await
+        .unwrap();
+    let cluster = mainstay_world::cluster(fixture.app(), "shop").await.unwrap();
+    into_both(&fixture.control, &cluster).await.unwrap();
+    age(&fixture, &backup, 11).await;
+    assert_eq!(task(&fixture, &backup).await, (0, false));
+    assert_eq!(fixture.reload(&backup).await.status, BackupStatus::Partial);
 }
 
 #[tokio::test]
 async fn dual_region_is_two_labels_or_a_refusal() {
-    let s = Stand::new().await;
-    let cluster = s.control.deploy("shop", "memo", 0).await.unwrap();
+    let fixture = Fixture::new().await;
+    let cluster = fixture.control.deploy("shop", "memo", 0).await.unwrap();
     let dual = || NewBackup { dual_region: true, ..NewBackup::default() };
-    let refused =
-        requests::backups::create(s.app(), &test_actor(), &cluster, dual()).await.unwrap_err();
+    let refused = requests::backups::create(fixture.app(), &test_actor(), &cluster, dual())
+        .await
+        .unwrap_err();
     assert_eq!(refused.code, "one_region");
     for (name, region) in [("eu-one", "eu-1"), ("eu-two", "eu-1"), ("us-one", "us-1")] {
         let place = StorageLocation::Local { path: format!("/srv/{name}").into() };
@@ -350,45 +364,49 @@ async fn dual_region_is_two_labels_or_a_refusal() {
             limits: Default::default(),
             offsite: None,
         };
-        storages::add(s.app(), &project(s.app()).await.unwrap().id, new).await.unwrap();
+        storages::add(fixture.app(), &project(fixture.app()).await.unwrap().id, new).await.unwrap();
     }
     let (backup, id) =
-        requests::backups::create(s.app(), &test_actor(), &cluster, dual()).await.unwrap();
-    s.control.await_success(&id).await.unwrap();
-    let made = s.look(&backup).await;
+        requests::backups::create(fixture.app(), &test_actor(), &cluster, dual()).await.unwrap();
+    fixture.control.await_success(&id).await.unwrap();
+    let made = fixture.reload(&backup).await;
     let names: Vec<_> = made.copies.iter().map(|c| c.storage_name.as_str()).collect();
     assert_eq!((names, made.status), (vec!["eu-one", "us-one"], BackupStatus::Completed));
     let named = NewBackup { storages: vec!["eu-one".into(), "eu-two".into()], ..dual() };
     assert_eq!(
-        requests::backups::create(s.app(), &test_actor(), &cluster, named).await.unwrap_err().code,
+        requests::backups::create(fixture.app(), &test_actor(), &cluster, named)
+            .await
+            .unwrap_err()
+            .code,
         "one_region"
     );
 }
 
 #[tokio::test]
 async fn a_group_backup_is_what_its_parts_are() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let mut members = vec![];
     for (name, engine) in [("shop", "memo"), ("store", "ledger")] {
-        let cluster = s.control.deploy(name, engine, 0).await.unwrap();
-        s.world.write(&cluster, "a").unwrap();
+        let cluster = fixture.control.deploy(name, engine, 0).await.unwrap();
+        fixture.world.write(&cluster, "a").unwrap();
         members.push(cluster);
     }
-    add_second(&s.control, None).await.unwrap();
+    add_second(&fixture.control, None).await.unwrap();
     for cluster in &members {
-        into_both(&s.control, cluster).await.unwrap();
+        into_both(&fixture.control, cluster).await.unwrap();
     }
-    let project = project(s.app()).await.unwrap().id;
+    let project = project(fixture.app()).await.unwrap().id;
     let names = ["shop".to_string(), "store".to_string()];
-    let group = groups::create(s.app(), &project, "both", &names).await.unwrap().group;
-    s.world.fakes.faults.switch("storage.gone.second", true);
+    let group = groups::create(fixture.app(), &project, "both", &names).await.unwrap().group;
+    fixture.world.fakes.faults.switch("storage.gone.second", true);
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
-    let (whole, id) = groups::back_up(s.app(), &test_actor(), &group, new).await.unwrap();
-    s.end(&id).await;
-    s.world.fakes.faults.switch("storage.gone.second", false);
-    let look =
-        || async { groups::resolve_backup(s.app(), &project, whole.id.as_str()).await.unwrap() };
-    let now = look().await;
+    let (whole, id) = groups::back_up(fixture.app(), &test_actor(), &group, new).await.unwrap();
+    fixture.end(&id).await;
+    fixture.world.fakes.faults.switch("storage.gone.second", false);
+    let look = || async {
+        groups::resolve_backup(fixture.app(), &project, whole.id.as_str()).await.unwrap()
+    };
+    let now = reload().await;
     assert_eq!(
         (now.whole.status, now.is_restorable()),
         (GroupBackupStatus::Partial, true),
@@ -398,14 +416,15 @@ async fn a_group_backup_is_what_its_parts_are() {
 
     for (done, (_, part)) in now.parts.iter().enumerate() {
         assert_eq!(
-            s.copy(part.as_ref().unwrap(), "second").await.unwrap().status,
+            fixture.copy(part.as_ref().unwrap(), "second").await.unwrap().status,
             ExecutionStatus::Succeeded
         );
         let wanted =
             if done == 0 { GroupBackupStatus::Partial } else { GroupBackupStatus::Completed };
-        let stored = store::groups::backup(&mut s.app().store.read().await.unwrap(), &whole.id)
-            .await
-            .unwrap();
+        let stored =
+            store::groups::backup(&mut fixture.app().store.read().await.unwrap(), &whole.id)
+                .await
+                .unwrap();
         assert_eq!(
             (stored.status, stored.error.is_none()),
             (wanted, done == 1),
@@ -413,13 +432,13 @@ async fn a_group_backup_is_what_its_parts_are() {
         );
     }
     // And no more than its parts: one that is found damaged everywhere takes the whole with it.
-    let part = look().await.parts[0].1.clone().unwrap();
+    let part = reload().await.parts[0].1.clone().unwrap();
     for copy in &part.copies {
-        s.world.fakes.storages.damage_in(&copy.storage_name, copy.snapshot.as_ref().unwrap());
+        fixture.world.fakes.storages.damage_in(&copy.storage_name, copy.snapshot.as_ref().unwrap());
     }
-    let id = requests::backups::verify(s.app(), &test_actor(), &part).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
-    let now = look().await;
+    let id = requests::backups::verify(fixture.app(), &test_actor(), &part).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
+    let now = reload().await;
     assert_eq!(
         (now.whole.status, now.is_restorable()),
         (GroupBackupStatus::Failed, false),
@@ -427,9 +446,9 @@ async fn a_group_backup_is_what_its_parts_are() {
     );
 }
 
-/// So many newer rows like it that it is on no first page.
-async fn buried(s: &Stand, like: &Backup) {
-    let mut tx = s.app().store.begin_write().await.unwrap();
+/// Adds so many newer backups that `like` is not on the first page of any list.
+async fn push_off_first_page(fixture: &Fixture, like: &Backup) {
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
     for n in 0..130 {
         let mut row = Backup {
             id: mainstay_model::BackupId::new(),
@@ -444,34 +463,36 @@ async fn buried(s: &Stand, like: &Backup) {
 
 #[tokio::test]
 async fn an_old_copy_is_completed_however_many_newer_ones_are_missing() {
-    let s = Stand::new().await;
-    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    age(&s, &backup, 11).await;
-    buried(&s, &s.look(&backup).await).await;
-    assert_eq!(task(&s, &backup).await, (0, true));
+    let fixture = Fixture::new().await;
+    let backup = partial(&fixture.world, &fixture.control, Shop { engine: "memo", replicas: 0 })
+        .await
+        .unwrap();
+    age(&fixture, &backup, 11).await;
+    push_off_first_page(&fixture, &fixture.reload(&backup).await).await;
+    assert_eq!(task(&fixture, &backup).await, (0, true));
 }
 
 #[tokio::test]
 async fn old_backups_are_locked_as_the_newest_are() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let (_, backup) =
-        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
-    let mut old = s.look(&backup).await;
-    old.expires_at = Some(s.app().now().plus_days(30));
-    let mut tx = s.app().store.begin_write().await.unwrap();
+        Shop { engine: "memo", replicas: 0 }.open(&fixture.world, &fixture.control).await.unwrap();
+    let mut old = fixture.reload(&backup).await;
+    old.expires_at = Some(fixture.app().now().plus_days(30));
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
     store::backups::update(&mut tx, &old).await.unwrap();
     let row = store::storages::get(&mut tx, &old.copies[0].storage).await.unwrap();
     let rows = vec![mainstay_model::backup::Check::new("object_lock", true, "yes")];
     let last_check =
-        Some(mainstay_model::backup::LastHealthCheck { at: s.app().now(), ok: true, rows });
+        Some(mainstay_model::backup::LastHealthCheck { at: fixture.app().now(), ok: true, rows });
     store::storages::update(&mut tx, &store::storages::StorageRow { last_check, ..row })
         .await
         .unwrap();
     store::commit(tx).await.unwrap();
-    buried(&s, &old).await;
-    let asked = async || s.look(&old).await.copies[0].lock.is_some();
-    object_lock::lock_newest(s.app()).await.unwrap();
+    push_off_first_page(&fixture, &old).await;
+    let asked = async || fixture.reload(&old).await.copies[0].lock.is_some();
+    object_lock::lock_newest(fixture.app()).await.unwrap();
     assert!(!asked().await);
-    object_lock::lock_all(s.app()).await.unwrap();
+    object_lock::lock_all(fixture.app()).await.unwrap();
     assert!(asked().await);
 }

@@ -1,6 +1,6 @@
 //! Copies of clusters that expire.
 
-use crate::loops::object_lock::Later;
+use crate::loops::object_lock::ShiftedClock;
 use mainstay_control::requests::{
     clusters::{
         self, copy_expiry,
@@ -18,14 +18,14 @@ const DAY: i64 = 86_400;
 struct Scene {
     control: ControlPlane,
     world: World,
-    clock: Arc<Later>,
+    clock: Arc<ShiftedClock>,
     shop: Cluster,
 }
 
 impl Scene {
     async fn new() -> Scene {
         let world = World::new().await.unwrap();
-        let clock = Arc::new(Later::default());
+        let clock = Arc::new(ShiftedClock::default());
         world.set_clock(clock.clone());
         let control = world.start_control().await.unwrap();
         world.clients.set_idle(true);

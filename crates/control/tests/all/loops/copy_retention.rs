@@ -1,8 +1,8 @@
 //! Retention per copy: one backup is kept for a week in one storage and longer in another.
 
 use crate::loops::{
-    retention_fixture::{DAY, Hand},
-    scene::{Shop, Story, wrong},
+    retention_fixture::{DAY, ManualClock},
+    scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -70,7 +70,7 @@ fn here(b: &Backup) -> &mainstay_model::backup::StoredCopy {
 pub struct Expire(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Expire {
+impl Scenario for Expire {
     fn kind(&self) -> &'static str {
         ExpireBackups::KIND
     }
@@ -122,27 +122,27 @@ impl Story for Expire {
         if all.len() == 2 && all.iter().all(|b| b.status == BackupStatus::Completed && fits(b)) {
             return Ok(());
         }
-        wrong(format!("{all:?}"))
+        check_failed(format!("{all:?}"))
     }
 }
 
-struct Stand {
+struct Fixture {
     world: World,
     control: ControlPlane,
-    clock: Arc<Hand>,
+    clock: Arc<ManualClock>,
     shop: Cluster,
 }
 
-impl Stand {
-    async fn new() -> Stand {
+impl Fixture {
+    async fn new() -> Fixture {
         let world = World::new().await.unwrap();
-        let clock = Hand::at("2026-01-01T03:00:00Z");
+        let clock = ManualClock::at("2026-01-01T03:00:00Z");
         world.set_clock(clock.clone());
         let control = world.start_control().await.unwrap();
         let shop = control.deploy("shop", "memo", 0).await.unwrap();
         add_second(&control).await.unwrap();
         expire::all(&control.app).await.unwrap();
-        Stand { world, control, clock, shop }
+        Fixture { world, control, clock, shop }
     }
 
     fn app(&self) -> &Arc<App> {
@@ -152,12 +152,12 @@ impl Stand {
     /// Looks once a day, as many days as are said.
     async fn days(&self, days: i64) {
         for _ in 0..days {
-            self.clock.pass(DAY);
-            self.look().await;
+            self.clock.advance(DAY);
+            self.run_expiry().await;
         }
     }
 
-    async fn look(&self) {
+    async fn run_expiry(&self) {
         expire::all(self.app()).await.unwrap();
         let active = OperationFilter { active_only: true, ..OperationFilter::default() };
         mainstay_testkit::eventually("all operations end", async || {
@@ -199,19 +199,19 @@ impl Stand {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_week_here_and_the_rest_elsewhere() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     for _ in 0..20 {
-        s.back_up().await;
-        s.days(1).await;
-        assert_eq!(s.warnings().await, [] as [String; 0]);
+        fixture.back_up().await;
+        fixture.days(1).await;
+        assert_eq!(fixture.warnings().await, [] as [String; 0]);
     }
-    let all = s.world.backups().await.unwrap();
+    let all = fixture.world.backups().await.unwrap();
     assert!(
         all.iter().all(|b| b.status == BackupStatus::Completed && b.is_good() && b.error.is_none()),
         "{all:?}"
     );
-    let statuses = s.statuses().await;
-    let count = |status| statuses.iter().filter(|s| **s == status).count();
+    let statuses = fixture.statuses().await;
+    let count = |status| statuses.iter().filter(|other| **other == status).count();
     assert_eq!(
         (
             count(BackupStatus::Completed),
@@ -221,137 +221,143 @@ async fn a_week_here_and_the_rest_elsewhere() {
         (6, 3, 11),
         "{statuses:?}"
     );
-    assert_eq!(s.held(), [9, 20], "announced ones are there until it is too late");
+    assert_eq!(fixture.held(), [9, 20], "announced ones are there until it is too late");
 
     // Nothing takes what was let go for something that misses.
-    retry_copies::all(s.app()).await.unwrap();
-    s.look().await;
-    assert_eq!((s.statuses().await, s.held()), (statuses, vec![9, 20]));
-    let said = retention::explain(s.app(), &all[..1]).await.unwrap();
+    retry_copies::all(fixture.app()).await.unwrap();
+    fixture.run_expiry().await;
+    assert_eq!((fixture.statuses().await, fixture.held()), (statuses, vec![9, 20]));
+    let said = retention::explain(fixture.app(), &all[..1]).await.unwrap();
     assert!(said[0].copies[&here(&all[0]).storage].contains("expired in this storage"), "{said:?}");
 
     // A user who copies it there again gets a copy that is kept as long as the backup.
-    let id = copy_to_storage::add(s.app(), &test_actor(), &all[0], "local").await.unwrap();
-    let _ = await_end(&s.app().runner, &id).await.unwrap();
-    let again = s.fresh(&all[0]).await;
+    let id = copy_to_storage::add(fixture.app(), &test_actor(), &all[0], "local").await.unwrap();
+    let _ = await_end(&fixture.app().runner, &id).await.unwrap();
+    let again = fixture.fresh(&all[0]).await;
     assert!(here(&again).is_good(), "{again:?}");
     assert!(here(&again).expires_at.is_none(), "{again:?}");
     assert!(again.status == BackupStatus::Completed, "{again:?}");
-    s.days(4).await;
-    assert!(here(&s.fresh(&all[0]).await).is_good());
+    fixture.days(4).await;
+    assert!(here(&fixture.fresh(&all[0]).await).is_good());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other_copy_is_bad() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let mut made = vec![];
     for _ in 0..6 {
-        made.push(s.back_up().await);
-        s.days(1).await;
+        made.push(fixture.back_up().await);
+        fixture.days(1).await;
     }
-    s.days(3).await;
-    assert_eq!(s.statuses().await[..3], [BackupStatus::Deleting; 3]);
-    let refused = copy_to_storage::add(s.app(), &test_actor(), &s.fresh(&made[0]).await, "local")
-        .await
-        .unwrap_err();
+    fixture.days(3).await;
+    assert_eq!(fixture.statuses().await[..3], [BackupStatus::Deleting; 3]);
+    let refused =
+        copy_to_storage::add(fixture.app(), &test_actor(), &fixture.fresh(&made[0]).await, "local")
+            .await
+            .unwrap_err();
     assert_eq!(refused.code, "copy_deleting");
-    let back = retention::undelete(s.app(), &made[0]).await.unwrap();
+    let back = retention::undelete(fixture.app(), &made[0]).await.unwrap();
     assert!(here(&back).is_good(), "{back:?}");
     assert!(here(&back).expires_at.is_none(), "{back:?}");
     assert!(!back.pinned, "{back:?}");
     assert_eq!(
-        retention::undelete(s.app(), &made[0]).await.unwrap_err().code,
+        retention::undelete(fixture.app(), &made[0]).await.unwrap_err().code,
         "nothing_to_undelete"
     );
-    let pinned = requests::backups::set_pinned(s.app(), &made[1], true).await.unwrap();
+    let pinned = requests::backups::set_pinned(fixture.app(), &made[1], true).await.unwrap();
     assert!(here(&pinned).is_good(), "{pinned:?}");
 
-    s.world.fakes.faults.fail("storage.verify", 1, Error::integrity("a piece is damaged"));
+    fixture.world.fakes.faults.fail("storage.verify", 1, Error::integrity("a piece is damaged"));
     let id =
-        requests::backups::verify(s.app(), &test_actor(), &s.fresh(&made[2]).await).await.unwrap();
-    let _ = await_end(&s.app().runner, &id).await.unwrap();
-    let kept = s.fresh(&made[2]).await;
+        requests::backups::verify(fixture.app(), &test_actor(), &fixture.fresh(&made[2]).await)
+            .await
+            .unwrap();
+    let _ = await_end(&fixture.app().runner, &id).await.unwrap();
+    let kept = fixture.fresh(&made[2]).await;
     assert_eq!(
         (kept.status, here(&kept).is_good(), kept.copies[1].status),
         (BackupStatus::Partial, true, BackupStatus::Failed),
         "{kept:?}"
     );
-    s.days(5).await;
-    assert_eq!(s.statuses().await[..3], [BackupStatus::Completed; 3]);
+    fixture.days(5).await;
+    assert_eq!(fixture.statuses().await[..3], [BackupStatus::Completed; 3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_goes_while_the_other_storage_is_away_or_much_would_go_at_once() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     for _ in 0..8 {
-        s.back_up().await;
+        fixture.back_up().await;
     }
-    s.days(8).await;
-    let said = s.warnings().await;
+    fixture.days(8).await;
+    let said = fixture.warnings().await;
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("6 of 8 good copies from storage local at once"), "{said:?}");
-    s.world.fakes.faults.switch("storage.gone.second", true);
+    fixture.world.fakes.faults.switch("storage.gone.second", true);
     assert_eq!(
-        retention::apply(s.app(), &s.shop).await.unwrap().copies,
+        retention::apply(fixture.app(), &fixture.shop).await.unwrap().copies,
         0,
         "nobody knows whether the others are there"
     );
-    s.world.fakes.faults.switch("storage.gone.second", false);
-    assert_eq!(retention::due(s.app(), &s.shop.id).await.unwrap().copies.len(), 6);
-    assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().copies, 6);
-    s.world.fakes.faults.switch("storage.gone.second", true);
-    s.days(4).await;
-    let said = s.warnings().await;
+    fixture.world.fakes.faults.switch("storage.gone.second", false);
+    assert_eq!(retention::due(fixture.app(), &fixture.shop.id).await.unwrap().copies.len(), 6);
+    assert_eq!(retention::apply(fixture.app(), &fixture.shop).await.unwrap().copies, 6);
+    fixture.world.fakes.faults.switch("storage.gone.second", true);
+    fixture.days(4).await;
+    let said = fixture.warnings().await;
     assert!(said.iter().any(|w| w.contains("6 copies are waiting to be deleted")), "{said:?}");
-    assert_eq!(s.statuses().await[..6], [BackupStatus::Deleting; 6]);
-    s.world.fakes.faults.switch("storage.gone.second", false);
-    s.days(1).await;
-    assert_eq!((&s.statuses().await[..6], s.held()), (&[BackupStatus::Expired; 6][..], vec![2, 8]));
+    assert_eq!(fixture.statuses().await[..6], [BackupStatus::Deleting; 6]);
+    fixture.world.fakes.faults.switch("storage.gone.second", false);
+    fixture.days(1).await;
+    assert_eq!(
+        (&fixture.statuses().await[..6], fixture.held()),
+        (&[BackupStatus::Expired; 6][..], vec![2, 8])
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
-    let s = Stand::new().await;
-    s.world.fakes.faults.switch("storage.gone.local", true);
-    let partial = s.back_up().await;
-    s.world.fakes.faults.switch("storage.gone.local", false);
+    let fixture = Fixture::new().await;
+    fixture.world.fakes.faults.switch("storage.gone.local", true);
+    let partial = fixture.back_up().await;
+    fixture.world.fakes.faults.switch("storage.gone.local", false);
     assert_eq!(partial.status, BackupStatus::Partial);
-    let id = copy_to_storage::add(s.app(), &test_actor(), &partial, "local").await.unwrap();
-    let _ = await_end(&s.app().runner, &id).await.unwrap();
-    let whole = s.fresh(&partial).await;
+    let id = copy_to_storage::add(fixture.app(), &test_actor(), &partial, "local").await.unwrap();
+    let _ = await_end(&fixture.app().runner, &id).await.unwrap();
+    let whole = fixture.fresh(&partial).await;
     assert_eq!(
         (whole.status, here(&whole).expires_at),
         (BackupStatus::Completed, Some(whole.created_at.plus_days(7)))
     );
 
     // One that failed for longer than it would have stayed is not made good for by itself.
-    s.world.fakes.faults.switch("storage.gone.local", true);
-    let late = s.back_up().await;
-    s.world.fakes.faults.switch("storage.gone.local", false);
-    s.days(8).await;
-    retry_copies::all(s.app()).await.unwrap();
-    s.look().await;
-    assert_eq!(here(&s.fresh(&late).await).status, BackupStatus::Failed);
+    fixture.world.fakes.faults.switch("storage.gone.local", true);
+    let late = fixture.back_up().await;
+    fixture.world.fakes.faults.switch("storage.gone.local", false);
+    fixture.days(8).await;
+    retry_copies::all(fixture.app()).await.unwrap();
+    fixture.run_expiry().await;
+    assert_eq!(here(&fixture.fresh(&late).await).status, BackupStatus::Failed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_says_it_and_what_no_longer_says_something_goes() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let both = schedules::SetSchedule {
         storages: Some(vec!["local".into(), "second".into()]),
         retention: Some(Retention::from_days(90)),
         copy_retention: Some([("local".into(), 7)].into()),
         ..Default::default()
     };
-    let set = schedules::set(s.app(), &s.shop, both).await.unwrap();
+    let set = schedules::set(fixture.app(), &fixture.shop, both).await.unwrap();
     assert_eq!(set.copy_retention, [("local".to_string(), 7)].into());
     let change = async |request: schedules::SetSchedule| {
-        schedules::set(s.app(), &s.shop, request).await.unwrap().copy_retention
+        schedules::set(fixture.app(), &fixture.shop, request).await.unwrap().copy_retention
     };
     let longer = schedules::SetSchedule { retention_days: Some(30), ..Default::default() };
     assert_eq!(change(longer).await.len(), 1, "what is left out stays");
-    let mut tx = s.app().store.begin_write().await.unwrap();
-    let schedule = store::schedules::of_cluster(&mut tx, &s.shop.id).await.unwrap().remove(0);
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
+    let schedule = store::schedules::of_cluster(&mut tx, &fixture.shop.id).await.unwrap().remove(0);
     drop(tx);
     assert_eq!(schedule.copy_retention.values().collect::<Vec<_>>(), [&7]);
     let shorter = schedules::SetSchedule { retention_days: Some(5), ..Default::default() };

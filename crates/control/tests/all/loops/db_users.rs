@@ -1,6 +1,6 @@
 //! Database users and databases.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -40,7 +40,7 @@ async fn set_user(app: &App, change: Change) -> Result<OperationId> {
 }
 
 #[async_trait(?Send)]
-impl Story for User {
+impl Scenario for User {
     fn kind(&self) -> &'static str {
         SetDbUser::KIND
     }
@@ -60,11 +60,11 @@ impl Story for User {
         let account = shop.accounts.find(NAME);
         if account.is_none() != (self.1 == if succeeded { Change::Delete } else { Change::Create })
         {
-            return wrong(format!("the user is {account:?}"));
+            return check_failed(format!("the user is {account:?}"));
         }
         let Some(account) = account else { return Ok(()) };
         if (account.user.access == DbAccess::Owner) != (self.1 == Change::Set && succeeded) {
-            return wrong(format!("the user is {account:?}"));
+            return check_failed(format!("the user is {account:?}"));
         }
         for node in &shop.nodes {
             if !world.fakes.engine(self.0.engine).log_in(
@@ -72,7 +72,10 @@ impl Story for User {
                 NAME,
                 account.password.reveal(),
             )? {
-                return wrong(format!("the password that is shown does not open {}", node.name));
+                return check_failed(format!(
+                    "the password that is shown does not open {}",
+                    node.name
+                ));
             }
         }
         Ok(())
@@ -81,19 +84,19 @@ impl Story for User {
 
 #[tokio::test]
 async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
-    for story in [
+    for scenario in [
         User(crate::loops::LEDGER, Change::Create),
         User(crate::loops::MEMOS, Change::Create),
         User(crate::loops::MEMOS, Change::Rotate),
     ] {
-        let case = format!("{} {:?}", story.0.engine, story.1);
+        let case = format!("{} {:?}", scenario.0.engine, scenario.1);
         let world = World::new().await.unwrap();
         let control = world.start_control().await.unwrap();
         world.clients.set_idle(true);
-        story.prepare(&world, &control).await.unwrap();
+        scenario.prepare(&world, &control).await.unwrap();
         // The step fails and so does its undo, which leaves the new password stored.
         world.fakes.faults.fail("engine.user", 20, Error::failed("broken".into(), "it is broken"));
-        let id = story.submit(&control.app).await.unwrap();
+        let id = scenario.submit(&control.app).await.unwrap();
         assert_eq!(
             await_end(&control.app.runner, &id).await.unwrap().status,
             ExecutionStatus::Stuck,
@@ -102,7 +105,7 @@ async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
         world.fakes.faults.clear();
         control.app.runner.abandon(&id, "somebody").await.unwrap();
         assert!(
-            story.check(&world, &control.app, true).await.is_err(),
+            scenario.check(&world, &control.app, true).await.is_err(),
             "{case}: the password works before the start"
         );
 
@@ -111,7 +114,7 @@ async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
         if let Some(start) = control.app.runner.lock_holder(shop.id.as_str()).await.unwrap() {
             control.await_success(&start.id).await.unwrap();
         }
-        story.check(&world, &control.app, true).await.expect(&case);
+        scenario.check(&world, &control.app, true).await.expect(&case);
         control.close().await;
     }
 }
@@ -130,7 +133,7 @@ async fn set_database(app: &App, wanted: bool) -> Result<OperationId> {
 }
 
 #[async_trait(?Send)]
-impl Story for Database {
+impl Scenario for Database {
     fn kind(&self) -> &'static str {
         SetDatabase::KIND
     }
@@ -145,7 +148,7 @@ impl Story for Database {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         set_database(app, self.1).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -162,7 +165,9 @@ impl Story for Database {
         if is_right {
             Ok(())
         } else {
-            wrong(format!("succeeded {succeeded}, there {is_there}, backed up {is_backed_up}"))
+            check_failed(format!(
+                "succeeded {succeeded}, there {is_there}, backed up {is_backed_up}"
+            ))
         }
     }
 }

@@ -3,7 +3,7 @@
 
 mod drills;
 
-use crate::loops::scene::Shop;
+use crate::loops::scenario::Shop;
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -40,33 +40,33 @@ use mainstay_world::{ControlPlane, World, await_end, fast_retries, project, test
 use std::sync::Arc;
 
 /// A pair with a row and a backup.
-struct Stand {
+struct Fixture {
     world: World,
     control: ControlPlane,
     cluster: Cluster,
     backup: Backup,
 }
 
-async fn stand(engine: &'static str, replicas: u32) -> Stand {
+async fn set_up(engine: &'static str, replicas: u32) -> Fixture {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();
     world.clients.set_idle(true);
     let (cluster, backup) = Shop { engine, replicas }.open(&world, &control).await.unwrap();
     world.clients.set_idle(false);
-    Stand { world, control, cluster, backup }
+    Fixture { world, control, cluster, backup }
 }
 
-impl Stand {
+impl Fixture {
     fn app(&self) -> &App {
         &self.control.app
     }
     async fn end(&self, id: &OperationId) -> OperationView {
         await_end(&self.app().runner, id).await.unwrap()
     }
-    async fn is_sound(&self) {
+    async fn assert_invariants(&self) {
         assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
-    async fn look(&self, backup: &Backup) -> Backup {
+    async fn reload(&self, backup: &Backup) -> Backup {
         services::backups::get(self.app(), &backup.id).await.unwrap()
     }
     async fn promote(&self) -> OperationId {
@@ -80,21 +80,21 @@ fn broken() -> Error {
     Error::failed("broken".into(), "it is broken")
 }
 
-fn away() -> Error {
+fn unavailable() -> Error {
     Error::unavailable("away".into(), "it does not answer")
 }
 
 #[tokio::test]
 async fn nothing_is_deleted_when_the_final_backup_fails() {
-    let s = stand("ledger", 1).await;
-    s.world.fakes.faults.fail("storage.put", 1, broken());
+    let fixture = set_up("ledger", 1).await;
+    fixture.world.fakes.faults.fail("storage.put", 1, broken());
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-    let id = clusters::delete(s.app(), &test_actor(), &s.cluster, how).await.unwrap();
-    let ended = s.end(&id).await;
+    let id = clusters::delete(fixture.app(), &test_actor(), &fixture.cluster, how).await.unwrap();
+    let ended = fixture.end(&id).await;
     assert!(ended.status == ExecutionStatus::Failed);
     assert!(ended.error.unwrap().message.contains("--skip-final-backup"));
-    s.is_sound().await;
-    let all = s.world.backups().await.unwrap();
+    fixture.assert_invariants().await;
+    let all = fixture.world.backups().await.unwrap();
     assert_eq!(
         all.iter().map(|b| (b.kind, b.status)).collect::<Vec<_>>(),
         [(BackupKind::Manual, BackupStatus::Completed), (BackupKind::Final, BackupStatus::Failed)]
@@ -103,14 +103,14 @@ async fn nothing_is_deleted_when_the_final_backup_fails() {
 
 #[tokio::test]
 async fn a_backup_that_failed_within_an_operation_has_a_successor() {
-    let s = stand("memo", 1).await;
-    s.world.fakes.faults.fail("storage.put", 3, broken());
-    let id = s.promote().await;
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Stuck);
-    s.app().runner.retry(&id, "somebody").await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    s.is_sound().await;
-    let made: Vec<_> = s
+    let fixture = set_up("memo", 1).await;
+    fixture.world.fakes.faults.fail("storage.put", 3, broken());
+    let id = fixture.promote().await;
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Stuck);
+    fixture.app().runner.retry(&id, "somebody").await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    fixture.assert_invariants().await;
+    let made: Vec<_> = fixture
         .world
         .backups()
         .await
@@ -122,7 +122,7 @@ async fn a_backup_that_failed_within_an_operation_has_a_successor() {
     assert!(made.iter().rev().skip(1).all(|b| b.status == BackupStatus::Failed), "{made:?}");
 }
 
-async fn add_second(s: &Stand) {
+async fn add_second(fixture: &Fixture) {
     let new = NewStorage {
         name: "second".into(),
         place: StorageLocation::Local { path: "/srv/second".into() },
@@ -131,18 +131,18 @@ async fn add_second(s: &Stand) {
         limits: Default::default(),
         offsite: None,
     };
-    storages::add(s.app(), &project(s.app()).await.unwrap().id, new).await.unwrap();
+    storages::add(fixture.app(), &project(fixture.app()).await.unwrap().id, new).await.unwrap();
 }
 
 /// The cluster's backups go to `local` and, by another schedule, to `second`.
-async fn scheduled_into_both(s: &Stand) {
-    add_second(s).await;
+async fn scheduled_into_both(fixture: &Fixture) {
+    add_second(fixture).await;
     let request = SetSchedule {
         name: Some("elsewhere".into()),
         storages: Some(vec!["second".into()]),
         ..SetSchedule::default()
     };
-    schedules::set(s.app(), &s.cluster, request).await.unwrap();
+    schedules::set(fixture.app(), &fixture.cluster, request).await.unwrap();
 }
 
 fn in_storages(backup: &Backup) -> Vec<&str> {
@@ -151,10 +151,11 @@ fn in_storages(backup: &Backup) -> Vec<&str> {
 
 #[tokio::test]
 async fn a_backup_within_an_operation_goes_to_the_first_storage_that_answers() {
-    let s = stand("memo", 1).await;
-    scheduled_into_both(&s).await;
+    let fixture = set_up("memo", 1).await;
+    scheduled_into_both(&fixture).await;
     let newest = async || {
-        s.world
+        fixture
+            .world
             .backups()
             .await
             .unwrap()
@@ -163,102 +164,119 @@ async fn a_backup_within_an_operation_goes_to_the_first_storage_that_answers() {
             .unwrap()
     };
     let promote = async |to: &str| {
-        let shop = mainstay_world::cluster(s.app(), "shop").await.unwrap();
-        let id = nodes::promote(s.app(), &test_actor(), &shop, to, false, Some(to)).await.unwrap();
-        assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
+        let shop = mainstay_world::cluster(fixture.app(), "shop").await.unwrap();
+        let id =
+            nodes::promote(fixture.app(), &test_actor(), &shop, to, false, Some(to)).await.unwrap();
+        assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     };
-    s.world.fakes.faults.switch("storage.gone.local", true);
+    fixture.world.fakes.faults.switch("storage.gone.local", true);
     promote("shop-2").await;
     assert_eq!(in_storages(&newest().await), ["second"]);
     // One that answers and then breaks is no better.
-    s.world.fakes.faults.switch("storage.gone.local", false);
-    s.world.fakes.faults.switch("storage.breaks.local", true);
+    fixture.world.fakes.faults.switch("storage.gone.local", false);
+    fixture.world.fakes.faults.switch("storage.breaks.local", true);
     promote("shop-1").await;
     assert_eq!(in_storages(&newest().await), ["second"]);
-    s.world.fakes.faults.switch("storage.breaks.local", false);
+    fixture.world.fakes.faults.switch("storage.breaks.local", false);
     promote("shop-2").await;
     assert_eq!(in_storages(&newest().await), ["local"]);
-    s.is_sound().await;
+    fixture.assert_invariants().await;
 }
 
 #[tokio::test]
 async fn the_final_backup_goes_everywhere_or_nothing_is_deleted() {
-    let s = stand("ledger", 0).await;
-    scheduled_into_both(&s).await;
+    let fixture = set_up("ledger", 0).await;
+    scheduled_into_both(&fixture).await;
     let delete = async || {
         let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
-        s.end(&clusters::delete(s.app(), &test_actor(), &s.cluster, how).await.unwrap()).await
+        fixture
+            .end(
+                &clusters::delete(fixture.app(), &test_actor(), &fixture.cluster, how)
+                    .await
+                    .unwrap(),
+            )
+            .await
     };
-    s.world.fakes.faults.switch("storage.gone.second", true);
+    fixture.world.fakes.faults.switch("storage.gone.second", true);
     let refused = delete().await;
     assert!(refused.status == ExecutionStatus::Failed);
     assert!(refused.error.unwrap().message.contains("second"));
-    s.is_sound().await;
-    s.world.fakes.faults.switch("storage.gone.second", false);
+    fixture.assert_invariants().await;
+    fixture.world.fakes.faults.switch("storage.gone.second", false);
     assert_eq!(delete().await.status, ExecutionStatus::Succeeded);
-    let last = s.world.backups().await.unwrap().pop().unwrap();
+    let last = fixture.world.backups().await.unwrap().pop().unwrap();
     assert_eq!((last.kind, in_storages(&last)), (BackupKind::Final, vec!["local", "second"]));
 }
 
 #[tokio::test]
 async fn a_storage_that_does_not_answer_is_done_without() {
-    let s = stand("memo", 0).await;
-    add_second(&s).await;
+    let fixture = set_up("memo", 0).await;
+    add_second(&fixture).await;
     // Each try goes to both: after two faults both have it, and of five the last leaves one
     // without.
     for (times, status) in [(2, BackupStatus::Completed), (5, BackupStatus::Partial)] {
-        s.world.fakes.faults.fail("storage.put", times, away());
+        fixture.world.fakes.faults.fail("storage.put", times, unavailable());
         let new =
             NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
         let (backup, id) =
-            requests::backups::create(s.app(), &test_actor(), &s.cluster, new).await.unwrap();
-        assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-        let made = s.look(&backup).await;
+            requests::backups::create(fixture.app(), &test_actor(), &fixture.cluster, new)
+                .await
+                .unwrap();
+        assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+        let made = fixture.reload(&backup).await;
         assert_eq!((made.status, made.is_restorable()), (status, true), "{made:?}");
-        s.is_sound().await;
+        fixture.assert_invariants().await;
     }
 }
 
 #[tokio::test]
 async fn a_damaged_copy_stops_counting_and_one_that_cannot_be_read_today_does_not() {
-    let s = stand("ledger", 0).await;
-    s.world.fakes.faults.fail("storage.verify", 1, broken());
-    let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
-    assert!(s.look(&s.backup).await.is_good());
+    let fixture = set_up("ledger", 0).await;
+    fixture.world.fakes.faults.fail("storage.verify", 1, broken());
+    let id =
+        requests::backups::verify(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
+    assert!(fixture.reload(&fixture.backup).await.is_good());
 
-    s.world.fakes.storages.damage(s.backup.copies[0].snapshot.as_ref().unwrap());
-    let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.error.unwrap().kind, ErrorKind::Integrity);
-    let found = s.look(&s.backup).await;
+    fixture.world.fakes.storages.damage(fixture.backup.copies[0].snapshot.as_ref().unwrap());
+    let id =
+        requests::backups::verify(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.error.unwrap().kind, ErrorKind::Integrity);
+    let found = fixture.reload(&fixture.backup).await;
     assert_eq!((found.status, found.is_restorable()), (BackupStatus::Failed, false), "{found:?}");
 }
 
 #[tokio::test]
 async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
-    let s = stand("ledger", 1).await;
-    s.world.fakes.faults.switch("engine.check_finds_loss", true);
+    let fixture = set_up("ledger", 1).await;
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", true);
     let request = RestoreRequest {
-        backup: Some(s.backup.id.to_string()),
+        backup: Some(fixture.backup.id.to_string()),
         to: Some("shop".into()),
         confirm: Some("shop".into()),
         ..RestoreRequest::default()
     };
-    let project = project(s.app()).await.unwrap().id;
-    let hash = restores::plan(s.app(), &project, &request).await.unwrap().hash;
+    let project = project(fixture.app()).await.unwrap().id;
+    let hash = restores::plan(fixture.app(), &project, &request).await.unwrap().hash;
     let (restore, id) =
-        restores::run(s.app(), &test_actor(), &project, &request, &hash).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
-    s.is_sound().await;
-    let row = restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap();
+        restores::run(fixture.app(), &test_actor(), &project, &request, &hash).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
+    fixture.assert_invariants().await;
+    let row = restores::resolve(fixture.app(), &project, restore.id.as_str()).await.unwrap();
     assert!(row.error.unwrap().contains("row_counts"));
     // It counts no more, without a drill of its own, until one passes.
-    let refused = s.look(&s.backup).await;
+    let refused = fixture.reload(&fixture.backup).await;
     assert!(!refused.is_restorable());
     assert!(refused.error.unwrap().contains("row_counts"));
-    let record =
-        restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
-    assert_eq!((record.result, record.backup), (RestoreTestOutcome::Failed, s.backup.id.clone()));
+    let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
+        .await
+        .unwrap()
+        .items
+        .remove(0);
+    assert_eq!(
+        (record.result, record.backup),
+        (RestoreTestOutcome::Failed, fixture.backup.id.clone())
+    );
 
     // Nothing but a count is wrong, so the user can have the data.
     let plain = RestoreRequest {
@@ -267,47 +285,47 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
         ..RestoreRequest::default()
     };
     assert!(
-        restores::plan(s.app(), &project, &plain)
+        restores::plan(fixture.app(), &project, &plain)
             .await
             .unwrap_err()
             .message
             .contains("--accept-differences")
     );
     let accepting = RestoreRequest { accept_differences: true, ..plain };
-    let hash = restores::plan(s.app(), &project, &accepting).await.unwrap().hash;
+    let hash = restores::plan(fixture.app(), &project, &accepting).await.unwrap().hash;
     let (restore, id) =
-        restores::run(s.app(), &test_actor(), &project, &accepting, &hash).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
+        restores::run(fixture.app(), &test_actor(), &project, &accepting, &hash).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     let differences =
-        restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap().differences;
+        restores::resolve(fixture.app(), &project, restore.id.as_str()).await.unwrap().differences;
     assert!(
         matches!(&differences[..], [only] if only.starts_with("row_counts: ")),
         "{differences:?}"
     );
-    assert!(!s.look(&s.backup).await.is_good());
+    assert!(!fixture.reload(&fixture.backup).await.is_good());
 
-    s.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    assert!(s.look(&s.backup).await.is_good());
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    assert!(fixture.reload(&fixture.backup).await.is_good());
 }
 
 #[tokio::test]
 async fn a_plan_that_cannot_be_carried_out_is_refused_as_a_plan() {
-    let s = stand("memo", 0).await;
-    let project = project(s.app()).await.unwrap().id;
+    let fixture = set_up("memo", 0).await;
+    let project = project(fixture.app()).await.unwrap().id;
     let request = RestoreRequest {
-        backup: Some(s.backup.id.to_string()),
+        backup: Some(fixture.backup.id.to_string()),
         new: Some("copy".into()),
         ..RestoreRequest::default()
     };
-    let plan = async || restores::plan(s.app(), &project, &request).await;
+    let plan = async || restores::plan(fixture.app(), &project, &request).await;
     plan().await.unwrap();
-    s.world.fakes.runtime.set_disk_free(0);
+    fixture.world.fakes.runtime.set_disk_free(0);
     let full = plan().await.unwrap_err();
     assert_eq!((full.code.as_str(), full.kind), ("no_space", ErrorKind::NoSpace));
-    s.world.fakes.runtime.set_disk_free(100 << 30);
-    s.world.fakes.faults.fail(
+    fixture.world.fakes.runtime.set_disk_free(100 << 30);
+    fixture.world.fakes.faults.fail(
         "storage.facts",
         1,
         Error::unavailable("storage_away".into(), "it is away"),
@@ -318,7 +336,7 @@ async fn a_plan_that_cannot_be_carried_out_is_refused_as_a_plan() {
     plan().await.unwrap();
     let both = RestoreRequest { to: Some("shop".into()), ..request.clone() };
     assert_eq!(
-        restores::plan(s.app(), &project, &both).await.unwrap_err().field.as_deref(),
+        restores::plan(fixture.app(), &project, &both).await.unwrap_err().field.as_deref(),
         Some("to")
     );
 }
@@ -341,31 +359,34 @@ impl FaultInjector for Forgetful {
 
 #[tokio::test]
 async fn an_engine_that_forgets_its_pause_takes_no_clients_writes() {
-    let mut s = stand("memo", 1).await;
+    let mut fixture = set_up("memo", 1).await;
     let mut options = fast_retries();
-    options.faults = Arc::new(Forgetful(s.world.fakes.clone()));
-    std::mem::replace(&mut s.control, s.world.start_control_with(options).await.unwrap())
-        .close()
-        .await;
-    let id = s.promote().await;
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    assert_eq!(topology(s.app(), "shop").await.unwrap().primary().unwrap().name, "shop-2");
+    options.faults = Arc::new(Forgetful(fixture.world.fakes.clone()));
+    std::mem::replace(
+        &mut fixture.control,
+        fixture.world.start_control_with(options).await.unwrap(),
+    )
+    .close()
+    .await;
+    let id = fixture.promote().await;
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    assert_eq!(topology(fixture.app(), "shop").await.unwrap().primary().unwrap().name, "shop-2");
     // Both would take writes for a while; only the new one is asked to.
-    let faults = s.world.violations(|_| false).await.unwrap();
+    let faults = fixture.world.violations(|_| false).await.unwrap();
     assert!(!faults.is_empty(), "{faults:?}");
     assert!(faults.iter().all(|f| f.contains("take writes at promote")), "{faults:?}");
 }
 
 #[tokio::test]
 async fn backups_are_read_from_where_the_cluster_says() {
-    let s = stand("ledger", 1).await;
+    let fixture = set_up("ledger", 1).await;
     let names = |b: &Backup| b.metadata.as_ref().unwrap().node.clone();
-    assert_eq!(names(&s.backup), "shop-2");
+    assert_eq!(names(&fixture.backup), "shop-2");
     let policy = BackupPolicy { from: ReadPreference::Primary, ..BackupPolicy::default() };
-    retention::set_policy(s.app(), &s.cluster, &policy).await.unwrap();
-    assert_eq!(names(&s.control.back_up(&s.cluster).await.unwrap()), "shop-1");
-    retention::set_policy(s.app(), &s.cluster, &BackupPolicy::default()).await.unwrap();
-    assert_eq!(names(&s.control.back_up(&s.cluster).await.unwrap()), "shop-2");
+    retention::set_policy(fixture.app(), &fixture.cluster, &policy).await.unwrap();
+    assert_eq!(names(&fixture.control.back_up(&fixture.cluster).await.unwrap()), "shop-1");
+    retention::set_policy(fixture.app(), &fixture.cluster, &BackupPolicy::default()).await.unwrap();
+    assert_eq!(names(&fixture.control.back_up(&fixture.cluster).await.unwrap()), "shop-2");
 }
 
 fn id_of(topology: &services::clusters::topology::Topology, name: &str) -> mainstay_model::NodeId {
@@ -375,54 +396,57 @@ fn id_of(topology: &services::clusters::topology::Topology, name: &str) -> mains
 #[tokio::test]
 async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_by_a_resync() {
     for engine in ["memo", "ledger"] {
-        let s = stand(engine, 1).await;
-        s.world.clients.set_idle(true);
-        let shop = topology(s.app(), "shop").await.unwrap();
-        probe::probe_cluster(s.app(), &shop).await.unwrap();
+        let fixture = set_up(engine, 1).await;
+        let app = fixture.app();
+        fixture.world.clients.set_idle(true);
+        let shop = topology(app, "shop").await.unwrap();
+        probe::probe_cluster(app, &shop).await.unwrap();
         let old = id_of(&shop, "shop-1");
         // As often as it is brought up again, and once more.
         let instance = InstanceId(old.to_string());
-        while s.world.fakes.runtime.processes()[&instance].runs() {
-            s.world.fakes.runtime.crash(&instance);
+        while fixture.world.fakes.runtime.processes()[&instance].runs() {
+            fixture.world.fakes.runtime.crash(&instance);
         }
         // One write that no replica got.
-        let log = s.world.fakes.data_dir().join("nodes").join(old.as_str()).join("data/log");
+        let log = fixture.world.fakes.data_dir().join("nodes").join(old.as_str()).join("data/log");
         let held = std::fs::read_to_string(&log).unwrap();
         std::fs::write(&log, held + "only here\n").unwrap();
-        assert!(s.world.rows(&old).contains(&"only here".to_string()));
+        assert!(fixture.world.rows(&old).contains(&"only here".to_string()));
         let refused =
-            nodes::promote(s.app(), &test_actor(), &s.cluster, "shop-2", false, Some("shop-2"))
+            nodes::promote(app, &test_actor(), &fixture.cluster, "shop-2", false, Some("shop-2"))
                 .await
                 .unwrap_err();
         assert!(refused.code == "primary_unreachable", "{refused:?}");
         assert!(refused.message.contains("--allow-data-loss"), "{refused:?}");
         let typed =
-            nodes::promote(s.app(), &test_actor(), &s.cluster, "shop-2", true, Some("shop"))
+            nodes::promote(app, &test_actor(), &fixture.cluster, "shop-2", true, Some("shop"))
                 .await
                 .unwrap_err();
         assert_eq!(typed.code, "confirmation_mismatch");
 
         let node = nodes::find(&shop, "shop-2").unwrap();
-        let Promotion::Forced(loss) = nodes::promotion(s.app(), &shop, node, true).await.unwrap()
+        let Promotion::Forced(loss) = nodes::promotion(app, &shop, node, true).await.unwrap()
         else {
             panic!("it was handed over")
         };
         assert!(loss.seconds.is_some(), "{loss:?}");
         assert!(loss.primary.is_some(), "{loss:?}");
         assert!(loss.node.is_some(), "{loss:?}");
-        let id = nodes::promote(s.app(), &test_actor(), &s.cluster, "shop-2", true, Some("shop-2"))
-            .await
-            .unwrap();
-        let done = s.end(&id).await;
+        let id =
+            nodes::promote(app, &test_actor(), &fixture.cluster, "shop-2", true, Some("shop-2"))
+                .await
+                .unwrap();
+        let done = fixture.end(&id).await;
         assert_eq!(done.status, ExecutionStatus::Succeeded, "{done:?}");
         assert!(done.output["lost"]["seconds"].is_number(), "{}", done.output);
         assert!(done.output["fenced"][0] == old.as_str(), "{}", done.output);
-        s.is_sound().await;
-        let shop = topology(s.app(), "shop").await.unwrap();
+        fixture.assert_invariants().await;
+        let shop = topology(app, "shop").await.unwrap();
         assert!(shop.primary().unwrap().name == "shop-2");
         assert!(nodes::find(&shop, "shop-1").unwrap().is_fenced());
         // An engine whose log can be read loses nothing that is in it.
-        let is_taken = s.world.rows(&shop.primary().unwrap().id).contains(&"only here".to_string());
+        let is_taken =
+            fixture.world.rows(&shop.primary().unwrap().id).contains(&"only here".to_string());
         assert_eq!(
             (is_taken, &done.output["lost"]["log_taken"]),
             (engine == "ledger", &is_taken.into()),
@@ -431,42 +455,46 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         );
 
         // Nothing that starts clusters or nodes lets it back.
-        keep_running::once(&s.control.app).await.unwrap();
-        if let Some(begun) = s.app().runner.lock_holder(s.cluster.id.as_str()).await.unwrap() {
-            s.end(&begun.id).await;
+        keep_running::once(&fixture.control.app).await.unwrap();
+        if let Some(begun) = app.runner.lock_holder(fixture.cluster.id.as_str()).await.unwrap() {
+            fixture.end(&begun.id).await;
         }
         for verb in 0..3 {
-            let now = topology(s.app(), "shop").await.unwrap().cluster;
+            let now = topology(app, "shop").await.unwrap().cluster;
             let id = match verb {
-                0 => clusters::restart(s.app(), &test_actor(), &now).await,
-                1 => clusters::stop(s.app(), &test_actor(), &now).await,
-                _ => clusters::start(s.app(), &test_actor(), &now).await,
+                0 => clusters::restart(app, &test_actor(), &now).await,
+                1 => clusters::stop(app, &test_actor(), &now).await,
+                _ => clusters::start(app, &test_actor(), &now).await,
             };
-            assert_eq!(s.end(&id.unwrap()).await.status, ExecutionStatus::Succeeded, "{verb}");
+            assert_eq!(
+                fixture.end(&id.unwrap()).await.status,
+                ExecutionStatus::Succeeded,
+                "{verb}"
+            );
         }
         assert_eq!(
-            nodes::reboot(s.app(), &test_actor(), &s.cluster, "shop-1").await.unwrap_err().code,
+            nodes::reboot(app, &test_actor(), &fixture.cluster, "shop-1").await.unwrap_err().code,
             "fenced"
         );
         assert_eq!(
-            nodes::promotion(s.app(), &shop, nodes::find(&shop, "shop-1").unwrap(), true)
+            nodes::promotion(app, &shop, nodes::find(&shop, "shop-1").unwrap(), true)
                 .await
                 .unwrap_err()
                 .code,
             "candidate_unhealthy"
         );
         assert!(
-            s.world.rows(&old).contains(&"only here".to_string()),
+            fixture.world.rows(&old).contains(&"only here".to_string()),
             "what it alone holds is still there"
         );
-        s.is_sound().await;
+        fixture.assert_invariants().await;
 
-        let now = topology(s.app(), "shop").await.unwrap().cluster;
-        let id = nodes::resync(s.app(), &test_actor(), &now, &[], Some("shop")).await.unwrap();
-        assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-        let shop = topology(s.app(), "shop").await.unwrap();
+        let now = topology(app, "shop").await.unwrap().cluster;
+        let id = nodes::resync(app, &test_actor(), &now, &[], Some("shop")).await.unwrap();
+        assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+        let shop = topology(app, "shop").await.unwrap();
         assert!(shop.nodes.iter().all(|n| n.phase.is_none()), "it follows like any other");
-        let label = mainstay_control::services::nodes::leaders::stored(s.app())
+        let label = mainstay_control::services::nodes::leaders::stored(app)
             .await
             .unwrap()
             .replaced_data
@@ -475,59 +503,67 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
             .label
             .clone();
         assert!(
-            s.world.rows_aside(&old, &label).contains(&"only here".to_string()),
+            fixture.world.rows_aside(&old, &label).contains(&"only here".to_string()),
             "its old data is kept aside"
         );
         std::fs::remove_dir_all(log.parent().unwrap().with_file_name(label)).unwrap();
-        s.is_sound().await;
+        fixture.assert_invariants().await;
     }
 }
 
 /// The replica fell too far behind while it was read: the next try reads the primary.
 #[tokio::test]
 async fn a_replica_that_cannot_bear_it_is_left_alone() {
-    let s = stand("memo", 1).await;
+    let fixture = set_up("memo", 1).await;
     let read_from = |b: &Backup| b.metadata.as_ref().map(|f| f.node.clone()).unwrap();
-    assert_eq!(read_from(&s.look(&s.backup).await), "shop-2");
-    s.world.fakes.faults.fail(
+    assert_eq!(read_from(&fixture.reload(&fixture.backup).await), "shop-2");
+    fixture.world.fakes.faults.fail(
         "engine.capture",
         1,
         Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"),
     );
-    let (backup, id) =
-        requests::backups::create(s.app(), &test_actor(), &s.cluster, NewBackup::default())
-            .await
-            .unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    let made = s.look(&backup).await;
+    let (backup, id) = requests::backups::create(
+        fixture.app(),
+        &test_actor(),
+        &fixture.cluster,
+        NewBackup::default(),
+    )
+    .await
+    .unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    let made = fixture.reload(&backup).await;
     assert!(made.is_good(), "{made:?}");
     assert!(read_from(&made) == "shop-1", "{made:?}");
-    s.is_sound().await;
+    fixture.assert_invariants().await;
 }
 
 /// Fifteen minutes each: three times, whatever the runner would allow.
 #[tokio::test]
 async fn what_is_stuck_is_tried_three_times() {
-    let s = stand("ledger", 0).await;
-    s.control.close().await;
+    let fixture = set_up("ledger", 0).await;
+    fixture.control.close().await;
     let many_retries = RunnerOptions {
         retry: RetryPolicy { max_attempts: 9, ..fast_retries().retry },
         ..fast_retries()
     };
-    let control = s.world.start_control_with(many_retries).await.unwrap();
-    let before = s.world.fakes.faults.visits("storage.put");
-    s.world.fakes.faults.fail(
+    let control = fixture.world.start_control_with(many_retries).await.unwrap();
+    let before = fixture.world.fakes.faults.visits("storage.put");
+    fixture.world.fakes.faults.fail(
         "storage.put",
         9,
         Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"),
     );
-    let (backup, id) =
-        requests::backups::create(&control.app, &test_actor(), &s.cluster, NewBackup::default())
-            .await
-            .unwrap();
+    let (backup, id) = requests::backups::create(
+        &control.app,
+        &test_actor(),
+        &fixture.cluster,
+        NewBackup::default(),
+    )
+    .await
+    .unwrap();
     let view = await_end(&control.app.runner, &id).await.unwrap();
     assert_eq!(
-        (view.status, s.world.fakes.faults.visits("storage.put") - before),
+        (view.status, fixture.world.fakes.faults.visits("storage.put") - before),
         (ExecutionStatus::Failed, 3)
     );
     let made = services::backups::get(&control.app, &backup.id).await.unwrap();

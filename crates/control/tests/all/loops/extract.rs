@@ -2,7 +2,7 @@
 
 use crate::loops::{
     backups::oldest,
-    scene::{Shop, Story, wrong},
+    scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
 use futures::TryStreamExt;
@@ -39,7 +39,7 @@ fn request(backup: &str, name: &str) -> ExtractRequest {
 pub struct Extract(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Extract {
+impl Scenario for Extract {
     fn kind(&self) -> &'static str {
         extract::Extract::KIND
     }
@@ -62,7 +62,7 @@ impl Story for Extract {
         if rows == wanted && copies.len() == usize::from(succeeded) {
             Ok(())
         } else {
-            wrong(format!("{copies:?} beside {rows:?}"))
+            check_failed(format!("{copies:?} beside {rows:?}"))
         }
     }
 }
@@ -72,7 +72,7 @@ impl Story for Extract {
 pub struct Open(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Open {
+impl Scenario for Open {
     fn kind(&self) -> &'static str {
         open_backup::OpenBackup::KIND
     }

@@ -1,7 +1,7 @@
 //! Automatic failover when a primary crashes and does not start again: the promotion, its alerts,
 //! and a kill in the middle.
 
-use crate::loops::{auto_start::DiesAt, scene::Shop};
+use crate::loops::{auto_start::DiesAt, scenario::Shop};
 use async_trait::async_trait;
 use mainstay_control::{
     ops::nodes::promote::forced::ForcePromote,
@@ -22,20 +22,20 @@ use mainstay_world::{ControlPlane, World, await_end, cluster, fast_retries, test
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-struct Stand {
+struct Fixture {
     world: World,
     shop: Cluster,
 }
 
-impl Stand {
-    async fn new(engine: &'static str) -> Stand {
+impl Fixture {
+    async fn new(engine: &'static str) -> Fixture {
         let world = World::new().await.unwrap();
         world.clients.set_idle(true);
         let control = world.start_control().await.unwrap();
         let (shop, _) = Shop { engine, replicas: 1 }.open(&world, &control).await.unwrap();
         world.clients.set_idle(false);
         control.close().await;
-        Stand { world, shop }
+        Fixture { world, shop }
     }
 
     /// The primary answers, and then it crashes as often as it is started again.
@@ -73,13 +73,13 @@ impl Stand {
         control.run_task("fail_over").await.unwrap();
     }
 
-    async fn is_sound(&self) {
+    async fn assert_invariants(&self) {
         assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
-/// What is open about lost primaries.
-async fn told(control: &ControlPlane) -> Vec<String> {
+/// Returns the sentences of the open alerts about a lost primary.
+async fn primary_lost_alerts(control: &ControlPlane) -> Vec<String> {
     let all = store::alerts::all_open(&mut control.app.store.read().await.unwrap()).await.unwrap();
     all.into_iter()
         .filter(|a| a.condition.kind == AlertKind::PrimaryLost)
@@ -99,42 +99,45 @@ async fn events(control: &ControlPlane) -> usize {
 #[tokio::test]
 async fn a_replica_takes_over_once_and_the_old_data_stays() {
     for engine in ["memo", "ledger"] {
-        let s = Stand::new(engine).await;
-        let control = s.world.start_control().await.unwrap();
-        let old = s.lose_primary(&control).await;
+        let fixture = Fixture::new(engine).await;
+        let control = fixture.world.start_control().await.unwrap();
+        let old = fixture.lose_primary(&control).await;
         control.run_task("fail_over").await.unwrap();
-        let now = s.settled(&control).await;
+        let now = fixture.settled(&control).await;
         assert_ne!(now.primary.as_ref(), Some(&old), "{engine}");
-        assert!(s.world.rows(&old).contains(&"b".to_string()), "its data stay");
-        s.is_sound().await;
-        let said = told(&control).await;
+        assert!(fixture.world.rows(&old).contains(&"b".to_string()), "its data stay");
+        fixture.assert_invariants().await;
+        let said = primary_lost_alerts(&control).await;
         assert!(said.len() == 1, "{said:?}");
         assert!(said[0].contains("shop-2 is now the primary of shop"), "{said:?}");
         assert_eq!(events(&control).await, 1);
 
         // It is told of until the old primary is a replica again, and the next one is a person's to
         // decide.
-        s.resync(&control).await;
-        assert_eq!(told(&control).await, [""; 0]);
-        s.lose_primary(&control).await;
+        fixture.resync(&control).await;
+        assert_eq!(primary_lost_alerts(&control).await, [""; 0]);
+        fixture.lose_primary(&control).await;
         control.run_task("fail_over").await.unwrap();
-        let said = told(&control).await;
+        let said = primary_lost_alerts(&control).await;
         assert!(said.len() == 1, "{said:?}");
         assert!(said[0].contains("less than 10 minutes ago"), "{said:?}");
-        assert_eq!((s.settled(&control).await.primary, events(&control).await), (now.primary, 1));
+        assert_eq!(
+            (fixture.settled(&control).await.primary, events(&control).await),
+            (now.primary, 1)
+        );
         control.close().await;
     }
 }
 
 #[tokio::test]
 async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it() {
-    let s = Stand::new("ledger").await;
-    let control = s.world.start_control().await.unwrap();
-    s.lose_primary(&control).await;
+    let fixture = Fixture::new("ledger").await;
+    let control = fixture.world.start_control().await.unwrap();
+    fixture.lose_primary(&control).await;
     control.run_task("fail_over").await.unwrap();
-    s.settled(&control).await;
+    fixture.settled(&control).await;
     let mut uses = vec![];
-    for (usage, tenant) in disks::of_project(&control.app, &s.shop.project).await.unwrap() {
+    for (usage, tenant) in disks::of_project(&control.app, &fixture.shop.project).await.unwrap() {
         uses.extend(disk_use::on_disk(&control.app, &usage.disk, &tenant).await.unwrap().unwrap());
     }
     let commands: Vec<_> =
@@ -145,25 +148,28 @@ async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it()
 
 #[tokio::test]
 async fn switched_off_it_says_what_to_type() {
-    let s = Stand::new("ledger").await;
-    let control = s.world.start_control().await.unwrap();
-    clusters::set_switch(&control.app, &s.shop, |row| row.auto_failover = false).await.unwrap();
-    let old = s.lose_primary(&control).await;
+    let fixture = Fixture::new("ledger").await;
+    let control = fixture.world.start_control().await.unwrap();
+    clusters::set_switch(&control.app, &fixture.shop, |row| row.auto_failover = false)
+        .await
+        .unwrap();
+    let old = fixture.lose_primary(&control).await;
     for _ in 0..2 {
         control.run_task("fail_over").await.unwrap();
     }
-    let said = told(&control).await;
+    let said = primary_lost_alerts(&control).await;
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
-    assert_eq!(s.settled(&control).await.primary, Some(old));
-    let id = nodes::promote(&control.app, &test_actor(), &s.shop, "shop-2", true, Some("shop-2"))
-        .await
-        .unwrap();
+    assert_eq!(fixture.settled(&control).await.primary, Some(old));
+    let id =
+        nodes::promote(&control.app, &test_actor(), &fixture.shop, "shop-2", true, Some("shop-2"))
+            .await
+            .unwrap();
     control.await_success(&id).await.unwrap();
     observe::all(&control.app).await.unwrap();
-    s.settled(&control).await;
-    assert_eq!((told(&control).await, events(&control).await), (vec![], 0));
-    s.is_sound().await;
+    fixture.settled(&control).await;
+    assert_eq!((primary_lost_alerts(&control).await, events(&control).await), (vec![], 0));
+    fixture.assert_invariants().await;
     control.close().await;
 }
 
@@ -182,47 +188,47 @@ impl FaultInjector for SlowStart {
 
 #[tokio::test]
 async fn an_interrupted_start_says_what_happened_to_the_primary() {
-    let s = Stand::new("ledger").await;
+    let fixture = Fixture::new("ledger").await;
     let slow = Arc::new(SlowStart(Semaphore::new(0)));
-    let control = s
+    let control = fixture
         .world
         .start_control_with(RunnerOptions { faults: slow.clone(), ..fast_retries() })
         .await
         .unwrap();
-    let start = clusters::start(&control.app, &test_actor(), &s.shop).await.unwrap();
-    let old = s.lose_primary(&control).await;
+    let start = clusters::start(&control.app, &test_actor(), &fixture.shop).await.unwrap();
+    let old = fixture.lose_primary(&control).await;
     control.run_task("fail_over").await.unwrap();
     let error = await_end(&control.app.runner, &start).await.unwrap().error.unwrap();
     let expected = "shop-1 crashed and does not start again, so shop-2 takes over";
     assert!(error.message.contains(expected), "{error}");
-    assert_ne!(s.settled(&control).await.primary, Some(old));
+    assert_ne!(fixture.settled(&control).await.primary, Some(old));
     slow.0.close();
     control.close().await;
 }
 
 #[tokio::test]
 async fn a_stop_or_a_restart_is_no_crash() {
-    let s = Stand::new("memo").await;
-    let control = s.world.start_control().await.unwrap();
+    let fixture = Fixture::new("memo").await;
+    let control = fixture.world.start_control().await.unwrap();
     observe::all(&control.app).await.unwrap();
     for _ in 0..5 {
         control.run_task("fail_over").await.unwrap();
         control
             .await_success(
-                &nodes::reboot(&control.app, &test_actor(), &s.shop, "shop-1").await.unwrap(),
+                &nodes::reboot(&control.app, &test_actor(), &fixture.shop, "shop-1").await.unwrap(),
             )
             .await
             .unwrap();
     }
     control
-        .await_success(&clusters::stop(&control.app, &test_actor(), &s.shop).await.unwrap())
+        .await_success(&clusters::stop(&control.app, &test_actor(), &fixture.shop).await.unwrap())
         .await
         .unwrap();
     observe::all(&control.app).await.unwrap();
     control.run_task("fail_over").await.unwrap();
     assert_eq!(
-        (s.settled(&control).await.primary, told(&control).await),
-        (s.shop.primary.clone(), vec![])
+        (fixture.settled(&control).await.primary, primary_lost_alerts(&control).await),
+        (fixture.shop.primary.clone(), vec![])
     );
     control.close().await;
 }
@@ -233,23 +239,28 @@ async fn a_kill_in_the_middle_leaves_one_primary() {
     for (n, step) in
         ForcePromote::STEPS.iter().enumerate().filter(|(_, step)| step.name != "record")
     {
-        let s = Stand::new(if n % 2 == 0 { "ledger" } else { "memo" }).await;
+        let fixture = Fixture::new(if n % 2 == 0 { "ledger" } else { "memo" }).await;
         let dies = RunnerOptions {
             faults: Arc::new(DiesAt(ForcePromote::KIND, step.name)),
             ..fast_retries()
         };
-        let control = s.world.start_control_with(dies).await.unwrap();
-        let old = s.lose_primary(&control).await;
+        let control = fixture.world.start_control_with(dies).await.unwrap();
+        let old = fixture.lose_primary(&control).await;
         control.run_task("fail_over").await.unwrap();
         control.app.runner.fatal_error().await;
         control.app.runner.stopped().await;
-        s.world.kill_agent().await;
-        s.world.start_agent().await.unwrap();
-        let control = s.world.start_control().await.unwrap();
-        let now = s.settled(&control).await;
+        fixture.world.kill_agent().await;
+        fixture.world.start_agent().await.unwrap();
+        let control = fixture.world.start_control().await.unwrap();
+        let now = fixture.settled(&control).await;
         assert!(now.primary.as_ref() != Some(&old), "{}", step.name);
-        assert_eq!((told(&control).await.len(), events(&control).await), (1, 1), "{}", step.name);
-        s.is_sound().await;
+        assert_eq!(
+            (primary_lost_alerts(&control).await.len(), events(&control).await),
+            (1, 1),
+            "{}",
+            step.name
+        );
+        fixture.assert_invariants().await;
         control.close().await;
     }
 }

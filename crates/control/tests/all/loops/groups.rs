@@ -1,7 +1,7 @@
 //! Group backups and restores: they succeed for all members at one point in time, or fail as a
 //! whole.
 
-use crate::loops::scene::{Story, wrong};
+use crate::loops::scenario::{Scenario, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -45,7 +45,7 @@ async fn newest(app: &App) -> Result<group_backups::GroupBackupView> {
 pub struct BackUp;
 
 #[async_trait(?Send)]
-impl Story for BackUp {
+impl Scenario for BackUp {
     fn kind(&self) -> &'static str {
         BackUpGroup::KIND
     }
@@ -56,7 +56,7 @@ impl Story for BackUp {
         back_up(app).await
     }
     /// Parts, also of rounds in which not all met.
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Manual)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -64,11 +64,11 @@ impl Story for BackUp {
         if made.is_restorable() != succeeded
             || (made.whole.status == GroupBackupStatus::Completed) != succeeded
         {
-            return wrong(format!("succeeded {succeeded}, and {made:?}"));
+            return check_failed(format!("succeeded {succeeded}, and {made:?}"));
         }
         for backup in made.parts.iter().filter_map(|(_, b)| b.as_ref()).filter(|_| succeeded) {
             if world.rows_in(backup).first().map(String::as_str) != Some("a") {
-                return wrong(format!("{backup:?} lacks what was acknowledged"));
+                return check_failed(format!("{backup:?} lacks what was acknowledged"));
             }
         }
         Ok(())
@@ -80,7 +80,7 @@ impl Story for BackUp {
 pub struct Restore;
 
 #[async_trait(?Send)]
-impl Story for Restore {
+impl Scenario for Restore {
     fn kind(&self) -> &'static str {
         RestoreGroup::KIND
     }
@@ -99,11 +99,11 @@ impl Story for Restore {
             groups::plan_restore(app, &project, &from, &GroupRestoreTarget::Members).await?;
         groups::restore(app, &test_actor(), &from, plans).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)
     }
     /// What stood in the members before, also when they were brought back to it.
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     /// All at the point, or all as they were.
@@ -113,7 +113,7 @@ impl Story for Restore {
             let rows = world.rows(&primary);
             let has_b = rows.iter().any(|r| r == "b");
             if rows.first().map(String::as_str) != Some("a") || has_b == succeeded {
-                return wrong(format!("succeeded {succeeded}, and {name} holds {rows:?}"));
+                return check_failed(format!("succeeded {succeeded}, and {name} holds {rows:?}"));
             }
         }
         Ok(())

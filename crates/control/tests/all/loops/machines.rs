@@ -3,7 +3,7 @@
 
 use crate::loops::{
     MEMO,
-    scene::{Story, wrong},
+    scenario::{Scenario, check_failed},
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -76,8 +76,8 @@ async fn destroy(app: &App) -> Result<OperationId> {
         .await
 }
 
-/// Machines that run, their rows and their hosts. None was created twice.
-async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
+/// Checks the number of running machines, their rows and hosts, and that none was created twice.
+async fn check_machines(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
     let running = world.cloud.running().len();
     let rows = services::hosts::providers::machines(app).await?.len();
     let hosts = services::hosts::all(app).await?;
@@ -89,7 +89,7 @@ async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
     if is_exact {
         Ok(())
     } else {
-        wrong(format!("{created} created, {running} run, {rows} rows, hosts {hosts:?}"))
+        check_failed(format!("{created} created, {running} run, {rows} rows, hosts {hosts:?}"))
     }
 }
 
@@ -103,7 +103,7 @@ pub enum Rented {
 }
 
 #[async_trait(?Send)]
-impl Story for Rented {
+impl Scenario for Rented {
     fn kind(&self) -> &'static str {
         match self {
             Rented::Host => AddHost::KIND,
@@ -184,21 +184,21 @@ impl Story for Rented {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         match (self, succeeded) {
             (Rented::Upgrade, true) if !world.cloud.running()[0].facts.runs_program => {
-                wrong("it runs the old program")
+                check_failed("it runs the old program")
             }
             (Rented::Destroy, _)
                 if world.cloud.running().len()
                     + services::hosts::providers::machines(app).await?.len()
                     > 0 =>
             {
-                wrong("it is left")
+                check_failed("it is left")
             }
             (Rented::Destroy, _) => Ok(()),
-            (Rented::Upgrade, _) | (_, true) => has(world, app, &[1]).await,
+            (Rented::Upgrade, _) | (_, true) => check_machines(world, app, &[1]).await,
             (_, false) if matches!(self, Rented::Host) && !world.cloud.running().is_empty() => {
-                wrong("a machine is left")
+                check_failed("a machine is left")
             }
-            (_, false) => has(world, app, &[0, 1]).await,
+            (_, false) => check_machines(world, app, &[0, 1]).await,
         }
     }
 }
@@ -227,7 +227,7 @@ pub enum Vacated {
 }
 
 #[async_trait(?Send)]
-impl Story for Vacated {
+impl Scenario for Vacated {
     fn kind(&self) -> &'static str {
         match self {
             Vacated::Cluster => WithMachines::<DeleteCluster>::KIND,
@@ -273,8 +273,8 @@ impl Story for Vacated {
 
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         match (succeeded, world.cloud.running().is_empty()) {
-            (true, true) => has(world, app, &[0, 1]).await,
-            (true, false) => wrong("the machine is left"),
+            (true, true) => check_machines(world, app, &[0, 1]).await,
+            (true, false) => check_failed("the machine is left"),
             (false, _) => Ok(()),
         }
     }
@@ -313,7 +313,7 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
         "{:?}",
         view.output
     );
-    has(&world, app, &[1]).await.unwrap();
+    check_machines(&world, app, &[1]).await.unwrap();
 }
 
 #[tokio::test]
@@ -367,7 +367,7 @@ async fn a_create_without_an_answer_gives_one_machine() {
             ),
         }
         control.await_success(&add_host(&control.app).await.unwrap()).await.unwrap();
-        has(&world, &control.app, &[1]).await.unwrap();
+        check_machines(&world, &control.app, &[1]).await.unwrap();
         assert_eq!(world.fakes.faults.visits("provider.create"), if was_done { 1 } else { 2 });
     }
 }
@@ -410,7 +410,7 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
         (view.status, view.error.unwrap().code),
         (ExecutionStatus::Failed, ErrorCode::ProviderQuota)
     );
-    has(&world, app, &[0, 2]).await.unwrap();
+    check_machines(&world, app, &[0, 2]).await.unwrap();
     assert!(world.cloud.running().is_empty());
     assert!(cluster(app, "shop").await.is_err());
 }

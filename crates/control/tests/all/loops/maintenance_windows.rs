@@ -1,7 +1,7 @@
 //! Maintenance windows, on a manual clock.
 
 use crate::loops::{
-    retention_fixture::{DAY, HOUR, Stand, stand},
+    retention_fixture::{DAY, Fixture, HOUR, set_up},
     upgrades::{GONE, OLD, set_version},
 };
 use mainstay_control::{
@@ -25,11 +25,11 @@ use mainstay_world::{cluster, test_actor};
 /// It opens an hour after the clock's first time.
 const WINDOW: &str = "thu 04:00-06:00";
 
-async fn shop(s: &Stand) -> Cluster {
-    cluster(s.app(), "shop").await.unwrap()
+async fn shop(fixture: &Fixture) -> Cluster {
+    cluster(fixture.app(), "shop").await.unwrap()
 }
 
-async fn set(s: &Stand, auto_upgrade: bool, weekly_restart: bool) {
+async fn set(fixture: &Fixture, auto_upgrade: bool, weekly_restart: bool) {
     let window = Some(WINDOW.into());
     let time_zone = Some("UTC".into());
     let change = WindowChange {
@@ -38,24 +38,25 @@ async fn set(s: &Stand, auto_upgrade: bool, weekly_restart: bool) {
         auto_upgrade: Some(auto_upgrade),
         weekly_restart: Some(weekly_restart),
     };
-    maintenance_window::set(s.app(), &shop(s).await, &change).await.unwrap();
+    maintenance_window::set(fixture.app(), &shop(fixture).await, &change).await.unwrap();
 }
 
 /// Runs the task so many times, and waits each time for what it has started.
-async fn turn(s: &Stand, times: usize) {
+async fn run_window_task(fixture: &Fixture, times: usize) {
     for _ in 0..times {
-        clusters::show(s.app(), &shop(s).await).await.unwrap();
-        s.control.run_task("maintenance_window").await.unwrap();
-        s.calm().await;
+        clusters::show(fixture.app(), &shop(fixture).await).await.unwrap();
+        fixture.control.run_task("maintenance_window").await.unwrap();
+        fixture.await_idle().await;
     }
 }
 
-async fn last(s: &Stand) -> Option<LastMaintenance> {
-    shop(s).await.setup.maintenance_log?.last
+async fn last(fixture: &Fixture) -> Option<LastMaintenance> {
+    shop(fixture).await.setup.maintenance_log?.last
 }
 
-async fn count(s: &Stand, kind: &str) -> usize {
-    s.app()
+async fn count(fixture: &Fixture, kind: &str) -> usize {
+    fixture
+        .app()
         .runner
         .list(OperationFilter { kind: Some(kind.into()), ..OperationFilter::default() }, None, 10)
         .await
@@ -64,9 +65,9 @@ async fn count(s: &Stand, kind: &str) -> usize {
         .len()
 }
 
-async fn alert(s: &Stand, kind: AlertKind) -> Option<String> {
-    let mut conn = s.app().store.read().await.unwrap();
-    store::alerts::open(&mut conn, kind, s.shop.id.as_str())
+async fn alert(fixture: &Fixture, kind: AlertKind) -> Option<String> {
+    let mut conn = fixture.app().store.read().await.unwrap();
+    store::alerts::open(&mut conn, kind, fixture.shop.id.as_str())
         .await
         .unwrap()
         .map(|alert| alert.condition.sentence)
@@ -74,111 +75,120 @@ async fn alert(s: &Stand, kind: AlertKind) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_package_is_applied_once_although_mainstay_restarts() {
-    let mut s = stand().await;
-    set_version(s.app(), GONE).await.unwrap();
-    set(&s, true, false).await;
-    turn(&s, 1).await;
+    let mut fixture = set_up().await;
+    set_version(fixture.app(), GONE).await.unwrap();
+    set(&fixture, true, false).await;
+    run_window_task(&fixture, 1).await;
     assert_eq!(
-        (count(&s, "back_up").await, last(&s).await),
+        (count(&fixture, "back_up").await, last(&fixture).await),
         (0, None),
         "the window is not open yet"
     );
 
-    s.clock.pass(HOUR);
+    fixture.clock.advance(HOUR);
     for _ in 0..4 {
-        turn(&s, 1).await;
-        s.control.stop().await;
-        s.control = s.world.start_control().await.unwrap();
+        run_window_task(&fixture, 1).await;
+        fixture.control.stop().await;
+        fixture.control = fixture.world.start_control().await.unwrap();
     }
     assert_eq!(
-        (shop(&s).await.version.as_str(), last(&s).await.unwrap().result),
+        (shop(&fixture).await.version.as_str(), last(&fixture).await.unwrap().result),
         (OLD, MaintenanceResult::Done)
     );
-    assert_eq!((count(&s, "back_up").await, count(&s, "update_cluster").await), (1, 1));
+    assert_eq!((count(&fixture, "back_up").await, count(&fixture, "update_cluster").await), (1, 1));
 
-    s.clock.pass(7 * DAY);
-    turn(&s, 1).await;
+    fixture.clock.advance(7 * DAY);
+    run_window_task(&fixture, 1).await;
     assert_eq!(
-        (last(&s).await.unwrap().result, count(&s, "restart_cluster").await),
+        (last(&fixture).await.unwrap().result, count(&fixture, "restart_cluster").await),
         (MaintenanceResult::Idle, 1)
     );
-    s.control.close().await;
+    fixture.control.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
-    let s = stand().await;
-    set(&s, false, true).await;
-    s.control
-        .await_success(&clusters::stop(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
+    let fixture = set_up().await;
+    set(&fixture, false, true).await;
+    fixture
+        .control
+        .await_success(
+            &clusters::stop(fixture.app(), &test_actor(), &shop(&fixture).await).await.unwrap(),
+        )
         .await
         .unwrap();
-    s.clock.pass(HOUR);
-    turn(&s, 1).await;
-    s.clock.pass(2 * HOUR);
-    turn(&s, 2).await;
+    fixture.clock.advance(HOUR);
+    run_window_task(&fixture, 1).await;
+    fixture.clock.advance(2 * HOUR);
+    run_window_task(&fixture, 2).await;
     assert!(
-        alert(&s, AlertKind::MaintenanceSkipped)
+        alert(&fixture, AlertKind::MaintenanceSkipped)
             .await
             .unwrap()
             .contains("the weekly restart did not start: the cluster is stopped")
     );
 
-    s.control
-        .await_success(&clusters::start(s.app(), &test_actor(), &shop(&s).await).await.unwrap())
+    fixture
+        .control
+        .await_success(
+            &clusters::start(fixture.app(), &test_actor(), &shop(&fixture).await).await.unwrap(),
+        )
         .await
         .unwrap();
-    s.clock.pass(7 * DAY - HOUR);
-    turn(&s, 1).await;
-    s.clock.pass(HOUR);
-    turn(&s, 2).await;
+    fixture.clock.advance(7 * DAY - HOUR);
+    run_window_task(&fixture, 1).await;
+    fixture.clock.advance(HOUR);
+    run_window_task(&fixture, 2).await;
     assert!(
-        alert(&s, AlertKind::MaintenanceSkipped)
+        alert(&fixture, AlertKind::MaintenanceSkipped)
             .await
             .unwrap()
             .contains("the backup took the rest of the window")
     );
-    assert_eq!(count(&s, "restart_cluster").await, 0);
+    assert_eq!(count(&fixture, "restart_cluster").await, 0);
 
-    s.clock.pass(7 * DAY - HOUR);
-    turn(&s, 4).await;
+    fixture.clock.advance(7 * DAY - HOUR);
+    run_window_task(&fixture, 4).await;
     assert_eq!(
-        (count(&s, "restart_cluster").await, alert(&s, AlertKind::MaintenanceSkipped).await),
+        (
+            count(&fixture, "restart_cluster").await,
+            alert(&fixture, AlertKind::MaintenanceSkipped).await
+        ),
         (1, None)
     );
-    s.control.close().await;
+    fixture.control.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled() {
-    let s = stand().await;
+    let fixture = set_up().await;
     let request = SizeRequest {
         plan: None,
         cpus: Some(1),
         memory_bytes: Some(512 << 20),
         storage_bytes: Some(1 << 30),
     };
-    let mut size = resize::choose(s.app(), &s.shop, &request).await.unwrap();
+    let mut size = resize::choose(fixture.app(), &fixture.shop, &request).await.unwrap();
     size.memory_bytes = 1 << 50;
     resize::plan_maintenance(
-        s.app(),
+        fixture.app(),
         &test_actor(),
-        &s.shop,
+        &fixture.shop,
         RecurringWindow::parse(WINDOW, "UTC").unwrap(),
         Some(size),
     )
     .await
     .unwrap();
-    s.clock.pass(HOUR);
+    fixture.clock.advance(HOUR);
     for _ in 0..2 {
-        s.control.run_task("maintenance").await.unwrap();
+        fixture.control.run_task("maintenance").await.unwrap();
     }
-    assert!(alert(&s, AlertKind::MaintenanceRefused).await.unwrap().contains("is too small"));
-    resize::cancel_maintenance(s.app(), &shop(&s).await).await.unwrap();
-    s.control.run_task("maintenance").await.unwrap();
+    assert!(alert(&fixture, AlertKind::MaintenanceRefused).await.unwrap().contains("is too small"));
+    resize::cancel_maintenance(fixture.app(), &shop(&fixture).await).await.unwrap();
+    fixture.control.run_task("maintenance").await.unwrap();
     assert_eq!(
-        (alert(&s, AlertKind::MaintenanceRefused).await, count(&s, "resize").await),
+        (alert(&fixture, AlertKind::MaintenanceRefused).await, count(&fixture, "resize").await),
         (None, 0)
     );
-    s.control.close().await;
+    fixture.control.close().await;
 }

@@ -1,6 +1,6 @@
 //! Migrations: either all data arrives, or none does and the source is unchanged.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -57,7 +57,7 @@ async fn migrated_rows(world: &World, app: &App) -> Result<String> {
 }
 
 #[async_trait(?Send)]
-impl Story for Migration {
+impl Scenario for Migration {
     fn kind(&self) -> &'static str {
         Migrate::KIND
     }
@@ -76,7 +76,7 @@ impl Story for Migration {
         Ok(migrations::start(app, &test_actor(), &project, &request, &hash).await?.1)
     }
 
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
     }
 
@@ -90,7 +90,7 @@ impl Story for Migration {
         let wanted = if succeeded { ROWS } else { "" };
         match (moved == wanted, is_read_only == succeeded, left) {
             (true, true, 0) => Ok(()),
-            _ => wrong(format!(
+            _ => check_failed(format!(
                 "succeeded {succeeded}, copied {moved:?}, source read-only {is_read_only}, {left} files left there"
             )),
         }
@@ -104,7 +104,7 @@ pub struct Drain(pub Shop);
 const MESSAGES: &str = "three\nfour\n";
 
 #[async_trait(?Send)]
-impl Story for Drain {
+impl Scenario for Drain {
     fn kind(&self) -> &'static str {
         Migrate::KIND
     }
@@ -118,7 +118,7 @@ impl Story for Drain {
         Migration(self.0, MigrationMethod::Once).submit(app).await
     }
 
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
     }
 
@@ -131,7 +131,7 @@ impl Story for Drain {
         };
         match is_right {
             true => Ok(()),
-            false => wrong(format!("succeeded {succeeded}, moved {moved:?}, left {left:?}")),
+            false => check_failed(format!("succeeded {succeeded}, moved {moved:?}, left {left:?}")),
         }
     }
 }
@@ -142,11 +142,11 @@ async fn a_failed_move_of_messages_is_not_undone_and_can_be_skipped() {
     let control = world.start_control().await.unwrap();
     world.clients.set_idle(true);
     let app = &control.app;
-    let story = Drain(Shop { engine: "ledger", replicas: 0 });
-    story.prepare(&world, &control).await.unwrap();
+    let scenario = Drain(Shop { engine: "ledger", replicas: 0 });
+    scenario.prepare(&world, &control).await.unwrap();
     let gone = Error::failed(ErrorCode::SourceRefused, "nobody answers");
     world.fakes.faults.fail("engine.drain_source", 20, gone);
-    let id = story.submit(app).await.unwrap();
+    let id = scenario.submit(app).await.unwrap();
     let stuck = await_end(&app.runner, &id).await.unwrap();
     assert_eq!(stuck.status, ExecutionStatus::Stuck);
     assert!(stuck.sentence.contains("still at the source"), "{}", stuck.sentence);
@@ -165,12 +165,12 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();
     world.clients.set_idle(true);
-    let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
-    story.prepare(&world, &control).await.unwrap();
+    let scenario = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
+    scenario.prepare(&world, &control).await.unwrap();
     for point in ["engine.copy_source", "engine.allow_source"] {
         world.fakes.faults.fail(point, 20, Error::failed("source_gone".into(), "nobody answers"));
     }
-    let id = story.submit(&control.app).await.unwrap();
+    let id = scenario.submit(&control.app).await.unwrap();
     assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
     control.app.runner.abandon(&id, "somebody").await.unwrap();
     let closed = cluster(&control.app, "shop").await.unwrap();
@@ -202,10 +202,10 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     let control = world.start_control().await.unwrap();
     world.clients.set_idle(true);
     let app = &control.app;
-    let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live);
-    story.prepare(&world, &control).await.unwrap();
+    let scenario = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live);
+    scenario.prepare(&world, &control).await.unwrap();
     let project = project(app).await.unwrap().id;
-    let request = MigrationRequest { cuts_over: false, ..request(&place(app), story.1) };
+    let request = MigrationRequest { cuts_over: false, ..request(&place(app), scenario.1) };
     let hash = migrations::check(app, &project, &request).await.unwrap().hash;
     let (shop, id) =
         migrations::start(app, &test_actor(), &project, &request, &hash).await.unwrap();

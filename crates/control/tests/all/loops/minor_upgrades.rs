@@ -2,7 +2,7 @@
 //! without downgrades never returns to the old version once a node runs the new one.
 
 use crate::loops::{
-    scene::{Shop, Story, wrong},
+    scenario::{Scenario, Shop, check_failed},
     upgrades::{OLD, set_version},
 };
 use async_trait::async_trait;
@@ -45,14 +45,14 @@ async fn expect(app: &App, wanted: (&str, bool, bool)) -> Result<()> {
     let notes = version_notes::notes(&shop, &[], app.now());
     let waits = notes.iter().any(|note| note.contains("--finalize"));
     let found = (shop.version.as_str(), waits, is_raised);
-    if found == wanted { Ok(()) } else { wrong(format!("{found:?} is not {wanted:?}")) }
+    if found == wanted { Ok(()) } else { check_failed(format!("{found:?} is not {wanted:?}")) }
 }
 
 #[derive(Clone)]
 pub struct NextMinor(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for NextMinor {
+impl Scenario for NextMinor {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND
     }
@@ -71,7 +71,7 @@ impl Story for NextMinor {
 pub struct Finalize(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Finalize {
+impl Scenario for Finalize {
     fn kind(&self) -> &'static str {
         FinalizeUpgrade::KIND
     }

@@ -44,7 +44,7 @@ mod restart_settings;
 mod restores;
 mod retention_fixture;
 mod rewinds;
-mod scene;
+mod scenario;
 mod seeded_random;
 mod settings;
 mod shards;
@@ -62,26 +62,26 @@ mod year;
 use mainstay_control::ops::{self, clusters::set_db_user::Change};
 use mainstay_model::migration::MigrationMethod;
 
-use clusters::{Backups, Is};
+use clusters::{Backups, State};
 use cold_backups::{Cold, WithStop};
-use scene::{Shop, survives};
+use scenario::{Shop, assert_survives_faults};
 use shards::Sharded;
 use std::{collections::BTreeSet, sync::Arc};
 
-/// A test for each story, and the list of all of them.
+/// Defines a test for each scenario, and `kinds`, which lists the operations that they cover.
 macro_rules! loops {
-    ($($name:ident: $story:expr;)*) => {
+    ($($name:ident: $scenario:expr;)*) => {
         $(#[tokio::test]
         async fn $name() {
-            survives(Arc::new($story)).await;
+            assert_survives_faults(Arc::new($scenario)).await;
         })*
         fn kinds() -> Vec<&'static str> {
-            vec![$(scene::Story::kind(&$story)),*]
+            vec![$(scenario::Scenario::kind(&$scenario)),*]
         }
     };
 }
 
-/// One whose writes pause for a hand-over, and one that stops for it.
+// The engine `memo` pauses writes for a promotion, and `ledger` stops its server.
 const MEMO: Shop = Shop { engine: "memo", replicas: 0 };
 const LEDGER: Shop = Shop { engine: "ledger", replicas: 0 };
 const MEMOS: Shop = Shop { engine: "memo", replicas: 1 };
@@ -94,24 +94,24 @@ loops! {
     cluster_attach: clusters::Attach;
     cluster_create_pair: clusters::Create(LEDGERS);
     cluster_create_single: clusters::Create(MEMO);
-    cluster_delete_and_backups: clusters::Delete(LEDGER, Is::Running, Backups::GivenUp);
-    cluster_delete_but_backups: clusters::Delete(MEMOS, Is::Stopped, Backups::Kept);
-    cluster_delete_but_final_backup: clusters::Delete(MEMO, Is::Running, Backups::OnlyFinal);
-    cluster_delete_with_final_backup: clusters::Delete(LEDGERS, Is::Running, Backups::Final);
+    cluster_delete_and_backups: clusters::Delete(LEDGER, State::Running, Backups::GivenUp);
+    cluster_delete_but_backups: clusters::Delete(MEMOS, State::Stopped, Backups::Kept);
+    cluster_delete_but_final_backup: clusters::Delete(MEMO, State::Running, Backups::OnlyFinal);
+    cluster_delete_with_final_backup: clusters::Delete(LEDGERS, State::Running, Backups::Final);
     cluster_purge: recycle_bin::Purge(LEDGER);
     cluster_undelete_pair: recycle_bin::Undelete(MEMOS);
     cluster_undelete_single: recycle_bin::Undelete(LEDGER);
-    cluster_start: clusters::Start(MEMOS, Is::Stopped);
+    cluster_start: clusters::Start(MEMOS, State::Stopped);
     cluster_start_empty: start_empty::StartEmpty(MEMOS);
-    cluster_start_running: clusters::Start(LEDGERS, Is::Running);
-    cluster_stop: clusters::Stop(LEDGERS, Is::Running);
-    cluster_stop_stopped: clusters::Stop(MEMOS, Is::Stopped);
+    cluster_start_running: clusters::Start(LEDGERS, State::Running);
+    cluster_stop: clusters::Stop(LEDGERS, State::Running);
+    cluster_stop_stopped: clusters::Stop(MEMOS, State::Stopped);
     backup_copy: copies::Copy(MEMO);
     backup_create_pair: backups::BackUp(MEMOS);
     backup_create_single: backups::BackUp(LEDGER);
     backup_with_stop_single: Cold(WithStop(MEMO));
     backup_with_stop_voting: Cold(multi_primary::voting(WithStop(THREE)));
-    cluster_delete_with_cold_backup: Cold(clusters::Delete(MEMO, Is::Running, Backups::Final));
+    cluster_delete_with_cold_backup: Cold(clusters::Delete(MEMO, State::Running, Backups::Final));
     backup_delete: backups::Delete(MEMO);
     backup_expire: backups::Expire(MEMO);
     backup_expire_copies: copy_retention::Expire(MEMO);
@@ -131,13 +131,13 @@ loops! {
     moment_in_place: pitr::Moment::in_place(LEDGER);
     moment_new: pitr::Moment::new_cluster(LEDGER);
     equals_cluster_restart: multi_primary::equals(clusters::Restart(THREE));
-    equals_cluster_start: multi_primary::equals(clusters::Start(THREE, Is::Stopped));
-    equals_cluster_stop: multi_primary::equals(clusters::Stop(THREE, Is::Running));
+    equals_cluster_start: multi_primary::equals(clusters::Start(THREE, State::Stopped));
+    equals_cluster_stop: multi_primary::equals(clusters::Stop(THREE, State::Running));
     equals_node_add: multi_primary::equals(nodes::Add(THREE));
     equals_node_remove: multi_primary::equals(nodes::Remove(THREE));
     equals_node_restart: multi_primary::equals(nodes::Restart(THREE, "shop-1"));
     equals_restore_in_place: multi_primary::equals(restores::InPlace(THREE, "shop"));
-    voting_cluster_start: multi_primary::voting(clusters::Start(THREE, Is::Stopped));
+    voting_cluster_start: multi_primary::voting(clusters::Start(THREE, State::Stopped));
     voting_node_add: multi_primary::voting(nodes::Add(THREE));
     voting_node_remove: multi_primary::voting(nodes::Remove(THREE));
     voting_restore_in_place: multi_primary::voting(restores::InPlace(THREE, "shop"));
@@ -145,7 +145,7 @@ loops! {
     shards_backup: Sharded(backups::BackUp(MEMO), ["ab"; 2]);
     shards_cluster_create: shards::Create;
     shards_cluster_restart: Sharded(clusters::Restart(MEMOS), ["ab"; 2]);
-    shards_cluster_start: Sharded(clusters::Start(MEMOS, Is::Stopped), ["ab"; 2]);
+    shards_cluster_start: Sharded(clusters::Start(MEMOS, State::Stopped), ["ab"; 2]);
     shards_convert: shards::Set(MEMOS, 0, 2);
     shards_drill: Sharded(backups::Drill(MEMO), ["ab"; 2]);
     shards_grow: shards::Set(MEMOS, 1, 2);
@@ -184,8 +184,8 @@ loops! {
     storage_rekey: rekey::Rekey(MEMO);
     storage_repair: repair::Repair(MEMO);
     storage_undelete: undelete_storage::Undelete;
-    set_allow_list: settings::SetAllowList(MEMO, Is::Running);
-    set_allow_list_stopped: settings::SetAllowList(LEDGER, Is::Stopped);
+    set_allow_list: settings::SetAllowList(MEMO, State::Running);
+    set_allow_list_stopped: settings::SetAllowList(LEDGER, State::Stopped);
     set_password_halting: settings::Rotate(LEDGERS, Default::default());
     set_password_pausing: settings::Rotate(MEMOS, Default::default());
     set_recovery_keys: settings::Keys(MEMO);
@@ -224,8 +224,8 @@ loops! {
 }
 
 #[test]
-fn every_operation_has_its_story() {
-    let told: BTreeSet<_> = kinds().into_iter().collect();
+fn every_operation_has_a_scenario() {
+    let covered: BTreeSet<_> = kinds().into_iter().collect();
     let registry = ops::registry();
-    assert_eq!(told, registry.kinds().collect::<BTreeSet<_>>());
+    assert_eq!(covered, registry.kinds().collect::<BTreeSet<_>>());
 }

@@ -4,9 +4,9 @@
 use crate::loops::{
     THREE,
     auto_start::DiesAt,
-    clusters::{Backups, Delete, Is},
+    clusters::{Backups, Delete, State},
     restores::InPlace,
-    scene::Story,
+    scenario::Scenario,
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -26,12 +26,12 @@ use mainstay_world::{
 };
 use std::sync::{Arc, atomic::Ordering};
 
-/// The same story with nodes that all take writes.
+/// The same scenario with nodes that all take writes.
 #[derive(Clone)]
-pub struct Equals<S>(S, bool);
+pub struct MultiPrimary<S>(S, bool);
 
 #[async_trait(?Send)]
-impl<S: Story> Story for Equals<S> {
+impl<S: Scenario> Scenario for MultiPrimary<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
@@ -43,39 +43,39 @@ impl<S: Story> Story for Equals<S> {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         self.0.submit(app).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
-        self.0.leaves()
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
+        self.0.kept_backup_kind()
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
-        self.0.gives_up(world, ack)
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
+        self.0.may_lose(world, ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         self.0.check(world, app, succeeded).await
     }
 }
 
-/// The same story with nodes that vote.
-pub fn voting<S: Story>(story: S) -> Equals<S> {
-    Equals(story, true)
+/// The same scenario with nodes that vote.
+pub fn voting<S: Scenario>(scenario: S) -> MultiPrimary<S> {
+    MultiPrimary(scenario, true)
 }
 
-pub fn equals<S: Story>(story: S) -> Equals<S> {
-    Equals(story, false)
+pub fn equals<S: Scenario>(scenario: S) -> MultiPrimary<S> {
+    MultiPrimary(scenario, false)
 }
 
-struct Stand {
+struct Fixture {
     world: World,
     control: ControlPlane,
     shop: Cluster,
     nodes: Vec<NodeId>,
 }
 
-impl Stand {
-    async fn new() -> Stand {
-        Stand::of(false).await
+impl Fixture {
+    async fn new() -> Fixture {
+        Fixture::with_voting(false).await
     }
 
-    async fn of(votes: bool) -> Stand {
+    async fn with_voting(votes: bool) -> Fixture {
         let world = World::new().await.unwrap();
         world.fakes.faults.switch(VOTES, votes);
         world.clients.set_idle(true);
@@ -84,7 +84,7 @@ impl Stand {
         let (shop, _) = THREE.open(&world, &control).await.unwrap();
         let nodes =
             topology(&control.app, "shop").await.unwrap().nodes.into_iter().map(|n| n.id).collect();
-        Stand { world, control, shop, nodes }
+        Fixture { world, control, shop, nodes }
     }
 
     fn app(&self) -> &App {
@@ -116,129 +116,147 @@ impl Stand {
         self.now().await
     }
 
-    async fn is_sound(&self) {
+    async fn assert_invariants(&self) {
         assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
     }
 }
 
 #[tokio::test]
 async fn each_takes_writes_and_all_have_them() {
-    let s = Stand::new().await;
-    for (n, node) in s.nodes.iter().enumerate() {
-        s.world.fakes.memo.write(node, &format!("from {n}")).unwrap();
+    let fixture = Fixture::new().await;
+    for (n, node) in fixture.nodes.iter().enumerate() {
+        fixture.world.fakes.memo.write(node, &format!("from {n}")).unwrap();
     }
     for node in 0..3 {
-        assert_eq!(s.rows(node), ["a", "b", "from 0", "from 1", "from 2"]);
+        assert_eq!(fixture.rows(node), ["a", "b", "from 0", "from 1", "from 2"]);
     }
-    let view = clusters::show(s.app(), &s.shop).await.unwrap();
+    let view = clusters::show(fixture.app(), &fixture.shop).await.unwrap();
     assert!(
         view.nodes.iter().all(|n| n.role == NodeRole::Primary && n.observed.replicas.len() == 2),
         "{view:?}"
     );
-    s.is_sound().await;
-    s.control.close().await;
+    fixture.assert_invariants().await;
+    fixture.control.close().await;
 }
 
 #[tokio::test]
 async fn clients_go_to_another_node_at_once() {
-    let s = Stand::new().await;
-    observe::all(s.app()).await.unwrap();
-    let first = s.shop.primary.clone().unwrap();
-    s.lose(&first);
+    let fixture = Fixture::new().await;
+    observe::all(fixture.app()).await.unwrap();
+    let first = fixture.shop.primary.clone().unwrap();
+    fixture.lose(&first);
     // Before anybody noticed: the endpoint knows the others.
-    s.world.clients.set_idle(false);
-    s.world.clients.run_round("a crash");
-    assert_eq!(s.world.clients.acks(&s.shop.id).len(), 1);
-    observe::all(s.app()).await.unwrap();
-    s.control.run_task("fail_over").await.unwrap();
-    let now = s.settled().await;
+    fixture.world.clients.set_idle(false);
+    fixture.world.clients.run_round("a crash");
+    assert_eq!(fixture.world.clients.acks(&fixture.shop.id).len(), 1);
+    observe::all(fixture.app()).await.unwrap();
+    fixture.control.run_task("fail_over").await.unwrap();
+    let now = fixture.settled().await;
     assert_ne!(now.primary, Some(first));
-    s.is_sound().await;
-    s.control.close().await;
+    fixture.assert_invariants().await;
+    fixture.control.close().await;
 }
 
 /// After a power failure the node that has most begins, wherever clients were sent before.
 #[tokio::test]
 async fn the_newest_data_starts_first() {
-    let s = Stand::new().await;
-    let last = &s.nodes[2];
-    for (n, node) in s.nodes.iter().enumerate() {
-        s.world.fakes.memo.write(last, &format!("while {} run", 3 - n)).unwrap();
+    let fixture = Fixture::new().await;
+    let last = &fixture.nodes[2];
+    for (n, node) in fixture.nodes.iter().enumerate() {
+        fixture.world.fakes.memo.write(last, &format!("while {} run", 3 - n)).unwrap();
         if node != last {
-            s.lose(node);
+            fixture.lose(node);
         }
     }
-    s.world.fakes.runtime.reboot();
-    observe::all(s.app()).await.unwrap();
-    keep_running::once(s.app()).await.unwrap();
-    s.settled().await;
+    fixture.world.fakes.runtime.reboot();
+    observe::all(fixture.app()).await.unwrap();
+    keep_running::once(fixture.app()).await.unwrap();
+    fixture.settled().await;
     for node in 0..3 {
-        assert_eq!(s.rows(node).last().map(String::as_str), Some("while 1 run"), "{node}");
+        assert_eq!(fixture.rows(node).last().map(String::as_str), Some("while 1 run"), "{node}");
     }
-    s.is_sound().await;
-    s.control.close().await;
+    fixture.assert_invariants().await;
+    fixture.control.close().await;
 }
 
 #[tokio::test]
 async fn a_node_that_cannot_be_asked_is_named() {
-    let s = Stand::new().await;
-    s.control
-        .await_success(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap())
+    let fixture = Fixture::new().await;
+    fixture
+        .control
+        .await_success(&clusters::stop(fixture.app(), &test_actor(), &fixture.shop).await.unwrap())
         .await
         .unwrap();
-    s.world.fakes.faults.fail(
+    fixture.world.fakes.faults.fail(
         "engine.last_position",
         1,
         Error::failed(ErrorCode::Io, "its disk is missing"),
     );
-    let id = clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap();
-    let refused = s.control.await_success(&id).await.unwrap_err();
+    let id = clusters::start(fixture.app(), &test_actor(), &fixture.now().await).await.unwrap();
+    let refused = fixture.control.await_success(&id).await.unwrap_err();
     assert!(refused.message.contains("its disk is missing"), "{refused}");
     assert!(refused.message.contains("shop-1"), "{refused}");
-    let unasked = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
-        .await
-        .unwrap_err();
+    let unasked =
+        nodes::remove(fixture.app(), &test_actor(), &fixture.now().await, "shop-1", Some("shop-1"))
+            .await
+            .unwrap_err();
     assert_eq!(unasked.code, ErrorCode::CoverageUnknown);
     let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
-    let id =
-        nodes::remove_with(s.app(), &test_actor(), &s.now().await, "shop-1", how).await.unwrap();
-    s.control.await_success(&id).await.unwrap();
-    s.control
-        .await_success(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
+    let id = nodes::remove_with(fixture.app(), &test_actor(), &fixture.now().await, "shop-1", how)
         .await
         .unwrap();
-    assert_eq!(s.rows(1), s.rows(2));
-    s.is_sound().await;
-    s.control.close().await;
+    fixture.control.await_success(&id).await.unwrap();
+    fixture
+        .control
+        .await_success(
+            &clusters::start(fixture.app(), &test_actor(), &fixture.now().await).await.unwrap(),
+        )
+        .await
+        .unwrap();
+    assert_eq!(fixture.rows(1), fixture.rows(2));
+    fixture.assert_invariants().await;
+    fixture.control.close().await;
 }
 
 #[tokio::test]
 async fn what_does_not_apply_says_what_to_do() {
-    let s = Stand::new().await;
-    let refused = nodes::promote(s.app(), &test_actor(), &s.shop, "shop-2", false, Some("shop-2"))
-        .await
-        .unwrap_err();
+    let fixture = Fixture::new().await;
+    let refused = nodes::promote(
+        fixture.app(),
+        &test_actor(),
+        &fixture.shop,
+        "shop-2",
+        false,
+        Some("shop-2"),
+    )
+    .await
+    .unwrap_err();
     assert!(refused.code == "multi_primary", "{refused}");
     assert!(refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
     let wanted = pitr::Wanted { on: true, ..pitr::Wanted::default() };
-    assert_eq!(pitr::wanted(s.app(), &s.shop, &wanted).await.unwrap_err().code, "no_point_in_time");
+    assert_eq!(
+        pitr::wanted(fixture.app(), &fixture.shop, &wanted).await.unwrap_err().code,
+        "no_point_in_time"
+    );
     let all = ["shop-1", "shop-2", "shop-3"].map(String::from);
-    let refused =
-        nodes::resync(s.app(), &test_actor(), &s.shop, &all, Some("shop")).await.unwrap_err();
+    let refused = nodes::resync(fixture.app(), &test_actor(), &fixture.shop, &all, Some("shop"))
+        .await
+        .unwrap_err();
     assert_eq!(refused.code, "nothing_to_copy", "{refused}");
     // The one that clients are sent to may go as well.
-    let id =
-        nodes::remove(s.app(), &test_actor(), &s.shop, "shop-1", Some("shop-1")).await.unwrap();
-    s.control.await_success(&id).await.unwrap();
-    assert_eq!(s.now().await.primary.as_ref(), Some(&s.nodes[1]));
-    s.is_sound().await;
-    s.control.close().await;
+    let id = nodes::remove(fixture.app(), &test_actor(), &fixture.shop, "shop-1", Some("shop-1"))
+        .await
+        .unwrap();
+    fixture.control.await_success(&id).await.unwrap();
+    assert_eq!(fixture.now().await.primary.as_ref(), Some(&fixture.nodes[1]));
+    fixture.assert_invariants().await;
+    fixture.control.close().await;
 }
 
 /// What is running may be a restore, which has the others copy the node that clients are sent to.
 #[tokio::test]
 async fn a_refused_request_sends_clients_nowhere_else() {
-    let Stand { world, control, shop, .. } = Stand::new().await;
+    let Fixture { world, control, shop, .. } = Fixture::new().await;
     control.close().await;
     let app = world.open(fast_retries()).await.unwrap();
     // It stays in the queue, as nobody works.
@@ -252,12 +270,16 @@ async fn a_refused_request_sends_clients_nowhere_else() {
     assert_eq!(cluster(&app, "shop").await.unwrap().primary, shop.primary);
 }
 
-/// All power goes in this step of the story's operation. Returns how that ends after the next
+/// All power goes in this step of the scenario's operation. Returns how that ends after the next
 /// start.
-async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str) -> OperationView {
-    let dies = RunnerOptions { faults: Arc::new(DiesAt(story.kind(), step)), ..fast_retries() };
+async fn after_a_power_cut(
+    world: &World,
+    scenario: impl Scenario,
+    step: &'static str,
+) -> OperationView {
+    let dies = RunnerOptions { faults: Arc::new(DiesAt(scenario.kind(), step)), ..fast_retries() };
     let control = world.start_control_with(dies).await.unwrap();
-    let id = story.submit(&control.app).await.unwrap();
+    let id = scenario.submit(&control.app).await.unwrap();
     control.app.runner.fatal_error().await;
     control.app.runner.stopped().await;
     world.kill_agent().await;
@@ -279,7 +301,7 @@ async fn a_restore_outlives_a_power_cut() {
         (true, "serve"),
         (true, "reseed"),
     ] {
-        let Stand { world, control, nodes, .. } = Stand::of(votes).await;
+        let Fixture { world, control, nodes, .. } = Fixture::with_voting(votes).await;
         control.close().await;
         let end = after_a_power_cut(&world, InPlace(THREE, "shop"), step).await;
         assert_eq!(end.status, ExecutionStatus::Succeeded, "{step}: {end:?}");
@@ -291,40 +313,53 @@ async fn a_restore_outlives_a_power_cut() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_outlives_a_power_cut() {
-    let Stand { world, control, .. } = Stand::new().await;
+    let Fixture { world, control, .. } = Fixture::new().await;
     control.close().await;
     let end =
-        after_a_power_cut(&world, Delete(THREE, Is::Running, Backups::Final), "final_backup").await;
+        after_a_power_cut(&world, Delete(THREE, State::Running, Backups::Final), "final_backup")
+            .await;
     assert_eq!(end.status, ExecutionStatus::Succeeded, "{end:?}");
 }
 
 /// One of two has no majority to remove the other, and a stopped cluster has none at all.
 #[tokio::test]
 async fn nodes_that_vote_leave_until_one_is_left() {
-    let s = Stand::of(true).await;
-    s.control
-        .await_success(&clusters::stop(s.app(), &test_actor(), &s.shop).await.unwrap())
+    let fixture = Fixture::with_voting(true).await;
+    fixture
+        .control
+        .await_success(&clusters::stop(fixture.app(), &test_actor(), &fixture.shop).await.unwrap())
         .await
         .unwrap();
-    let refused = nodes::remove(s.app(), &test_actor(), &s.now().await, "shop-1", Some("shop-1"))
-        .await
-        .unwrap_err();
+    let refused =
+        nodes::remove(fixture.app(), &test_actor(), &fixture.now().await, "shop-1", Some("shop-1"))
+            .await
+            .unwrap_err();
     assert!(refused.message.contains("a majority of the nodes must run"), "{refused}");
-    s.control
-        .await_success(&clusters::start(s.app(), &test_actor(), &s.now().await).await.unwrap())
+    fixture
+        .control
+        .await_success(
+            &clusters::start(fixture.app(), &test_actor(), &fixture.now().await).await.unwrap(),
+        )
         .await
         .unwrap();
     for node in ["shop-1", "shop-3"] {
-        s.control
+        fixture
+            .control
             .await_success(
-                &nodes::remove(s.app(), &test_actor(), &s.now().await, node, Some(node))
-                    .await
-                    .unwrap(),
+                &nodes::remove(
+                    fixture.app(),
+                    &test_actor(),
+                    &fixture.now().await,
+                    node,
+                    Some(node),
+                )
+                .await
+                .unwrap(),
             )
             .await
             .unwrap();
     }
-    s.world.fakes.memo.write(&s.nodes[1], "alone").unwrap();
-    s.is_sound().await;
-    s.control.close().await;
+    fixture.world.fakes.memo.write(&fixture.nodes[1], "alone").unwrap();
+    fixture.assert_invariants().await;
+    fixture.control.close().await;
 }

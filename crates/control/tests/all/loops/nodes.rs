@@ -1,6 +1,6 @@
 //! Adding, removing, restarting, moving, promoting and resyncing nodes.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -26,7 +26,7 @@ use mainstay_world::{Ack, ControlPlane, World, cluster, test_actor, topology};
 pub struct Add(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Add {
+impl Scenario for Add {
     fn kind(&self) -> &'static str {
         AddNode::KIND
     }
@@ -42,7 +42,7 @@ impl Story for Add {
 pub struct Remove(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Remove {
+impl Scenario for Remove {
     fn kind(&self) -> &'static str {
         RemoveNode::KIND
     }
@@ -59,7 +59,7 @@ impl Story for Remove {
 pub struct Restart(pub Shop, pub &'static str);
 
 #[async_trait(?Send)]
-impl Story for Restart {
+impl Scenario for Restart {
     fn kind(&self) -> &'static str {
         RestartNode::KIND
     }
@@ -75,7 +75,7 @@ impl Story for Restart {
 pub struct Promote(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Promote {
+impl Scenario for Promote {
     fn kind(&self) -> &'static str {
         promote::Promote::KIND
     }
@@ -93,7 +93,7 @@ impl Story for Promote {
         )
         .await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -107,7 +107,7 @@ impl Story for Promote {
             .count();
         if primary != wanted || made != usize::from(succeeded) {
             let all = world.backups().await?;
-            return wrong(format!(
+            return check_failed(format!(
                 "{primary} leads, with {made} good backups after the promotion: {all:?}"
             ));
         }
@@ -120,7 +120,7 @@ impl Story for Promote {
 pub struct Move(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Move {
+impl Scenario for Move {
     fn kind(&self) -> &'static str {
         move_node::MoveNode::KIND
     }
@@ -151,7 +151,7 @@ impl Story for Move {
             )?)
             .await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -160,7 +160,7 @@ impl Story for Move {
         if names == [if succeeded { "shop-2" } else { "shop-1" }] {
             Ok(())
         } else {
-            wrong(format!("the nodes are {names:?}"))
+            check_failed(format!("the nodes are {names:?}"))
         }
     }
 }
@@ -186,7 +186,7 @@ pub async fn force_promotion(app: &App, node: &str) -> Result<OperationId> {
 pub struct Force(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Force {
+impl Scenario for Force {
     fn kind(&self) -> &'static str {
         forced::ForcePromote::KIND
     }
@@ -196,10 +196,10 @@ impl Story for Force {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         force_promotion(app, "shop-2").await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -208,7 +208,7 @@ impl Story for Force {
         let wanted = if succeeded { "shop-2" } else { "shop-1" };
         let fenced = nodes::find(&shop, "shop-1")?.is_fenced();
         if primary != wanted || fenced != succeeded {
-            return wrong(format!("{primary} leads, and shop-1 is fenced: {fenced}"));
+            return check_failed(format!("{primary} leads, and shop-1 is fenced: {fenced}"));
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ impl Story for Force {
 pub struct Resync(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Resync {
+impl Scenario for Resync {
     fn kind(&self) -> &'static str {
         resync::Resync::KIND
     }
@@ -235,7 +235,7 @@ impl Story for Resync {
 pub struct Rewind(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Rewind {
+impl Scenario for Rewind {
     fn kind(&self) -> &'static str {
         resync_node::ResyncNode::KIND
     }
@@ -273,7 +273,7 @@ impl Story for Rewind {
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let is_fenced = nodes::find(&topology(app, "shop").await?, "shop-1")?.is_fenced();
         if is_fenced == succeeded {
-            wrong(format!("shop-1 is fenced: {is_fenced}"))
+            check_failed(format!("shop-1 is fenced: {is_fenced}"))
         } else {
             Ok(())
         }
@@ -284,7 +284,7 @@ impl Story for Rewind {
 pub struct ResyncNode(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for ResyncNode {
+impl Scenario for ResyncNode {
     fn kind(&self) -> &'static str {
         resync_node::ResyncNode::KIND
     }

@@ -24,25 +24,25 @@ const HOUR: i64 = 3600;
 
 /// As much later than it is as was said.
 #[derive(Default)]
-pub struct Later(pub AtomicI64);
+pub struct ShiftedClock(pub AtomicI64);
 
-impl Clock for Later {
+impl Clock for ShiftedClock {
     fn now(&self) -> Time {
         mainstay_testkit::now().plus_seconds(self.0.load(Ordering::SeqCst))
     }
 }
 
-struct Stand {
+struct Fixture {
     world: World,
     control: ControlPlane,
-    clock: Arc<Later>,
+    clock: Arc<ShiftedClock>,
     cluster: Cluster,
 }
 
-impl Stand {
-    async fn new() -> Stand {
+impl Fixture {
+    async fn new() -> Fixture {
         let world = World::new().await.unwrap();
-        let clock = Arc::new(Later::default());
+        let clock = Arc::new(ShiftedClock::default());
         world.set_clock(clock.clone());
         world.clients.set_idle(true);
         world.fakes.faults.switch("storage.locks.local", true);
@@ -56,14 +56,14 @@ impl Stand {
         .await
         .unwrap();
         requests::storages::check(&control.app, &local).await.unwrap();
-        Stand { world, control, clock, cluster }
+        Fixture { world, control, clock, cluster }
     }
 
     fn app(&self) -> &App {
         &self.control.app
     }
 
-    fn pass(&self, hours: i64) {
+    fn advance_hours(&self, hours: i64) {
         self.clock.0.fetch_add(hours * HOUR, Ordering::SeqCst);
     }
 
@@ -85,8 +85,8 @@ impl Stand {
         backup
     }
 
-    /// One look; how many locks were made, and how long that of `backup` is from now on, in hours.
-    async fn look(&self, backup: &Backup) -> (u64, Option<i64>) {
+    /// Returns the number of new locks, and the remaining hours of the lock of `backup`.
+    async fn run_lock_task(&self, backup: &Backup) -> (u64, Option<i64>) {
         let before = self.world.fakes.faults.visits("storage.lock");
         object_lock::lock_all(self.app()).await.unwrap();
         let now = self.clock.now();
@@ -102,21 +102,26 @@ impl Stand {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_a_day_is_locked_until_then_and_what_has_none_for_three_days_at_a_time() {
-    let s = Stand::new().await;
-    let dated = s.back_up(NewBackup { retention_days: Some(10), ..NewBackup::default() }).await;
-    assert_eq!(s.look(&dated).await, (1, Some(240)));
-    let kept = s.back_up(NewBackup::default()).await;
-    assert_eq!(s.look(&kept).await, (1, Some(72)));
-    assert_eq!(s.look(&kept).await, (0, Some(72)), "once is enough");
-    s.pass(35);
-    assert_eq!(s.look(&kept).await, (0, Some(37)));
-    s.pass(2);
-    assert_eq!(s.look(&kept).await, (1, Some(72)), "and again before it is over");
-    assert_eq!(s.look(&dated).await, (0, Some(203)), "a day is no other day by that");
-    // A user who requests the deletion gets the reason.
-    let fresh = services::backups::get(s.app(), &kept.id).await.unwrap();
+    let fixture = Fixture::new().await;
+    let dated =
+        fixture.back_up(NewBackup { retention_days: Some(10), ..NewBackup::default() }).await;
+    assert_eq!(fixture.run_lock_task(&dated).await, (1, Some(240)));
+    let kept = fixture.back_up(NewBackup::default()).await;
+    assert_eq!(fixture.run_lock_task(&kept).await, (1, Some(72)));
+    assert_eq!(fixture.run_lock_task(&kept).await, (0, Some(72)), "once is enough");
+    fixture.advance_hours(35);
+    assert_eq!(fixture.run_lock_task(&kept).await, (0, Some(37)));
+    fixture.advance_hours(2);
+    assert_eq!(fixture.run_lock_task(&kept).await, (1, Some(72)), "and again before it is over");
     assert_eq!(
-        requests::backups::delete(s.app(), &test_actor(), &fresh).await.unwrap_err().code,
+        fixture.run_lock_task(&dated).await,
+        (0, Some(203)),
+        "a day is no other day by that"
+    );
+    // A user who requests the deletion gets the reason.
+    let fresh = services::backups::get(fixture.app(), &kept.id).await.unwrap();
+    assert_eq!(
+        requests::backups::delete(fixture.app(), &test_actor(), &fresh).await.unwrap_err().code,
         "backup_locked"
     );
 }
@@ -124,64 +129,66 @@ async fn what_has_a_day_is_locked_until_then_and_what_has_none_for_three_days_at
 /// A lock that was only kept up by itself would never end.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_its_lock_keeps_is_let_go() {
-    let s = Stand::new().await;
-    let mut tx = s.app().store.begin_write().await.unwrap();
+    let fixture = Fixture::new().await;
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
     let policy = BackupPolicy { min_keep: 1, ..BackupPolicy::default() };
-    store::retention::put_policy(&mut tx, &s.cluster.id, &policy).await.unwrap();
+    store::retention::put_policy(&mut tx, &fixture.cluster.id, &policy).await.unwrap();
     store::commit(tx).await.unwrap();
-    let first = s.back_up_counted().await;
-    assert_eq!(s.look(&first).await, (1, Some(72)));
+    let first = fixture.back_up_counted().await;
+    assert_eq!(fixture.run_lock_task(&first).await, (1, Some(72)));
     for _ in 0..3 {
-        s.back_up_counted().await;
+        fixture.back_up_counted().await;
     }
-    s.pass(48);
+    fixture.advance_hours(48);
     assert_eq!(
-        s.look(&first).await,
+        fixture.run_lock_task(&first).await,
         (3, Some(24)),
         "the three that the rule keeps, and not the fourth"
     );
-    s.pass(25);
-    let fresh = services::backups::get(s.app(), &first.id).await.unwrap();
-    assert_eq!(fresh.locked_until(s.clock.now()), None);
+    fixture.advance_hours(25);
+    let fresh = services::backups::get(fixture.app(), &first.id).await.unwrap();
+    assert_eq!(fresh.locked_until(fixture.clock.now()), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storage_that_does_not_lock_now_is_asked_again() {
-    let s = Stand::new().await;
-    let kept = s.back_up(NewBackup::default()).await;
-    s.world.fakes.faults.fail(
+    let fixture = Fixture::new().await;
+    let kept = fixture.back_up(NewBackup::default()).await;
+    fixture.world.fakes.faults.fail(
         "storage.lock",
         1,
         mainstay_model::Error::unavailable("away".into(), "it does not answer"),
     );
-    object_lock::lock_all(s.app()).await.unwrap();
-    let seen =
-        services::backups::get(s.app(), &kept.id).await.unwrap().copies[0].lock.clone().unwrap();
+    object_lock::lock_all(fixture.app()).await.unwrap();
+    let seen = services::backups::get(fixture.app(), &kept.id).await.unwrap().copies[0]
+        .lock
+        .clone()
+        .unwrap();
     assert!(seen.until.is_none(), "{seen:?}");
     assert!(seen.error.is_some(), "{seen:?}");
-    assert_eq!(s.look(&kept).await.0, 0, "not at once");
-    s.pass(1);
-    assert_eq!(s.look(&kept).await, (1, Some(72)));
+    assert_eq!(fixture.run_lock_task(&kept).await.0, 0, "not at once");
+    fixture.advance_hours(1);
+    assert_eq!(fixture.run_lock_task(&kept).await, (1, Some(72)));
 }
 
 /// A part that grows no more is locked for as long as the window reaches back, and then with what
 /// needs it.
 #[tokio::test(flavor = "multi_thread")]
 async fn parts_of_the_log_are_locked_too() {
-    let s = Stand::new().await;
-    let base = s.back_up(NewBackup::default()).await;
-    let base = services::backups::get(s.app(), &base.id).await.unwrap();
-    s.look(&base).await;
+    let fixture = Fixture::new().await;
+    let base = fixture.back_up(NewBackup::default()).await;
+    let base = services::backups::get(fixture.app(), &base.id).await.unwrap();
+    fixture.run_lock_task(&base).await;
     let storage = base.copies[0].storage.clone();
     let snapshot = base.copies[0].snapshot.clone().unwrap();
-    let mut tx = s.app().store.begin_write().await.unwrap();
-    let cluster = store::clusters::get(&mut tx, &s.cluster.id).await.unwrap();
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
+    let cluster = store::clusters::get(&mut tx, &fixture.cluster.id).await.unwrap();
     let pitr = Some(PitrConfig { storages: vec![storage.clone()], keep_days: 7 });
     store::clusters::update(&mut tx, &Cluster { pitr, ..cluster }).await.unwrap();
-    let now = s.clock.now();
+    let now = fixture.clock.now();
     let part = |segments: u64| WalPart {
         id: BackupId::new(),
-        cluster: s.cluster.id.clone(),
+        cluster: fixture.cluster.id.clone(),
         storage: storage.clone(),
         snapshot: snapshot.clone(),
         chain_id: "a".into(),
@@ -204,32 +211,33 @@ async fn parts_of_the_log_are_locked_too() {
     store::wal::put_part(&mut tx, &growing).await.unwrap();
     store::commit(tx).await.unwrap();
     let locks = async || {
-        let parts = store::wal::parts(&mut s.app().store.read().await.unwrap(), &s.cluster.id)
-            .await
-            .unwrap();
+        let parts =
+            store::wal::parts(&mut fixture.app().store.read().await.unwrap(), &fixture.cluster.id)
+                .await
+                .unwrap();
         let hours = |id: &BackupId| {
             let part = parts.iter().find(|p| &p.id == id).unwrap();
             part.lock.as_ref().map(|l| {
-                (l.requested_until.seconds_since(s.clock.now()) / HOUR as f64).round() as i64
+                (l.requested_until.seconds_since(fixture.clock.now()) / HOUR as f64).round() as i64
             })
         };
         (hours(&grown.id), hours(&growing.id))
     };
-    object_lock::lock_all(s.app()).await.unwrap();
+    object_lock::lock_all(fixture.app()).await.unwrap();
     assert_eq!(locks().await, (Some(168), None));
-    s.pass(2);
-    object_lock::lock_all(s.app()).await.unwrap();
+    fixture.advance_hours(2);
+    object_lock::lock_all(fixture.app()).await.unwrap();
     assert_eq!(
         locks().await,
         (Some(166), Some(166)),
         "nothing takes the place of the other one any more"
     );
     // The backup they go on from is kept without an end, and so are they.
-    s.pass(150);
-    object_lock::lock_all(s.app()).await.unwrap();
+    fixture.advance_hours(150);
+    object_lock::lock_all(fixture.app()).await.unwrap();
     assert_eq!(locks().await, (Some(72), Some(72)));
     // Locked ones are not asked to go.
-    let deletes = s.world.fakes.faults.visits("storage.delete");
-    archive_wal::expire_parts(s.app()).await.unwrap();
-    assert_eq!(s.world.fakes.faults.visits("storage.delete"), deletes);
+    let deletes = fixture.world.fakes.faults.visits("storage.delete");
+    archive_wal::expire_parts(fixture.app()).await.unwrap();
+    assert_eq!(fixture.world.fakes.faults.visits("storage.delete"), deletes);
 }

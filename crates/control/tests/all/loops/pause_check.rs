@@ -28,22 +28,22 @@ impl Pauses {
         self: &Arc<Self>,
         inner: Arc<dyn FaultInjector>,
     ) -> Arc<dyn FaultInjector> {
-        Arc::new(Watching { pauses: self.clone(), inner })
+        Arc::new(PauseCheckingInjector { pauses: self.clone(), inner })
     }
 
-    /// The step at which that happened.
+    /// Returns the first step at which clients were paused too early.
     pub fn too_early(&self) -> Option<&String> {
         self.too_early.get()
     }
 }
 
-struct Watching {
+struct PauseCheckingInjector {
     pauses: Arc<Pauses>,
     inner: Arc<dyn FaultInjector>,
 }
 
 #[async_trait]
-impl FaultInjector for Watching {
+impl FaultInjector for PauseCheckingInjector {
     async fn fault_at(&self, point: FaultPoint) -> FaultAction {
         let Pauses { world, is_allowed, too_early } = &*self.pauses;
         if !is_allowed.fetch_or(world.disrupts(&point), Ordering::SeqCst)

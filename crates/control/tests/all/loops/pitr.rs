@@ -1,7 +1,7 @@
 //! Point-in-time recovery: enabling and disabling WAL archiving, restoring to a point in time, and
 //! expiring the archive.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -45,7 +45,7 @@ async fn is_kept(world: &World, app: &App) -> Result<bool> {
 pub struct On(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for On {
+impl Scenario for On {
     fn kind(&self) -> &'static str {
         SetPitr::KIND
     }
@@ -55,18 +55,18 @@ impl Story for On {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         pitr::set(app, &test_actor(), &cluster(app, "shop").await?, &switched(true)).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let kept = is_kept(world, app).await?;
         let wanted = cluster(app, "shop").await?.pitr.is_some();
         if (kept, wanted) != (succeeded, succeeded) {
-            return wrong(format!("succeeded {succeeded}, wanted {wanted}, kept {kept}"));
+            return check_failed(format!("succeeded {succeeded}, wanted {wanted}, kept {kept}"));
         }
         let base =
             world.backups().await?.iter().any(|b| b.kind == BackupKind::Scheduled && b.is_good());
-        if succeeded && !base { wrong("no window can begin") } else { Ok(()) }
+        if succeeded && !base { check_failed("no window can begin") } else { Ok(()) }
     }
 }
 
@@ -74,7 +74,7 @@ impl Story for On {
 pub struct Off(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Off {
+impl Scenario for Off {
     fn kind(&self) -> &'static str {
         SetPitr::KIND
     }
@@ -94,7 +94,7 @@ impl Story for Off {
         // Undone, it is taken up again by the task that sees to it, on the same line.
         let kept = is_kept(world, app).await?;
         if wanted == succeeded || (succeeded && kept) {
-            return wrong(format!("succeeded {succeeded}, wanted {wanted}, kept {kept}"));
+            return check_failed(format!("succeeded {succeeded}, wanted {wanted}, kept {kept}"));
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ async fn stored(app: &Arc<App>) -> Result<()> {
 }
 
 #[async_trait(?Send)]
-impl Story for Moment {
+impl Scenario for Moment {
     fn kind(&self) -> &'static str {
         if self.1 { RestoreInPlace::KIND } else { RestoreNew::KIND }
     }
@@ -162,10 +162,10 @@ impl Story for Moment {
         let hash = restores::plan(app, &project, &request).await?.hash;
         Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         self.1.then_some(BackupKind::PreRestore)
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         self.1 && !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -179,7 +179,11 @@ impl Story for Moment {
         let own: Vec<&str> =
             rows.iter().map(String::as_str).filter(|r| ["a", "b", "c", "d"].contains(r)).collect();
         let wanted: &[&str] = if succeeded { &["a", "b", "c"] } else { &["a", "b", "c", "d"] };
-        if own == wanted { Ok(()) } else { wrong(format!("succeeded {succeeded}: {rows:?}")) }
+        if own == wanted {
+            Ok(())
+        } else {
+            check_failed(format!("succeeded {succeeded}: {rows:?}"))
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The recycle bin: restoring a deleted cluster, and deleting it permanently.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -14,8 +14,8 @@ use mainstay_model::{OperationId, Result, cluster::Cluster};
 use mainstay_operations::Operation;
 use mainstay_world::{Ack, ControlPlane, World, cluster, project, test_actor};
 
-/// The cluster `shop`, with its final backup in the bin.
-async fn throw_away(shop: Shop, world: &World, control: &ControlPlane) -> Result<()> {
+/// Creates the cluster `shop` and deletes it, so that its final backup is in the recycle bin.
+async fn delete_shop(shop: Shop, world: &World, control: &ControlPlane) -> Result<()> {
     let (shop, _) = shop.open(world, control).await?;
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
     control
@@ -24,7 +24,7 @@ async fn throw_away(shop: Shop, world: &World, control: &ControlPlane) -> Result
         .map(drop)
 }
 
-async fn thrown_away(app: &App) -> Result<Cluster> {
+async fn deleted_shop(app: &App) -> Result<Cluster> {
     recycle_bin::resolve(app, &project(app).await?.id, "shop").await
 }
 
@@ -32,23 +32,23 @@ async fn thrown_away(app: &App) -> Result<Cluster> {
 pub struct Undelete(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Undelete {
+impl Scenario for Undelete {
     fn kind(&self) -> &'static str {
         UndeleteCluster::KIND
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
-        throw_away(self.0, world, control).await
+        delete_shop(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(recycle_bin::undelete(app, &test_actor(), &thrown_away(app).await?, None).await?.1)
+        Ok(recycle_bin::undelete(app, &test_actor(), &deleted_shop(app).await?, None).await?.1)
     }
-    fn gives_up(&self, _: &World, _: &Ack) -> bool {
+    fn may_lose(&self, _: &World, _: &Ack) -> bool {
         false
     }
     /// With its rows and as many nodes as it had; or back in the bin, from where it can still come.
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         if !succeeded {
-            let deleted = thrown_away(app).await?;
+            let deleted = deleted_shop(app).await?;
             return recycle_bin::source(app, &deleted).await.map(drop);
         }
         let back = cluster(app, "shop").await?;
@@ -61,7 +61,7 @@ impl Story for Undelete {
         {
             return Ok(());
         }
-        wrong(format!("{back:?} with {nodes:?} holds {rows:?}"))
+        check_failed(format!("{back:?} with {nodes:?} holds {rows:?}"))
     }
 }
 
@@ -69,15 +69,15 @@ impl Story for Undelete {
 pub struct Purge(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Purge {
+impl Scenario for Purge {
     fn kind(&self) -> &'static str {
         PurgeCluster::KIND
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
-        throw_away(self.0, world, control).await
+        delete_shop(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        recycle_bin::purge(app, &test_actor(), &thrown_away(app).await?, Some("shop")).await
+        recycle_bin::purge(app, &test_actor(), &deleted_shop(app).await?, Some("shop")).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;
@@ -86,8 +86,8 @@ impl Story for Purge {
             return Ok(());
         }
         if !succeeded {
-            return recycle_bin::source(app, &thrown_away(app).await?).await.map(drop);
+            return recycle_bin::source(app, &deleted_shop(app).await?).await.map(drop);
         }
-        wrong(format!("{all:?} and {published:?} are left"))
+        check_failed(format!("{all:?} and {published:?} are left"))
     }
 }

@@ -1,6 +1,6 @@
 //! Rekeying a storage: new backups use new master keys, and earlier backups stay restorable.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -25,7 +25,7 @@ use mainstay_operations::Operation;
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_world::{ControlPlane, World, cluster, project, test_actor};
 
-async fn named(app: &App, name: &str) -> Result<StorageRow> {
+async fn storage_named(app: &App, name: &str) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, name).await
 }
 
@@ -33,7 +33,7 @@ async fn named(app: &App, name: &str) -> Result<StorageRow> {
 pub struct Rekey(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Rekey {
+impl Scenario for Rekey {
     fn kind(&self) -> &'static str {
         RekeyStorage::KIND
     }
@@ -41,24 +41,24 @@ impl Story for Rekey {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        requests::storages::rekey(app, &test_actor(), &named(app, "local").await?).await
+        requests::storages::rekey(app, &test_actor(), &storage_named(app, "local").await?).await
     }
     /// All or nothing: the old repositories under another name with all they have, the new ones
     /// under the old name with all that goes there.
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let rows = services::storages::list(app, &project(app).await?.id).await?;
         let shop = cluster(app, "shop").await?;
-        let local = named(app, "local").await?;
+        let local = storage_named(app, "local").await?;
         let mut conn = app.store.read().await?;
         let schedules = store::schedules::of_cluster(&mut conn, &shop.id).await?;
         let backup = store::backups::of_cluster(&mut conn, &shop.id).await?.remove(0);
         drop(conn);
-        let goes_on =
-            !schedules.is_empty() && schedules.iter().all(|s| s.storages == [local.id.clone()]);
+        let goes_on = !schedules.is_empty()
+            && schedules.iter().all(|schedule| schedule.storages == [local.id.clone()]);
         let copy = &backup.copies[0];
         let as_wanted = match succeeded {
             true => {
-                let old = named(app, "local-edition-1").await?;
+                let old = storage_named(app, "local-edition-1").await?;
                 let apart = (old.edition, local.edition, old.followed_by.as_ref())
                     == (1, 2, Some(&local.id))
                     && old.place == local.place;
@@ -77,21 +77,21 @@ impl Story for Rekey {
         if as_wanted && goes_on && backup.is_good() {
             Ok(())
         } else {
-            wrong(format!("{rows:?} {schedules:?} {backup:?}"))
+            check_failed(format!("{rows:?} {schedules:?} {backup:?}"))
         }
     }
 }
 
-struct Stand {
+struct Fixture {
     world: World,
     control: ControlPlane,
     shop: Cluster,
     old: Backup,
 }
 
-impl Stand {
+impl Fixture {
     /// A backup before, the storage rekeyed, a row and a backup since.
-    async fn rekeyed() -> (Stand, Backup) {
+    async fn rekeyed() -> (Fixture, Backup) {
         let world = World::new().await.unwrap();
         let control = world.start_control().await.unwrap();
         world.clients.set_idle(true);
@@ -100,14 +100,14 @@ impl Stand {
         let id = requests::storages::rekey(
             &control.app,
             &test_actor(),
-            &named(&control.app, "local").await.unwrap(),
+            &storage_named(&control.app, "local").await.unwrap(),
         )
         .await
         .unwrap();
         control.await_success(&id).await.unwrap();
         let new = control.back_up(&shop).await.unwrap();
         let old = services::backups::get(&control.app, &old.id).await.unwrap();
-        (Stand { world, control, shop, old }, new)
+        (Fixture { world, control, shop, old }, new)
     }
 
     fn app(&self) -> &App {
@@ -132,8 +132,8 @@ impl Stand {
 
 #[tokio::test]
 async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
-    let (s, new) = Stand::rekeyed().await;
-    let published = s.world.fakes.storages.published();
+    let (fixture, new) = Fixture::rekeyed().await;
+    let published = fixture.world.fakes.storages.published();
     let of = |b: &Backup| {
         published
             .iter()
@@ -141,56 +141,66 @@ async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
             .map(|(address, _)| address.clone())
             .unwrap()
     };
-    assert_eq!(format!("{}.2", of(&s.old)), of(&new), "{published:?}");
+    assert_eq!(format!("{}.2", of(&fixture.old)), of(&new), "{published:?}");
     assert_eq!(
-        (s.old.copies[0].storage_name.as_str(), new.copies[0].storage_name.as_str()),
+        (fixture.old.copies[0].storage_name.as_str(), new.copies[0].storage_name.as_str()),
         ("local-edition-1", "local")
     );
-    for backup in [&s.old, &new] {
-        let id = requests::backups::verify(s.app(), &test_actor(), backup).await.unwrap();
-        s.control.await_success(&id).await.unwrap();
-        assert!(services::backups::get(s.app(), &backup.id).await.unwrap().is_good());
+    for backup in [&fixture.old, &new] {
+        let id = requests::backups::verify(fixture.app(), &test_actor(), backup).await.unwrap();
+        fixture.control.await_success(&id).await.unwrap();
+        assert!(services::backups::get(fixture.app(), &backup.id).await.unwrap().is_good());
     }
-    assert_eq!(s.restored(&s.old, "before").await, ["a"]);
-    assert_eq!(s.restored(&new, "since").await, ["a", "b"]);
+    assert_eq!(fixture.restored(&fixture.old, "before").await, ["a"]);
+    assert_eq!(fixture.restored(&new, "since").await, ["a", "b"]);
     // Both are looked at.
     for name in ["local", "local-edition-1"] {
-        let row = named(s.app(), name).await.unwrap();
-        assert!(requests::storages::check(s.app(), &row).await.unwrap().rows.iter().all(|r| r.ok));
+        let row = storage_named(fixture.app(), name).await.unwrap();
+        assert!(
+            requests::storages::check(fixture.app(), &row).await.unwrap().rows.iter().all(|r| r.ok)
+        );
     }
 }
 
 #[tokio::test]
 async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empty() {
-    let (s, new) = Stand::rekeyed().await;
+    let (fixture, new) = Fixture::rekeyed().await;
     let into = NewBackup { storages: vec!["local-edition-1".into()], ..NewBackup::default() };
-    let e = requests::backups::create(s.app(), &test_actor(), &s.shop, into).await.unwrap_err();
+    let e = requests::backups::create(fixture.app(), &test_actor(), &fixture.shop, into)
+        .await
+        .unwrap_err();
     assert!(e.code == "storage_rekeyed", "{e:?}");
     assert!(e.message.contains("new backups go to local"), "{e:?}");
     assert_eq!(
-        copy_to_storage::add(s.app(), &test_actor(), &new, "local-edition-1")
+        copy_to_storage::add(fixture.app(), &test_actor(), &new, "local-edition-1")
             .await
             .unwrap_err()
             .code,
         "storage_rekeyed"
     );
-    let old = named(s.app(), "local-edition-1").await.unwrap();
+    let old = storage_named(fixture.app(), "local-edition-1").await.unwrap();
     assert_eq!(
-        requests::storages::rekey(s.app(), &test_actor(), &old).await.unwrap_err().code,
+        requests::storages::rekey(fixture.app(), &test_actor(), &old).await.unwrap_err().code,
         "storage_rekeyed"
     );
-    assert_eq!(requests::storages::remove(s.app(), &old).await.unwrap_err().code, "storage_in_use");
-    let id = requests::backups::delete(s.app(), &test_actor(), &s.old).await.unwrap();
-    s.control.await_success(&id).await.unwrap();
-    requests::storages::remove(s.app(), &old).await.unwrap();
+    assert_eq!(
+        requests::storages::remove(fixture.app(), &old).await.unwrap_err().code,
+        "storage_in_use"
+    );
+    let id = requests::backups::delete(fixture.app(), &test_actor(), &fixture.old).await.unwrap();
+    fixture.control.await_success(&id).await.unwrap();
+    requests::storages::remove(fixture.app(), &old).await.unwrap();
     // And once more.
-    let id =
-        requests::storages::rekey(s.app(), &test_actor(), &named(s.app(), "local").await.unwrap())
-            .await
-            .unwrap();
-    s.control.await_success(&id).await.unwrap();
-    assert_eq!(named(s.app(), "local-edition-2").await.unwrap().edition, 2);
-    assert_eq!(named(s.app(), "local").await.unwrap().edition, 3);
+    let id = requests::storages::rekey(
+        fixture.app(),
+        &test_actor(),
+        &storage_named(fixture.app(), "local").await.unwrap(),
+    )
+    .await
+    .unwrap();
+    fixture.control.await_success(&id).await.unwrap();
+    assert_eq!(storage_named(fixture.app(), "local-edition-2").await.unwrap().edition, 2);
+    assert_eq!(storage_named(fixture.app(), "local").await.unwrap().edition, 3);
 }
 
 /// A backup that had begun before ends where it began.
@@ -208,7 +218,7 @@ async fn what_is_under_way_ends_where_it_began() {
     let id = requests::storages::rekey(
         &control.app,
         &test_actor(),
-        &named(&control.app, "local").await.unwrap(),
+        &storage_named(&control.app, "local").await.unwrap(),
     )
     .await
     .unwrap();
@@ -227,12 +237,13 @@ async fn what_is_under_way_ends_where_it_began() {
 /// With nothing but the place and a key both are found, and the newest is brought back.
 #[tokio::test]
 async fn who_has_lost_all_else_finds_both() {
-    let (s, new) = Stand::rekeyed().await;
-    let project = project(s.app()).await.unwrap();
-    let key = projects::recovery_key(s.app(), &project.id).await.unwrap();
-    let from = RecoverySource::Storage(Box::new(named(s.app(), "local").await.unwrap()));
-    let found = recovery::list(s.app(), &from, &key).await.unwrap();
-    let of_shop: Vec<_> = found.iter().filter(|r| r.cluster == s.shop.id).collect();
+    let (fixture, new) = Fixture::rekeyed().await;
+    let project = project(fixture.app()).await.unwrap();
+    let key = projects::recovery_key(fixture.app(), &project.id).await.unwrap();
+    let from =
+        RecoverySource::Storage(Box::new(storage_named(fixture.app(), "local").await.unwrap()));
+    let found = recovery::list(fixture.app(), &from, &key).await.unwrap();
+    let of_shop: Vec<_> = found.iter().filter(|r| r.cluster == fixture.shop.id).collect();
     assert_eq!(
         of_shop.iter().map(|r| (r.edition, r.opens, r.backups.len())).collect::<Vec<_>>(),
         [(1, true, 1), (2, true, 1)]
@@ -241,19 +252,20 @@ async fn who_has_lost_all_else_finds_both() {
         recovery::choose(&found, "shop", backup).map(|(r, b)| (r.edition, b.backup.clone()))
     };
     assert_eq!(chosen(None).unwrap(), (2, new.id.clone()));
-    assert_eq!(chosen(Some(s.old.id.as_str())).unwrap(), (1, s.old.id.clone()));
+    assert_eq!(chosen(Some(fixture.old.id.as_str())).unwrap(), (1, fixture.old.id.clone()));
     assert_eq!(chosen(Some("bk_none")).unwrap_err().kind, ErrorKind::NotFound);
 }
 
 #[tokio::test]
 async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
-    let (s, _) = Stand::rekeyed().await;
-    let project = project(s.app()).await.unwrap();
-    let key = projects::recovery_key(s.app(), &project.id).await.unwrap();
-    let from = RecoverySource::Storage(Box::new(named(s.app(), "local").await.unwrap()));
-    let mut found = recovery::list(s.app(), &from, &key).await.unwrap();
-    s.world.fakes.faults.switch("storage.gone.local", true);
-    let unread = recovery::list(s.app(), &from, &key).await.unwrap();
+    let (fixture, _) = Fixture::rekeyed().await;
+    let project = project(fixture.app()).await.unwrap();
+    let key = projects::recovery_key(fixture.app(), &project.id).await.unwrap();
+    let from =
+        RecoverySource::Storage(Box::new(storage_named(fixture.app(), "local").await.unwrap()));
+    let mut found = recovery::list(fixture.app(), &from, &key).await.unwrap();
+    fixture.world.fakes.faults.switch("storage.gone.local", true);
+    let unread = recovery::list(fixture.app(), &from, &key).await.unwrap();
     let refusal = recovery::choose(&unread, "shop", None).unwrap_err().message;
     assert!(refusal.contains("could not be checked: storage local does not answer"), "{refusal}");
     assert!(!refusal.contains("this key"), "{refusal}");
@@ -269,7 +281,7 @@ async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
     found.extend(unread.into_iter().filter(|r| r.edition == 2));
     assert_eq!(recovery::choose(&found, "shop", None).unwrap_err().code, "no_backup");
     assert_eq!(
-        recovery::choose(&found, "shop", Some(s.old.id.as_str())).unwrap().1.backup,
-        s.old.id
+        recovery::choose(&found, "shop", Some(fixture.old.id.as_str())).unwrap().1.backup,
+        fixture.old.id
     );
 }

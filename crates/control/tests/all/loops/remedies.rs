@@ -8,7 +8,7 @@
 mod failures;
 mod operator;
 
-use crate::loops::{nodes::force_promotion, rewinds::damaged_page, seeded_random::Dice};
+use crate::loops::{nodes::force_promotion, rewinds::damaged_page, seeded_random::SeededRandom};
 use failures::Failure;
 use mainstay_control::{
     App,
@@ -96,16 +96,16 @@ async fn all_seeds(shape: Shape) {
             + u64::from(shape.is_multi_primary)
             + u64::from(shape.votes)
             + u64::from(shape.is_rewound) * 4;
-        let mut operator = Operator::new(&world, Dice(seed * 1000 + salt)).await.unwrap();
+        let mut operator = Operator::new(&world, SeededRandom(seed * 1000 + salt)).await.unwrap();
         if shape.is_rewound && seed.is_multiple_of(2) {
             let nodes = topology(operator.app(), "shop").await.unwrap().nodes;
             std::fs::write(damaged_page(&world, &nodes[1]), "").unwrap();
-            operator.failures.tell("shop-2 has a damaged page".into());
+            operator.failures.record("shop-2 has a damaged page".into());
         }
         let outcome = play(&mut operator, &backup).await;
-        let story = operator.finish().await;
+        let log = operator.finish().await;
         failed.extend(
-            outcome.err().map(|e| format!("MAINSTAY_SEED={seed}: {e}\n  {}", story.join("\n  "))),
+            outcome.err().map(|e| format!("MAINSTAY_SEED={seed}: {e}\n  {}", log.join("\n  "))),
         );
     }
     assert!(failed.is_empty(), "{} seeds failed\n{}", failed.len(), failed.join("\n"));
@@ -202,20 +202,20 @@ async fn rewind_second_node(control: &ControlPlane) -> Result<()> {
 
 async fn play(operator: &mut Operator, backup: &Backup) -> Result<()> {
     let nodes = topology(operator.app(), "shop").await?.nodes;
-    let failures = [(); 2].map(|()| Failure::choose(&mut operator.dice, &nodes, backup));
-    let steps = [(); 2].map(|()| operator.dice.below(16));
+    let failures = [(); 2].map(|()| Failure::choose(&mut operator.random, &nodes, backup));
+    let steps = [(); 2].map(|()| operator.random.below(16));
     operator.observe().await;
     operator.failures.arm(steps.into_iter().zip(failures).collect());
-    if operator.dice.one_in(3) {
+    if operator.random.one_in(3) {
         operator.inject_next("before the request").await?;
         operator.observe().await;
     }
     let shop = cluster(operator.app(), "shop").await?;
-    let choice = operator.dice.below(12);
+    let choice = operator.random.below(12);
     let intact = operator.intact_rows(&nodes);
     let injected = operator.failures.injected();
     if let Some(Ok(id)) = request(operator.app(), &shop, backup, choice).await {
-        operator.see_through(&id).await?;
+        operator.run_to_end(&id).await?;
     }
     if [RESYNC, REMOVE].contains(&choice) && operator.failures.injected() == injected {
         operator.check_still_stored(&intact)?;

@@ -1,8 +1,8 @@
 //! The repair of a storage.
 
 use crate::loops::{
-    copies::{Stand, add_second, into_both, partial},
-    scene::{Shop, Story, wrong},
+    copies::{Fixture, add_second, into_both, partial},
+    scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -25,7 +25,7 @@ async fn local(app: &App) -> Result<StorageRow> {
 pub struct Repair(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Repair {
+impl Scenario for Repair {
     fn kind(&self) -> &'static str {
         RepairStorage::KIND
     }
@@ -50,33 +50,39 @@ impl Story for Repair {
         if backup.is_good() && (is_whole || !succeeded) {
             Ok(())
         } else {
-            wrong(format!("{backup:?}"))
+            check_failed(format!("{backup:?}"))
         }
     }
 }
 
 #[tokio::test]
 async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let (cluster, alone) =
-        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.control).await.unwrap();
-    add_second(&s.control, None).await.unwrap();
-    s.world.write(&cluster, "later").unwrap();
-    let twice = into_both(&s.control, &cluster).await.unwrap();
-    let is_healthy = async || local(s.app()).await.unwrap().last_check.unwrap().ok;
+        Shop { engine: "memo", replicas: 0 }.open(&fixture.world, &fixture.control).await.unwrap();
+    add_second(&fixture.control, None).await.unwrap();
+    fixture.world.write(&cluster, "later").unwrap();
+    let twice = into_both(&fixture.control, &cluster).await.unwrap();
+    let is_healthy = async || local(fixture.app()).await.unwrap().last_check.unwrap().ok;
     let repair = async || {
-        s.end(
-            &storages::repair(s.app(), &test_actor(), &local(s.app()).await.unwrap())
+        fixture
+            .end(
+                &storages::repair(
+                    fixture.app(),
+                    &test_actor(),
+                    &local(fixture.app()).await.unwrap(),
+                )
                 .await
                 .unwrap(),
-        )
-        .await
+            )
+            .await
     };
-    storages::check(s.app(), &local(s.app()).await.unwrap()).await.unwrap();
+    storages::check(fixture.app(), &local(fixture.app()).await.unwrap()).await.unwrap();
     assert_eq!((repair().await.status, is_healthy().await), (ExecutionStatus::Succeeded, true));
 
     for backup in [&alone, &twice] {
-        s.world
+        fixture
+            .world
             .fakes
             .storages
             .damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
@@ -86,30 +92,37 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     assert!(e.message.contains(alone.id.as_str()), "{e}");
     assert!(!e.message.contains(twice.id.as_str()), "{e}");
     assert_eq!(
-        (s.look(&alone).await.status, s.look(&twice).await.status),
+        (fixture.reload(&alone).await.status, fixture.reload(&twice).await.status),
         (BackupStatus::Failed, BackupStatus::Completed)
     );
     assert!(!is_healthy().await);
-    storages::check(s.app(), &local(s.app()).await.unwrap()).await.unwrap();
+    storages::check(fixture.app(), &local(fixture.app()).await.unwrap()).await.unwrap();
     assert!(!is_healthy().await, "that it can be written to does not undo damage");
 
-    let lost = s.look(&alone).await;
-    s.control
-        .await_success(&requests::backups::delete(s.app(), &test_actor(), &lost).await.unwrap())
+    let lost = fixture.reload(&alone).await;
+    fixture
+        .control
+        .await_success(
+            &requests::backups::delete(fixture.app(), &test_actor(), &lost).await.unwrap(),
+        )
         .await
         .unwrap();
-    damage::all(s.app()).await.unwrap();
+    damage::all(fixture.app()).await.unwrap();
     assert!(is_healthy().await);
 }
 
 #[tokio::test]
 async fn copies_that_were_never_stored_are_made() {
-    let s = Stand::new().await;
-    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    let second = services::storages::resolve(s.app(), &backup.project, "second").await.unwrap();
-    s.control
-        .await_success(&storages::repair(s.app(), &test_actor(), &second).await.unwrap())
+    let fixture = Fixture::new().await;
+    let backup = partial(&fixture.world, &fixture.control, Shop { engine: "memo", replicas: 0 })
         .await
         .unwrap();
-    assert_eq!(s.look(&backup).await.status, BackupStatus::Completed);
+    let second =
+        services::storages::resolve(fixture.app(), &backup.project, "second").await.unwrap();
+    fixture
+        .control
+        .await_success(&storages::repair(fixture.app(), &test_actor(), &second).await.unwrap())
+        .await
+        .unwrap();
+    assert_eq!(fixture.reload(&backup).await.status, BackupStatus::Completed);
 }

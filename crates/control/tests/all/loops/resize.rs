@@ -1,6 +1,6 @@
 //! A new size for all nodes.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App, ops,
@@ -17,7 +17,7 @@ const MEMORY_BYTES: u64 = 512 << 20;
 pub struct Resize(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Resize {
+impl Scenario for Resize {
     fn kind(&self) -> &'static str {
         ops::clusters::resize::Resize::KIND
     }
@@ -41,20 +41,20 @@ impl Story for Resize {
         let planned = resize::plan(app, &shop, resize::choose(app, &shop, &request).await?).await?;
         resize::resize(app, &test_actor(), &shop, planned).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
         if succeeded && shop.primary()?.name != "shop-2" {
-            return wrong("no replica was promoted");
+            return check_failed("no replica was promoted");
         }
         let setup = shop.cluster.setup;
         let memory = setup.plan.as_ref().map(|plan| plan.memory_bytes);
         if memory == succeeded.then_some(MEMORY_BYTES) && !setup.is_resizing {
             Ok(())
         } else {
-            wrong(format!("{setup:?}"))
+            check_failed(format!("{setup:?}"))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Settings that need a restart: the order in which nodes get them, and their rollback if a server
 //! does not start with them.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -29,7 +29,7 @@ fn change(wanted: bool) -> extensions::ExtensionChange<'static> {
 }
 
 #[async_trait(?Send)]
-impl Story for Extend {
+impl Scenario for Extend {
     fn kind(&self) -> &'static str {
         SetExtension::KIND
     }
@@ -56,7 +56,7 @@ impl Story for Extend {
         if (is_there, is_loaded) == (wanted, wanted) {
             Ok(())
         } else {
-            wrong(format!("there {is_there}, loaded {is_loaded}"))
+            check_failed(format!("there {is_there}, loaded {is_loaded}"))
         }
     }
 }

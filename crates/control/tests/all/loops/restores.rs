@@ -3,7 +3,7 @@
 
 use crate::loops::{
     backups::oldest,
-    scene::{Shop, Story, wrong},
+    scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -51,7 +51,7 @@ async fn latest(app: &App) -> Result<Option<Restore>> {
 }
 
 /// The rows below `begin` in `rows` are those that clients wrote to this very database.
-fn is(rows: &[String], begin: &[&str], acks: impl Iterator<Item = Ack>) -> bool {
+fn has_exactly(rows: &[String], begin: &[&str], acks: impl Iterator<Item = Ack>) -> bool {
     let wanted: Vec<String> =
         begin.iter().map(|r| r.to_string()).chain(acks.map(|a| a.row)).collect();
     rows == wanted
@@ -66,7 +66,7 @@ pub struct InPlace(pub Shop, pub &'static str);
 pub struct InPlaceStopped(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for InPlaceStopped {
+impl Scenario for InPlaceStopped {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
     }
@@ -82,43 +82,43 @@ impl Story for InPlaceStopped {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, into("shop")).await
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
         let wanted = if succeeded { DesiredState::Running } else { DesiredState::Stopped };
         if shop.cluster.desired_state != wanted {
-            return wrong(format!("wanted {:?}", shop.cluster.desired_state));
+            return check_failed(format!("wanted {:?}", shop.cluster.desired_state));
         }
         let primary = &shop.primary()?.id;
         let rows = world.rows(primary);
         let acks = world.clients.acks(&shop.cluster.id);
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
         if !succeeded {
-            return if is(&rows, &["a", "b"], old.into_iter().chain(new)) {
+            return if has_exactly(&rows, &["a", "b"], old.into_iter().chain(new)) {
                 Ok(())
             } else {
-                wrong(format!("not undone: {rows:?}"))
+                check_failed(format!("not undone: {rows:?}"))
             };
         }
-        if !is(&rows, &["a"], new.into_iter()) {
-            return wrong(format!("restored {rows:?}"));
+        if !has_exactly(&rows, &["a"], new.into_iter()) {
+            return check_failed(format!("restored {rows:?}"));
         }
         let aside = world.rows_aside(
             primary,
             latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default().as_str(),
         );
-        if is(&aside, &["a", "b"], old.into_iter()) {
+        if has_exactly(&aside, &["a", "b"], old.into_iter()) {
             Ok(())
         } else {
-            wrong(format!("aside stands {aside:?}"))
+            check_failed(format!("aside stands {aside:?}"))
         }
     }
 }
 
 #[async_trait(?Send)]
-impl Story for InPlace {
+impl Scenario for InPlace {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
     }
@@ -135,10 +135,10 @@ impl Story for InPlace {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, into(self.1)).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -147,22 +147,22 @@ impl Story for InPlace {
         let acks = world.clients.acks(&target.cluster.id);
         let rows = world.rows(&primary);
         if !succeeded {
-            return if is(&rows, &["a", "b"], acks.into_iter()) {
+            return if has_exactly(&rows, &["a", "b"], acks.into_iter()) {
                 Ok(())
             } else {
-                wrong(format!("not undone: {rows:?}"))
+                check_failed(format!("not undone: {rows:?}"))
             };
         }
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
-        if !is(&rows, &["a"], new.into_iter()) {
-            return wrong(format!("restored {rows:?}"));
+        if !has_exactly(&rows, &["a"], new.into_iter()) {
+            return check_failed(format!("restored {rows:?}"));
         }
         let aside = world.rows_aside(
             &primary,
             latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default().as_str(),
         );
-        if !is(&aside, &["a", "b"], old.into_iter()) {
-            return wrong(format!("aside stands {aside:?}"));
+        if !has_exactly(&aside, &["a", "b"], old.into_iter()) {
+            return check_failed(format!("aside stands {aside:?}"));
         }
         safety(world, &primary).await
     }
@@ -179,7 +179,7 @@ async fn safety(world: &World, primary: &NodeId) -> Result<()> {
     if rows.starts_with(&["a".into(), "b".into()]) {
         Ok(())
     } else {
-        wrong(format!("the safety backup of {primary} holds {rows:?}"))
+        check_failed(format!("the safety backup of {primary} holds {rows:?}"))
     }
 }
 
@@ -188,7 +188,7 @@ async fn safety(world: &World, primary: &NodeId) -> Result<()> {
 pub struct Delta(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Delta {
+impl Scenario for Delta {
     fn kind(&self) -> &'static str {
         DeltaRestore::KIND
     }
@@ -198,10 +198,10 @@ impl Story for Delta {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         request(app, RestoreRequest { delta: true, ..into("shop") }).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -209,10 +209,10 @@ impl Story for Delta {
         let rows = world.rows(&shop.primary()?.id);
         let acks = world.clients.acks(&shop.cluster.id).into_iter();
         if !succeeded {
-            return if is(&rows, &["a", "b"], acks) {
+            return if has_exactly(&rows, &["a", "b"], acks) {
                 Ok(())
             } else {
-                wrong(format!("not undone: {rows:?}"))
+                check_failed(format!("not undone: {rows:?}"))
             };
         }
         let (new, old): (Vec<_>, Vec<_>) = acks.partition(|a| world.is_live(a));
@@ -224,10 +224,12 @@ impl Story for Delta {
             .find(|b| Some(&b.id) == safety.as_ref())
             .map(|b| world.rows_in(b))
             .unwrap_or_default();
-        if is(&rows, &["a"], new.into_iter()) && is(&kept, &["a", "b"], old.into_iter()) {
+        if has_exactly(&rows, &["a"], new.into_iter())
+            && has_exactly(&kept, &["a", "b"], old.into_iter())
+        {
             return Ok(());
         }
-        wrong(format!("restored {rows:?}; the safety backup has {kept:?}"))
+        check_failed(format!("restored {rows:?}; the safety backup has {kept:?}"))
     }
 }
 
@@ -235,7 +237,7 @@ impl Story for Delta {
 pub struct New(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for New {
+impl Scenario for New {
     fn kind(&self) -> &'static str {
         RestoreNew::KIND
     }
@@ -250,16 +252,16 @@ impl Story for New {
             Ok(copy) if succeeded => copy,
             Err(_) if !succeeded => return Ok(()),
             other => {
-                return wrong(format!(
+                return check_failed(format!(
                     "the new cluster is there if and only if it succeeded: {other:?}"
                 ));
             }
         };
         let rows = world.rows(&copy.primary()?.id);
-        if is(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) {
+        if has_exactly(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) {
             Ok(())
         } else {
-            wrong(format!("restored {rows:?}"))
+            check_failed(format!("restored {rows:?}"))
         }
     }
 }
@@ -268,7 +270,7 @@ impl Story for New {
 pub struct Undo(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Undo {
+impl Scenario for Undo {
     fn kind(&self) -> &'static str {
         UndoRestore::KIND
     }
@@ -281,7 +283,7 @@ impl Story for Undo {
         let restore = latest(app).await?.expect("one was made");
         restores::undo(app, &test_actor(), &restore).await
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -294,10 +296,12 @@ impl Story for Undo {
         let rows = world.rows(&primary);
         let label = latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default();
         let aside = world.rows_aside(&primary, &label);
-        if is(&rows, live, new.into_iter()) && is(&aside, set_aside, old.into_iter()) {
+        if has_exactly(&rows, live, new.into_iter())
+            && has_exactly(&aside, set_aside, old.into_iter())
+        {
             return Ok(());
         }
-        wrong(format!("live {rows:?}, aside {aside:?}"))
+        check_failed(format!("live {rows:?}, aside {aside:?}"))
     }
 }
 
@@ -322,7 +326,7 @@ async fn request_recovery(app: &App) -> Result<recovery::Request> {
 }
 
 #[async_trait(?Send)]
-impl Story for Recover {
+impl Scenario for Recover {
     fn kind(&self) -> &'static str {
         RecoverCluster::KIND
     }
@@ -341,14 +345,14 @@ impl Story for Recover {
             Ok(copy) if succeeded => copy,
             Err(_) if !succeeded => return Ok(()),
             other => {
-                return wrong(format!(
+                return check_failed(format!(
                     "the new cluster is there if and only if it succeeded: {other:?}"
                 ));
             }
         };
         let rows = world.rows(&copy.primary()?.id);
-        if !is(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) {
-            return wrong(format!("recovered {rows:?}"));
+        if !has_exactly(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) {
+            return check_failed(format!("recovered {rows:?}"));
         }
         // Asked for once more it is the same one.
         let (restore, _) = recovery::recover(
@@ -361,7 +365,7 @@ impl Story for Recover {
         if restore.target == copy.cluster.id {
             Ok(())
         } else {
-            wrong(format!("a second one was made: {restore:?}"))
+            check_failed(format!("a second one was made: {restore:?}"))
         }
     }
 }

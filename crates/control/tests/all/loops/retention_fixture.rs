@@ -29,57 +29,57 @@ use std::{
 pub const HOUR: i64 = 3600;
 pub const DAY: i64 = 24 * HOUR;
 
-pub struct Hand(AtomicI64);
+pub struct ManualClock(AtomicI64);
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn now(&self) -> Time {
         Time::from_micros(self.0.load(Ordering::SeqCst))
     }
 }
 
-impl Hand {
-    pub fn at(text: &str) -> Arc<Hand> {
-        Arc::new(Hand(AtomicI64::new(Time::parse(text).unwrap().micros())))
+impl ManualClock {
+    pub fn at(text: &str) -> Arc<ManualClock> {
+        Arc::new(ManualClock(AtomicI64::new(Time::parse(text).unwrap().micros())))
     }
     pub fn set(&self, now: Time) {
         self.0.store(now.micros(), Ordering::SeqCst);
     }
-    pub fn pass(&self, seconds: i64) {
+    pub fn advance(&self, seconds: i64) {
         self.0.fetch_add(seconds * 1_000_000, Ordering::SeqCst);
     }
 }
 
-pub struct Stand {
+pub struct Fixture {
     pub world: World,
     pub control: ControlPlane,
-    pub clock: Arc<Hand>,
+    pub clock: Arc<ManualClock>,
     pub shop: Cluster,
-    /// What was promised to each good backup when it was made.
+    /// The time until which each good backup must be kept.
     pub promised: BTreeMap<BackupId, Time>,
 }
 
-pub async fn stand() -> Stand {
+pub async fn set_up() -> Fixture {
     let world = World::new().await.unwrap();
-    let clock = Hand::at("2026-01-01T03:00:00Z");
+    let clock = ManualClock::at("2026-01-01T03:00:00Z");
     world.set_clock(clock.clone());
     let control = world.start_control().await.unwrap();
     let shop = control.deploy("shop", "memo", 0).await.unwrap();
-    // What retention looks at first is the clock.
+    // The first run of retention records the time of the clock.
     expire::all(&control.app).await.unwrap();
-    Stand { world, control, clock, shop, promised: BTreeMap::new() }
+    Fixture { world, control, clock, shop, promised: BTreeMap::new() }
 }
 
-impl Stand {
+impl Fixture {
     pub fn app(&self) -> &Arc<App> {
         &self.control.app
     }
 
-    pub async fn all(&self) -> Vec<Backup> {
+    pub async fn backups(&self) -> Vec<Backup> {
         self.world.backups().await.unwrap()
     }
 
-    /// Until nothing is under way.
-    pub async fn calm(&self) {
+    /// Waits until no operation is active.
+    pub async fn await_idle(&self) {
         let active = OperationFilter { active_only: true, ..OperationFilter::default() };
         mainstay_testkit::eventually("all operations end", async || {
             mainstay_testkit::saw(
@@ -90,13 +90,13 @@ impl Stand {
         .await;
     }
 
-    pub async fn look(&self) {
+    pub async fn run_expiry(&self) {
         expire::all(self.app()).await.unwrap();
-        self.calm().await;
+        self.await_idle().await;
     }
 
-    /// By hand, then made to be a schedule's.
-    pub async fn scheduled(&mut self, rules: &Retention) -> Backup {
+    /// Takes a manual backup, and turns it into a scheduled one with these rules.
+    pub async fn scheduled_backup(&mut self, rules: &Retention) -> Backup {
         let (backup, id) =
             backups::create(self.app(), &test_actor(), &self.shop, NewBackup::default())
                 .await
@@ -104,7 +104,8 @@ impl Stand {
         let _ = mainstay_world::await_end(&self.app().runner, &id).await.unwrap();
         let mut tx = self.app().store.begin_write().await.unwrap();
         let mut row = store::backups::get(&mut tx, &backup.id).await.unwrap();
-        (row.kind, row.retention) = (BackupKind::Scheduled, Some(rules.clone()));
+        row.kind = BackupKind::Scheduled;
+        row.retention = Some(rules.clone());
         row.expires_at = rules.days.map(|d| row.created_at.plus_days(d));
         store::backups::update(&mut tx, &row).await.unwrap();
         store::commit(tx).await.unwrap();
@@ -126,7 +127,7 @@ impl Stand {
         assert_eq!(mainstay_world::await_end(&self.app().runner, &id).await.unwrap().status, end);
     }
 
-    /// What the watchdog says now.
+    /// Runs the check for overdue backups, and returns the kinds of the open alerts.
     pub async fn alerts(&self) -> Vec<AlertKind> {
         overdue::all(self.app()).await.unwrap();
         let open =
@@ -134,15 +135,16 @@ impl Stand {
         open.into_iter().map(|a| a.condition.kind).collect()
     }
 
-    /// A person who is told that much would go at once looks, and confirms.
-    pub async fn says_yes(&self) {
+    /// Confirms the deletion if retention warns that many backups would be deleted at once.
+    pub async fn confirm_deletions(&self) {
         if self.warnings().await.iter().any(|w| w.contains("at once")) {
             retention::apply(self.app(), &self.shop).await.unwrap();
         }
     }
 
-    pub async fn holds(&self, when: &str) {
-        let all = self.all().await;
+    /// Asserts that no backup was deleted too early, and that rows and snapshots match.
+    pub async fn assert_retention(&self, when: &str) {
+        let all = self.backups().await;
         let now = self.clock.now();
         let good: Vec<&Backup> = all.iter().filter(|b| b.is_good()).collect();
         assert!(good.len() >= self.promised.len().min(2), "{when}: {good:?}");
@@ -173,9 +175,7 @@ impl Stand {
             );
         }
     }
-}
 
-impl Stand {
     pub fn published(&self) -> Vec<String> {
         let mut all: Vec<_> =
             self.world.fakes.storages.published().into_values().flatten().collect();
@@ -183,7 +183,7 @@ impl Stand {
         all
     }
 
-    /// What is said of it where the storage is looked at.
+    /// Returns what the storage's health check says about undeletable objects.
     pub async fn left_behind(&self) -> Option<String> {
         let row =
             services::storages::resolve(self.app(), &self.shop.project, "local").await.unwrap();
@@ -191,7 +191,7 @@ impl Stand {
         report.rows.into_iter().find(|r| r.name == "left_behind").map(|r| r.detail)
     }
 
-    pub async fn nothing_is_stuck(&self) {
+    pub async fn assert_nothing_stuck(&self) {
         let all =
             self.app().runner.list(OperationFilter::default(), None, 500).await.unwrap().items;
         assert!(
@@ -201,11 +201,11 @@ impl Stand {
     }
 }
 
-/// The same every time.
-pub struct Dice(pub u64);
+/// Random numbers that a seed repeats.
+pub struct SeededRandom(pub u64);
 
-impl Dice {
-    pub fn throw(&mut self, sides: u64) -> u64 {
+impl SeededRandom {
+    pub fn below(&mut self, sides: u64) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides

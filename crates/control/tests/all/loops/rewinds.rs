@@ -3,7 +3,7 @@
 use crate::loops::{
     LEDGERS,
     nodes::{Rewind, force_promotion},
-    scene::Story,
+    scenario::Scenario,
 };
 use mainstay_control::{
     requests::{clusters, monitoring::alerts, nodes},
@@ -33,9 +33,9 @@ async fn rewound() -> (World, ControlPlane) {
     let world = World::new().await.unwrap();
     world.clients.set_idle(true);
     let control = world.start_control().await.unwrap();
-    let story = Rewind(LEDGERS);
-    story.prepare(&world, &control).await.unwrap();
-    control.await_success(&story.submit(&control.app).await.unwrap()).await.unwrap();
+    let scenario = Rewind(LEDGERS);
+    scenario.prepare(&world, &control).await.unwrap();
+    control.await_success(&scenario.submit(&control.app).await.unwrap()).await.unwrap();
     (world, control)
 }
 
@@ -141,8 +141,8 @@ async fn a_failed_rewind_ends_in_a_copy_or_leaves_the_node_fenced() {
             let world = World::new().await.unwrap();
             world.clients.set_idle(true);
             let control = world.start_control().await.unwrap();
-            let story = Rewind(LEDGERS);
-            story.prepare(&world, &control).await.unwrap();
+            let scenario = Rewind(LEDGERS);
+            scenario.prepare(&world, &control).await.unwrap();
             let old =
                 InstanceId(topology(&control.app, "shop").await.unwrap().nodes[0].id.to_string());
             let faults = &world.fakes.faults;
@@ -153,17 +153,17 @@ async fn a_failed_rewind_ends_in_a_copy_or_leaves_the_node_fenced() {
                 faults.fail("engine.join.half", 1, broken());
                 assert!(
                     control
-                        .await_success(&story.submit(&control.app).await.unwrap())
+                        .await_success(&scenario.submit(&control.app).await.unwrap())
                         .await
                         .is_err(),
                     "{point}"
                 );
-                story.check(&world, &control.app, false).await.unwrap();
+                scenario.check(&world, &control.app, false).await.unwrap();
                 assert!(!world.fakes.runtime.processes()[&old].runs(), "{point}");
                 faults.forget_visits();
             }
-            control.await_success(&story.submit(&control.app).await.unwrap()).await.unwrap();
-            story.check(&world, &control.app, true).await.unwrap();
+            control.await_success(&scenario.submit(&control.app).await.unwrap()).await.unwrap();
+            scenario.check(&world, &control.app, true).await.unwrap();
             // Only files that were never changed are rewound at the second attempt.
             let is_rewound = copy_fails && point == "engine.rewind.examine";
             assert_eq!(faults.visits("engine.join") == 0, is_rewound, "{point}, {copy_fails}");

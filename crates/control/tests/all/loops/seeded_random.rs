@@ -1,9 +1,9 @@
 //! Random choices that a seed repeats.
 
-/// Splitmix: small, and the same everywhere.
-pub struct Dice(pub u64);
+/// A SplitMix64 generator, which gives the same numbers on every platform.
+pub struct SeededRandom(pub u64);
 
-impl Dice {
+impl SeededRandom {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -17,7 +17,7 @@ impl Dice {
     pub fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
-    pub fn of<T: Clone>(&mut self, all: &[T]) -> Option<T> {
+    pub fn choose<T: Clone>(&mut self, all: &[T]) -> Option<T> {
         (!all.is_empty()).then(|| all[self.below(all.len())].clone())
     }
 }

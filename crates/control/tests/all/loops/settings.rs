@@ -3,8 +3,8 @@
 
 use crate::loops::{
     backups::oldest,
-    clusters::Is,
-    scene::{Shop, Story, wrong},
+    clusters::State,
+    scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex};
 pub struct Configure(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Configure {
+impl Scenario for Configure {
     fn kind(&self) -> &'static str {
         configure::Configure::KIND
     }
@@ -55,7 +55,7 @@ impl Story for Configure {
                 world.fakes.data_dir().join("nodes").join(node.id.as_str()).join("run/fake.conf");
             let has = std::fs::read_to_string(file)?;
             if has != wanted {
-                return wrong(format!("{} has {has:?}", node.name));
+                return check_failed(format!("{} has {has:?}", node.name));
             }
         }
         Ok(())
@@ -63,14 +63,14 @@ impl Story for Configure {
 }
 
 #[derive(Clone)]
-pub struct SetAllowList(pub Shop, pub Is);
+pub struct SetAllowList(pub Shop, pub State);
 
 fn entry(cidr: &str) -> AllowEntry {
     AllowEntry::parse(cidr, "", 0).unwrap()
 }
 
 #[async_trait(?Send)]
-impl Story for SetAllowList {
+impl Scenario for SetAllowList {
     fn kind(&self) -> &'static str {
         set_allow_list::SetAllowList::KIND
     }
@@ -87,7 +87,7 @@ impl Story for SetAllowList {
                 .await?,
             )
             .await?;
-        if self.1 == Is::Stopped {
+        if self.1 == State::Stopped {
             control
                 .await_success(&clusters::stop(&control.app, &test_actor(), &cluster).await?)
                 .await?;
@@ -104,7 +104,7 @@ impl Story for SetAllowList {
 pub struct RequireTls(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for RequireTls {
+impl Scenario for RequireTls {
     fn kind(&self) -> &'static str {
         set_tls::SetTls::KIND
     }
@@ -121,7 +121,7 @@ impl Story for RequireTls {
         if saved == succeeded && applied == succeeded {
             Ok(())
         } else {
-            wrong(format!("required TLS: saved {saved}, applied {applied}"))
+            check_failed(format!("required TLS: saved {saved}, applied {applied}"))
         }
     }
 }
@@ -133,7 +133,7 @@ pub struct MoveEndpoint(pub Shop);
 const ELSEWHERE: &str = "192.0.2.9";
 
 #[async_trait(?Send)]
-impl Story for MoveEndpoint {
+impl Scenario for MoveEndpoint {
     fn kind(&self) -> &'static str {
         move_endpoint::MoveEndpoint::KIND
     }
@@ -163,7 +163,9 @@ impl Story for MoveEndpoint {
         let shop = cluster(app, "shop").await?;
         let told = world.fakes.endpoint.routes()[&shop.id].read_write.listen.clone();
         match (shop.read_write.host == ELSEWHERE) == succeeded || told != shop.read_write {
-            true => wrong(format!("it is at {}, the gateway listens at {told}", shop.read_write)),
+            true => {
+                check_failed(format!("it is at {}, the gateway listens at {told}", shop.read_write))
+            }
             false => Ok(()),
         }
     }
@@ -174,7 +176,7 @@ impl Story for MoveEndpoint {
 pub struct PoolingOff(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for PoolingOff {
+impl Scenario for PoolingOff {
     fn kind(&self) -> &'static str {
         mainstay_control::ops::clusters::set_pooling::SetPooling::KIND
     }
@@ -227,7 +229,7 @@ impl Story for PoolingOff {
         if is_off == [succeeded; 2] {
             Ok(())
         } else {
-            wrong(format!("off in the store and in the gateway: {is_off:?}"))
+            check_failed(format!("off in the store and in the gateway: {is_off:?}"))
         }
     }
 }
@@ -237,7 +239,7 @@ impl Story for PoolingOff {
 pub struct ExtraEndpointOff(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for ExtraEndpointOff {
+impl Scenario for ExtraEndpointOff {
     fn kind(&self) -> &'static str {
         mainstay_control::ops::clusters::set_extra_endpoint::SetExtraEndpoint::KIND
     }
@@ -263,7 +265,7 @@ impl Story for ExtraEndpointOff {
         if is_off == [succeeded; 2] {
             Ok(())
         } else {
-            wrong(format!("off in the store and in the gateway: {is_off:?}"))
+            check_failed(format!("off in the store and in the gateway: {is_off:?}"))
         }
     }
 }
@@ -273,7 +275,7 @@ impl Story for ExtraEndpointOff {
 pub struct Rotate(pub Shop, pub Arc<Mutex<String>>);
 
 #[async_trait(?Send)]
-impl Story for Rotate {
+impl Scenario for Rotate {
     fn kind(&self) -> &'static str {
         rotate_password::Rotate::KIND
     }
@@ -299,7 +301,7 @@ impl Story for Rotate {
                 )
             };
             if opens(&before)? == succeeded || !opens(shop.accounts.user.password.reveal())? {
-                return wrong(format!(
+                return check_failed(format!(
                     "the old password opens {} {}, the new one {}",
                     node.name,
                     opens(&before)?,
@@ -327,7 +329,7 @@ async fn opens(app: &App, key: &Secret) -> Result<bool> {
 }
 
 #[async_trait(?Send)]
-impl Story for Keys {
+impl Scenario for Keys {
     fn kind(&self) -> &'static str {
         SetRecoveryKeys::KIND
     }
@@ -367,7 +369,10 @@ impl Story for Keys {
             false => !all[1] || view.in_place,
         };
         if wrongly {
-            wrong(format!("keys open {all:?}, the old one {old}, in place {}", view.in_place))
+            check_failed(format!(
+                "keys open {all:?}, the old one {old}, in place {}",
+                view.in_place
+            ))
         } else {
             Ok(())
         }

@@ -3,7 +3,7 @@
 
 use crate::loops::{
     backups::oldest,
-    scene::{Shop, Story, wrong},
+    scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
 use mainstay_control::{
@@ -26,8 +26,14 @@ use mainstay_world::{
 };
 use std::sync::atomic::Ordering;
 
-/// An error unless the cluster has so many shards, and of the story's own rows exactly these.
-async fn has(world: &World, app: &App, name: &str, shards: usize, own: &str) -> Result<()> {
+/// An error unless the cluster has so many shards, and of the scenario's own rows exactly these.
+async fn check_shards(
+    world: &World,
+    app: &App,
+    name: &str,
+    shards: usize,
+    own: &str,
+) -> Result<()> {
     let topology = topology(app, name).await?;
     let mut rows = world.cluster_rows(&topology)?;
     rows.retain(|row| !row.starts_with('w'));
@@ -35,16 +41,16 @@ async fn has(world: &World, app: &App, name: &str, shards: usize, own: &str) -> 
     match (topology.cluster.setup.shards.len(), rows.concat()) {
         (count, rows) if count == shards && rows == own => Ok(()),
         (count, rows) => {
-            wrong(format!("{name} has {count} shards with {rows}, not {shards} with {own}"))
+            check_failed(format!("{name} has {count} shards with {rows}, not {shards} with {own}"))
         }
     }
 }
 
-/// The same story with two shards, and the rows that they have before it and after it.
+/// The same scenario with two shards, and the rows that they have before it and after it.
 pub struct Sharded<S>(pub S, pub [&'static str; 2]);
 
 #[async_trait(?Send)]
-impl<S: Story> Story for Sharded<S> {
+impl<S: Scenario> Scenario for Sharded<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
@@ -55,21 +61,21 @@ impl<S: Story> Story for Sharded<S> {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         self.0.submit(app).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
-        self.0.leaves()
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
+        self.0.kept_backup_kind()
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
-        self.0.gives_up(world, ack)
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
+        self.0.may_lose(world, ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        has(world, app, "shop", 2, self.1[usize::from(succeeded)]).await
+        check_shards(world, app, "shop", 2, self.1[usize::from(succeeded)]).await
     }
 }
 
 pub struct Create;
 
 #[async_trait(?Send)]
-impl Story for Create {
+impl Scenario for Create {
     fn kind(&self) -> &'static str {
         CreateCluster::KIND
     }
@@ -81,7 +87,7 @@ impl Story for Create {
         Ok(create::create(app, &test_actor(), &project(app).await?, request).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        if succeeded { has(world, app, "shop", 2, "").await } else { Ok(()) }
+        if succeeded { check_shards(world, app, "shop", 2, "").await } else { Ok(()) }
     }
 }
 
@@ -89,7 +95,7 @@ impl Story for Create {
 pub struct Set(pub Shop, pub u32, pub u32);
 
 #[async_trait(?Send)]
-impl Story for Set {
+impl Scenario for Set {
     fn kind(&self) -> &'static str {
         if self.1 == 0 { ConvertToShards::KIND } else { Reshard::KIND }
     }
@@ -109,18 +115,19 @@ impl Story for Set {
         )
         .await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        has(world, app, "shop", if succeeded { self.2 } else { self.1 } as usize, "abcdef").await
+        check_shards(world, app, "shop", if succeeded { self.2 } else { self.1 } as usize, "abcdef")
+            .await
     }
 }
 
 pub struct Promote(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Promote {
+impl Scenario for Promote {
     fn kind(&self) -> &'static str {
         PromoteInShard::KIND
     }
@@ -141,7 +148,11 @@ impl Story for Promote {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let leads = topology(app, "shop").await?.primaries().any(|node| node.name == "shop-2");
-        if leads == succeeded { Ok(()) } else { wrong(format!("shop-2 is a primary: {leads}")) }
+        if leads == succeeded {
+            Ok(())
+        } else {
+            check_failed(format!("shop-2 is a primary: {leads}"))
+        }
     }
 }
 
@@ -149,7 +160,7 @@ impl Story for Promote {
 pub struct RestoreAnew(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for RestoreAnew {
+impl Scenario for RestoreAnew {
     fn kind(&self) -> &'static str {
         RestoreNew::KIND
     }
@@ -170,6 +181,6 @@ impl Story for RestoreAnew {
         Ok(restores::run(app, &test_actor(), &project, &request, &hash).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        if succeeded { has(world, app, "copy", 3, "a").await } else { Ok(()) }
+        if succeeded { check_shards(world, app, "copy", 3, "a").await } else { Ok(()) }
     }
 }

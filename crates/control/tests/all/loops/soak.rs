@@ -4,7 +4,7 @@
 //! `MAINSTAY_SEED` repeats the decisions of a run. `MAINSTAY_SOAK_VERBS` sets the number of
 //! requests: 100, or 5000 with `make soak`.
 
-use crate::loops::seeded_random::Dice;
+use crate::loops::seeded_random::SeededRandom;
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -41,7 +41,7 @@ use std::{
 /// Faults of the runner: any step may fail, any reply get lost, any moment be the last.
 struct Chaos {
     calm: AtomicBool,
-    dice: Mutex<Dice>,
+    random: Mutex<SeededRandom>,
 }
 
 #[async_trait]
@@ -50,13 +50,15 @@ impl FaultInjector for Chaos {
         if self.calm.load(Ordering::SeqCst) {
             return FaultAction::Proceed;
         }
-        let mut dice = self.dice.lock().unwrap();
+        let mut random = self.random.lock().unwrap();
         match point.when {
-            _ if dice.one_in(150) => FaultAction::Crash,
-            FaultTiming::BeforeStep if dice.one_in(60) => {
+            _ if random.one_in(150) => FaultAction::Crash,
+            FaultTiming::BeforeStep if random.one_in(60) => {
                 FaultAction::Fail(Error::failed("chaos".into(), "a step failed"))
             }
-            FaultTiming::AfterEffectBeforeRecord | FaultTiming::AfterCommit if dice.one_in(60) => {
+            FaultTiming::AfterEffectBeforeRecord | FaultTiming::AfterCommit
+                if random.one_in(60) =>
+            {
                 FaultAction::LoseReply
             }
             _ => FaultAction::Proceed,
@@ -68,8 +70,8 @@ struct Soak {
     world: World,
     control: ControlPlane,
     chaos: Arc<Chaos>,
-    dice: Dice,
-    told: Vec<String>,
+    random: SeededRandom,
+    log: Vec<String>,
 }
 
 const NAMES: [&str; 4] = ["one", "two", "three", "four"];
@@ -96,14 +98,17 @@ const POINTS: [&str; 16] = [
 impl Soak {
     async fn new(seed: u64) -> Result<Soak> {
         let world = World::new().await?;
-        let chaos = Arc::new(Chaos { calm: AtomicBool::new(true), dice: Mutex::new(Dice(!seed)) });
+        let chaos = Arc::new(Chaos {
+            calm: AtomicBool::new(true),
+            random: Mutex::new(SeededRandom(!seed)),
+        });
         let control = Self::start(&world, &chaos).await?;
         for (name, engine) in [("one", "memo"), ("two", "ledger")] {
             let cluster = control.deploy(name, engine, 1).await?;
             world.write(&cluster, "a")?;
             control.back_up(&cluster).await?;
         }
-        Ok(Soak { world, control, chaos, dice: Dice(seed), told: vec![] })
+        Ok(Soak { world, control, chaos, random: SeededRandom(seed), log: vec![] })
     }
 
     async fn start(world: &World, chaos: &Arc<Chaos>) -> Result<ControlPlane> {
@@ -119,7 +124,7 @@ impl Soak {
     /// A new control plane takes over from one that died; the agent may have died with it.
     async fn reboot(&mut self) -> Result<()> {
         self.control.app.runner.stopped().await;
-        if self.dice.one_in(2) {
+        if self.random.one_in(2) {
             self.world.kill_agent().await;
             self.world.start_agent().await?;
         }
@@ -162,11 +167,11 @@ impl Soak {
         }
     }
 
-    async fn turn(&mut self) -> Result<()> {
-        if self.dice.one_in(2) {
-            let point = POINTS[self.dice.below(POINTS.len())];
+    async fn random_step(&mut self) -> Result<()> {
+        if self.random.one_in(2) {
+            let point = POINTS[self.random.below(POINTS.len())];
             let faults = &self.world.fakes.faults;
-            match self.dice.below(3) {
+            match self.random.below(3) {
                 0 => faults.lose_reply(point),
                 1 => {
                     faults.fail(point, 1, Error::unavailable("chaos".into(), "it does not answer"))
@@ -174,9 +179,9 @@ impl Soak {
                 _ => faults.fail(point, 1, Error::failed("chaos".into(), "it is broken")),
             }
         }
-        let verb = self.dice.below(VERBS.len());
+        let verb = self.random.below(VERBS.len());
         let submitted = self.verb(VERBS[verb]).await;
-        self.told.push(format!("{} {:?}", VERBS[verb], submitted.as_ref().map_err(|e| &e.message)));
+        self.log.push(format!("{} {:?}", VERBS[verb], submitted.as_ref().map_err(|e| &e.message)));
         let id = match submitted {
             Ok(Some(id)) => id,
             Ok(None) => return Ok(()),
@@ -186,22 +191,22 @@ impl Soak {
             // Refused: somebody holds it, it is stopped, there is nothing to do it to.
             Err(_) => return Ok(()),
         };
-        if self.dice.one_in(8) {
-            tokio::time::sleep(Duration::from_millis(self.dice.below(15) as u64)).await;
+        if self.random.one_in(8) {
+            tokio::time::sleep(Duration::from_millis(self.random.below(15) as u64)).await;
             let _ = self.app().runner.cancel(&id, "soak").await;
         }
-        if self.dice.one_in(12) {
-            tokio::time::sleep(Duration::from_millis(self.dice.below(10) as u64)).await;
+        if self.random.one_in(12) {
+            tokio::time::sleep(Duration::from_millis(self.random.below(10) as u64)).await;
             self.world.kill_agent().await;
             self.world.start_agent().await?;
         }
         // The next verb comes while this one is under way.
-        if self.dice.one_in(6) {
+        if self.random.one_in(6) {
             return Ok(());
         }
         let view = self.drive(&id).await?;
-        self.told.push(format!("    {:?} {}", view.status, view.sentence));
-        if view.status == ExecutionStatus::Stuck && self.dice.one_in(2) {
+        self.log.push(format!("    {:?} {}", view.status, view.sentence));
+        if view.status == ExecutionStatus::Stuck && self.random.one_in(2) {
             let _ = self.app().runner.retry(&view.id, "soak").await;
         }
         Ok(())
@@ -219,10 +224,10 @@ impl Soak {
         let all = self.clusters().await?;
         let project = project(&app).await?;
         let backups: Vec<Backup> = self.world.backups().await?;
-        let name = NAMES[self.dice.below(NAMES.len())];
+        let name = NAMES[self.random.below(NAMES.len())];
         if verb == "create" {
-            let engine = if self.dice.one_in(2) { "memo" } else { "ledger" };
-            let replicas = self.dice.below(3) as u32;
+            let engine = if self.random.one_in(2) { "memo" } else { "ledger" };
+            let replicas = self.random.below(3) as u32;
             return Ok(Some(
                 create::create(&app, &by, &project, cluster_request(name, engine, replicas))
                     .await?
@@ -230,7 +235,7 @@ impl Soak {
             ));
         }
         if let "verify" | "drill" | "delete_backup" | "restore_new" | "restore_in_place" = verb {
-            let Some(backup) = self.dice.of(&backups) else { return Ok(None) };
+            let Some(backup) = self.random.choose(&backups) else { return Ok(None) };
             let restore = match verb {
                 "verify" => return backups::verify(&app, &by, &backup).await.map(Some),
                 "drill" => return backups::drill(&app, &by, &backup).await.map(Some),
@@ -252,18 +257,23 @@ impl Soak {
             let made = restores::list(&app, &RestoreFilter::default(), &Paging::new(None, None)?)
                 .await?
                 .items;
-            let Some(restore) = self.dice.of(&made) else { return Ok(None) };
+            let Some(restore) = self.random.choose(&made) else { return Ok(None) };
             return restores::undo(&app, &by, &restore).await.map(Some);
         }
-        let Some(cluster) = self.dice.of(&all) else { return Ok(None) };
-        self.upon(verb, &app, &cluster).await.map(Some)
+        let Some(cluster) = self.random.choose(&all) else { return Ok(None) };
+        self.submit_for_cluster(verb, &app, &cluster).await.map(Some)
     }
 
-    async fn upon(&mut self, verb: &str, app: &App, cluster: &Cluster) -> Result<OperationId> {
+    async fn submit_for_cluster(
+        &mut self,
+        verb: &str,
+        app: &App,
+        cluster: &Cluster,
+    ) -> Result<OperationId> {
         let by = test_actor();
         let shop = topology(app, cluster.name.as_str()).await?;
         let names: Vec<String> = shop.nodes.iter().map(|n| n.name.clone()).collect();
-        let node = self.dice.of(&names).unwrap_or_default();
+        let node = self.random.choose(&names).unwrap_or_default();
         match verb {
             "back_up" => Ok(backups::create(app, &by, cluster, NewBackup::default()).await?.1),
             "stop" => clusters::stop(app, &by, cluster).await,
@@ -271,7 +281,7 @@ impl Soak {
             "restart" => clusters::restart(app, &by, cluster).await,
             "rotate" => clusters::rotate(app, &by, cluster).await,
             "configure" => {
-                let pages = self.dice.below(1000) + 1;
+                let pages = self.random.below(1000) + 1;
                 clusters::configure(
                     app,
                     &by,
@@ -296,8 +306,8 @@ impl Soak {
             "resync" => nodes::resync(app, &by, cluster, &[], Some(cluster.name.as_str())).await,
             "delete" => {
                 let how = Deletion {
-                    skip_final_backup: self.dice.one_in(3),
-                    delete_backups: self.dice.one_in(2),
+                    skip_final_backup: self.random.one_in(3),
+                    delete_backups: self.random.one_in(2),
                     confirm: Some(cluster.name.to_string()),
                     ..Deletion::default()
                 };
@@ -307,8 +317,8 @@ impl Soak {
         }
     }
 
-    /// No more faults. What is under way ends, what is stuck is tried again, and each ends well.
-    async fn lull(&mut self) -> Result<()> {
+    /// Stops injecting faults, retries stuck operations, and waits until all have ended.
+    async fn finish_without_faults(&mut self) -> Result<()> {
         self.chaos.calm.store(true, Ordering::SeqCst);
         self.world.fakes.faults.clear();
         if tokio::time::timeout(Duration::ZERO, self.control.app.runner.fatal_error()).await.is_ok()
@@ -330,7 +340,7 @@ impl Soak {
                     self.app().runner.retry(&view.id, "soak").await?;
                 }
                 let end = self.drive(&view.id).await?;
-                self.told.push(format!("lull: {} {:?} {}", end.kind, end.status, end.sentence));
+                self.log.push(format!("lull: {} {:?} {}", end.kind, end.status, end.sentence));
             }
         }
         let all = self.app().runner.list(OperationFilter::default(), None, 1000).await?.items;
@@ -347,7 +357,7 @@ impl Soak {
     }
 
     /// Writes up to the end of a restore that worked were given up by it, or stand aside.
-    async fn given_up(&self) -> Result<BTreeMap<ClusterId, Time>> {
+    async fn discarded_until(&self) -> Result<BTreeMap<ClusterId, Time>> {
         let mut until = BTreeMap::new();
         for view in self.app().runner.list(OperationFilter::default(), None, 1000).await?.items {
             let restores = ["restore_in_place", "undo_restore"].contains(&view.kind.as_str())
@@ -362,7 +372,7 @@ impl Soak {
     }
 
     /// Everything serves again, every backup that counts can be read, and nothing is wrong.
-    async fn judge(&mut self) -> Result<()> {
+    async fn check_world(&mut self) -> Result<()> {
         let app = self.control.app.clone();
         let by = test_actor();
         for cluster in
@@ -373,7 +383,7 @@ impl Soak {
         for backup in self.world.backups().await?.iter().filter(|b| b.is_restorable()) {
             self.control.await_success(&backups::verify(&app, &by, backup).await?).await?;
         }
-        let until = self.given_up().await?;
+        let until = self.discarded_until().await?;
         let excused = |a: &Ack| until.get(&a.cluster).is_some_and(|t| a.at <= *t);
         let faults = self.world.violations(excused).await?;
         if faults.is_empty() {
@@ -384,15 +394,15 @@ impl Soak {
     }
 
     async fn run(&mut self, verbs: usize) -> Result<()> {
-        // Several lulls, so that what goes wrong is found near its cause.
+        // Several checks, so that a violation is found near its cause.
         for _ in 0..verbs.div_ceil(20) {
             self.chaos.calm.store(false, Ordering::SeqCst);
             for _ in 0..20.min(verbs) {
-                self.turn().await?;
+                self.random_step().await?;
             }
-            self.lull().await?;
-            self.judge().await?;
-            self.told.clear();
+            self.finish_without_faults().await?;
+            self.check_world().await?;
+            self.log.clear();
         }
         Ok(())
     }
@@ -439,7 +449,7 @@ async fn whatever_happens_a_lull_mends_it() {
             e.code,
             e.message,
             e.internal_detail,
-            soak.told.join("\n")
+            soak.log.join("\n")
         );
     }
 }

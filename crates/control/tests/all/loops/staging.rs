@@ -1,6 +1,6 @@
 //! Copies of a cluster for tests.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -109,7 +109,7 @@ async fn a_copy_that_cannot_be_refreshed_says_why() {
 pub struct RefreshUpgraded(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for RefreshUpgraded {
+impl Scenario for RefreshUpgraded {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
     }
@@ -134,7 +134,7 @@ impl Story for RefreshUpgraded {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         test_copies::refresh(app, &test_actor(), &cluster(app, "staging").await?).await
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -144,7 +144,7 @@ impl Story for RefreshUpgraded {
         if is_new == (succeeded, succeeded) {
             Ok(())
         } else {
-            wrong(format!("version {version} has {rows:?}"))
+            check_failed(format!("version {version} has {rows:?}"))
         }
     }
 }
@@ -167,7 +167,7 @@ pub enum Latest {
 }
 
 #[async_trait(?Send)]
-impl Story for Latest {
+impl Scenario for Latest {
     fn kind(&self) -> &'static str {
         match self {
             Latest::Copy => CopyLatest::KIND,
@@ -207,10 +207,10 @@ impl Story for Latest {
             }
         }
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         *self == Latest::Refresh && !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -218,7 +218,7 @@ impl Story for Latest {
             return if cluster(app, "staging").await.is_err() {
                 Ok(())
             } else {
-                wrong("a copy that failed is there")
+                check_failed("a copy that failed is there")
             };
         }
         let rows = rows(world, app, "staging").await;
@@ -226,7 +226,7 @@ impl Story for Latest {
         if has("a") && has("masked") && has("c") == succeeded {
             Ok(())
         } else {
-            wrong(format!("the copy has {rows:?}"))
+            check_failed(format!("the copy has {rows:?}"))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A cluster whose data is lost is started without it.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -16,7 +16,7 @@ use mainstay_world::{Ack, ControlPlane, World, test_actor, topology};
 pub struct StartEmpty(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for StartEmpty {
+impl Scenario for StartEmpty {
     fn kind(&self) -> &'static str {
         start_empty::StartEmpty::KIND
     }
@@ -45,13 +45,13 @@ impl Story for StartEmpty {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         start(app, &test_actor(), &topology(app, "shop").await?.cluster, Some("shop")).await
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let rows = world.rows(&topology(app, "shop").await?.primary()?.id);
         if succeeded && rows.iter().any(|row| row == "a") {
-            wrong(format!("not empty: {rows:?}"))
+            check_failed(format!("not empty: {rows:?}"))
         } else {
             Ok(())
         }

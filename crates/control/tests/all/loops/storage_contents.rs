@@ -2,7 +2,7 @@
 
 use crate::loops::{
     copies::{add_second, into_both},
-    retention_fixture::{DAY, HOUR, Stand, stand},
+    retention_fixture::{DAY, Fixture, HOUR, set_up},
 };
 use mainstay_control::{
     App,
@@ -31,150 +31,154 @@ use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_world::{World, project, test_actor};
 use std::sync::atomic::Ordering;
 
-async fn row(s: &Stand, name: &str) -> StorageRow {
-    services::storages::resolve(s.app(), &s.shop.project, name).await.unwrap()
+async fn row(fixture: &Fixture, name: &str) -> StorageRow {
+    services::storages::resolve(fixture.app(), &fixture.shop.project, name).await.unwrap()
 }
 
-async fn repository(s: &Stand, name: &str) -> RepositoryRef {
-    repositories::repository(s.app(), &s.shop, &row(s, name).await.id).await.unwrap()
+async fn repository(fixture: &Fixture, name: &str) -> RepositoryRef {
+    repositories::repository(fixture.app(), &fixture.shop, &row(fixture, name).await.id)
+        .await
+        .unwrap()
 }
 
-async fn lose_repository(s: &Stand, name: &str) {
-    s.world.fakes.storages.remove(&repository(s, name).await).await.unwrap();
+async fn lose_repository(fixture: &Fixture, name: &str) {
+    fixture.world.fakes.storages.remove(&repository(fixture, name).await).await.unwrap();
 }
 
 /// Copies the snapshot behind the back of the control plane.
-async fn put_back(s: &Stand, backup: &Backup, from: &str, to: &str) {
+async fn put_back(fixture: &Fixture, backup: &Backup, from: &str, to: &str) {
     let verb = CopySnapshot {
-        from: repository(s, from).await,
+        from: repository(fixture, from).await,
         snapshot: backup.copies[0].snapshot.clone().unwrap(),
-        to: repository(s, to).await,
+        to: repository(fixture, to).await,
         backup: backup.id.clone(),
     };
-    s.app().agent.call(&verb).await.unwrap();
+    fixture.app().agent.call(&verb).await.unwrap();
 }
 
 /// The row `contents` of `storage check`.
-async fn check(s: &Stand, name: &str) -> Check {
-    let report = storages::check_with_contents(s.app(), &row(s, name).await).await.unwrap();
+async fn check(fixture: &Fixture, name: &str) -> Check {
+    let report =
+        storages::check_with_contents(fixture.app(), &row(fixture, name).await).await.unwrap();
     report.rows.into_iter().find(|row| row.name == "contents").unwrap()
 }
 
-async fn statuses(s: &Stand) -> Vec<BackupStatus> {
-    s.all().await.iter().map(|backup| backup.status).collect()
+async fn statuses(fixture: &Fixture) -> Vec<BackupStatus> {
+    fixture.backups().await.iter().map(|backup| backup.status).collect()
 }
 
-async fn pass(s: &Stand, seconds: i64) {
-    s.clock.pass(seconds);
-    check_storages::all(s.app(), &mut Default::default()).await.unwrap();
-    compare_storages::all(s.app()).await.unwrap();
-    s.control.run_task("offsite_copies").await.unwrap();
-    s.calm().await;
+async fn advance_and_run_tasks(fixture: &Fixture, seconds: i64) {
+    fixture.clock.advance(seconds);
+    check_storages::all(fixture.app(), &mut Default::default()).await.unwrap();
+    compare_storages::all(fixture.app()).await.unwrap();
+    fixture.control.run_task("offsite_copies").await.unwrap();
+    fixture.await_idle().await;
 }
 
-async fn in_both() -> (Stand, Backup) {
-    let s = stand().await;
-    add_second(&s.control, None).await.unwrap();
-    let backup = into_both(&s.control, &s.shop).await.unwrap();
-    (s, backup)
+async fn in_both() -> (Fixture, Backup) {
+    let fixture = set_up().await;
+    add_second(&fixture.control, None).await.unwrap();
+    let backup = into_both(&fixture.control, &fixture.shop).await.unwrap();
+    (fixture, backup)
 }
 
-async fn forget(s: &Stand, backup: &Backup) {
-    let mut tx = s.app().store.begin_write().await.unwrap();
+async fn forget(fixture: &Fixture, backup: &Backup) {
+    let mut tx = fixture.app().store.begin_write().await.unwrap();
     store::backups::delete(&mut tx, &backup.id).await.unwrap();
     store::commit(tx).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_check_withdraws_what_is_missing_until_it_returns() {
-    let (s, backup) = in_both().await;
-    assert!(check(&s, "second").await.ok);
-    lose_repository(&s, "second").await;
-    let found = check(&s, "second").await;
+    let (fixture, backup) = in_both().await;
+    assert!(check(&fixture, "second").await.ok);
+    lose_repository(&fixture, "second").await;
+    let found = check(&fixture, "second").await;
     assert!(found.failed() && found.detail.contains(backup.id.as_str()), "{found:?}");
-    assert_eq!(statuses(&s).await, [BackupStatus::Partial]);
-    assert!(!row(&s, "second").await.last_check.unwrap().ok);
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Partial]);
+    assert!(!row(&fixture, "second").await.last_check.unwrap().ok);
 
-    put_back(&s, &backup, "local", "second").await;
-    assert!(check(&s, "second").await.ok);
-    assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
-    assert!(row(&s, "second").await.last_check.unwrap().ok);
+    put_back(&fixture, &backup, "local", "second").await;
+    assert!(check(&fixture, "second").await.ok);
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Completed]);
+    assert!(row(&fixture, "second").await.last_check.unwrap().ok);
 }
 
 #[tokio::test]
 async fn a_storage_that_cannot_be_listed_withdraws_nothing() {
-    let (s, _) = in_both().await;
+    let (fixture, _) = in_both().await;
     let unmounted = Error::unavailable(ErrorCode::StorageEmpty, "it is not mounted");
-    s.world.fakes.faults.fail("storage.open", 100, unmounted);
-    assert!(!check(&s, "second").await.ok);
-    assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
+    fixture.world.fakes.faults.fail("storage.open", 100, unmounted);
+    assert!(!check(&fixture, "second").await.ok);
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Completed]);
 }
 
 #[tokio::test]
 async fn a_storage_that_returns_is_compared_and_gets_its_copy_again() {
-    let (s, _) = in_both().await;
-    pass(&s, 0).await;
-    s.world.fakes.faults.switch("storage.gone.second", true);
-    storages::check(s.app(), &row(&s, "second").await).await.unwrap_err();
-    lose_repository(&s, "second").await;
-    s.world.fakes.faults.switch("storage.gone.second", false);
-    pass(&s, 120).await;
-    assert_eq!(statuses(&s).await, [BackupStatus::Partial]);
-    pass(&s, 600).await;
-    assert_eq!(statuses(&s).await, [BackupStatus::Completed]);
-    assert_eq!(s.published().len(), 2);
+    let (fixture, _) = in_both().await;
+    advance_and_run_tasks(&fixture, 0).await;
+    fixture.world.fakes.faults.switch("storage.gone.second", true);
+    storages::check(fixture.app(), &row(&fixture, "second").await).await.unwrap_err();
+    lose_repository(&fixture, "second").await;
+    fixture.world.fakes.faults.switch("storage.gone.second", false);
+    advance_and_run_tasks(&fixture, 120).await;
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Partial]);
+    advance_and_run_tasks(&fixture, 600).await;
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Completed]);
+    assert_eq!(fixture.published().len(), 2);
 }
 
 #[tokio::test]
 async fn a_backup_that_is_lost_everywhere_raises_an_alert_and_is_replaced_once() {
-    let s = stand().await;
-    s.control.back_up(&s.shop).await.unwrap();
-    pass(&s, 0).await;
-    lose_repository(&s, "local").await;
-    pass(&s, HOUR).await;
-    assert_eq!(statuses(&s).await, [BackupStatus::Completed], "it is not listed every hour");
-    pass(&s, 5 * HOUR).await;
-    assert_eq!(statuses(&s).await, [BackupStatus::Failed]);
-    assert!(s.alerts().await.contains(&AlertKind::StorageUnwell));
+    let fixture = set_up().await;
+    fixture.control.back_up(&fixture.shop).await.unwrap();
+    advance_and_run_tasks(&fixture, 0).await;
+    lose_repository(&fixture, "local").await;
+    advance_and_run_tasks(&fixture, HOUR).await;
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Completed], "it is not listed every hour");
+    advance_and_run_tasks(&fixture, 5 * HOUR).await;
+    assert_eq!(statuses(&fixture).await, [BackupStatus::Failed]);
+    assert!(fixture.alerts().await.contains(&AlertKind::StorageUnwell));
     for seconds in [600, DAY] {
-        pass(&s, seconds).await;
-        let all = s.all().await;
+        advance_and_run_tasks(&fixture, seconds).await;
+        let all = fixture.backups().await;
         assert_eq!((all.len(), all.iter().filter(|b| b.is_restorable()).count()), (2, 1));
     }
 }
 
 #[tokio::test]
 async fn a_backup_without_a_record_is_listed_with_all_its_copies() {
-    let (s, backup) = in_both().await;
-    forget(&s, &backup).await;
-    pass(&s, 60).await;
-    let listed = services::backups::get(s.app(), &backup.id).await.unwrap();
+    let (fixture, backup) = in_both().await;
+    forget(&fixture, &backup).await;
+    advance_and_run_tasks(&fixture, 60).await;
+    let listed = services::backups::get(fixture.app(), &backup.id).await.unwrap();
     assert!(listed.is_good() && listed.copies.len() == 2, "{listed:?}");
 }
 
 #[tokio::test]
 async fn a_deleted_backup_that_its_storage_keeps_stays_deleted() {
-    let (s, backup) = in_both().await;
-    s.world.fakes.faults.switch("storage.append_only.second", true);
-    s.control
-        .await_success(&backups::delete(s.app(), &test_actor(), &backup).await.unwrap())
+    let (fixture, backup) = in_both().await;
+    fixture.world.fakes.faults.switch("storage.append_only.second", true);
+    fixture
+        .control
+        .await_success(&backups::delete(fixture.app(), &test_actor(), &backup).await.unwrap())
         .await
         .unwrap();
-    assert_eq!(s.published().len(), 1);
-    pass(&s, 60).await;
-    assert!(s.all().await.is_empty());
+    assert_eq!(fixture.published().len(), 1);
+    advance_and_run_tasks(&fixture, 60).await;
+    assert!(fixture.backups().await.is_empty());
 }
 
 #[tokio::test]
 async fn a_backup_that_was_known_before_is_declined_and_read_only_once() {
-    let (s, backup) = in_both().await;
-    pass(&s, 60).await;
-    forget(&s, &backup).await;
-    pass(&s, DAY).await;
-    let reads = s.world.fakes.faults.visits("storage.facts");
-    pass(&s, DAY).await;
-    assert_eq!(s.world.fakes.faults.visits("storage.facts"), reads);
-    assert!(s.all().await.is_empty());
+    let (fixture, backup) = in_both().await;
+    advance_and_run_tasks(&fixture, 60).await;
+    forget(&fixture, &backup).await;
+    advance_and_run_tasks(&fixture, DAY).await;
+    let reads = fixture.world.fakes.faults.visits("storage.facts");
+    advance_and_run_tasks(&fixture, DAY).await;
+    assert_eq!(fixture.world.fakes.faults.visits("storage.facts"), reads);
+    assert!(fixture.backups().await.is_empty());
 }
 
 async fn local(app: &App) -> StorageRow {

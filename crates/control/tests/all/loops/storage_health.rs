@@ -2,7 +2,7 @@
 
 use crate::loops::{
     copies::{add_second, into_both},
-    retention_fixture::{Stand, stand},
+    retention_fixture::{Fixture, set_up},
 };
 use mainstay_control::{
     requests::{
@@ -20,10 +20,10 @@ use mainstay_store as store;
 use mainstay_world::{await_end, test_actor};
 
 /// The failed checks of `second`. The storage `local` stays healthy.
-async fn failed_checks(s: &Stand) -> Vec<String> {
+async fn failed_checks(fixture: &Fixture) -> Vec<String> {
     let rows = health::with_uploads(
-        s.app(),
-        services::storages::list(s.app(), &s.shop.project).await.unwrap(),
+        fixture.app(),
+        services::storages::list(fixture.app(), &fixture.shop.project).await.unwrap(),
     )
     .await
     .unwrap();
@@ -37,46 +37,49 @@ async fn failed_checks(s: &Stand) -> Vec<String> {
     failed
 }
 
-async fn with_second() -> Stand {
-    let s = stand().await;
-    add_second(&s.control, None).await.unwrap();
-    check_storages::all(s.app(), &mut Default::default()).await.unwrap();
-    s.clock.pass(60);
-    s
+async fn with_second() -> Fixture {
+    let fixture = set_up().await;
+    add_second(&fixture.control, None).await.unwrap();
+    check_storages::all(fixture.app(), &mut Default::default()).await.unwrap();
+    fixture.clock.advance(60);
+    fixture
 }
 
 #[tokio::test]
 async fn a_missing_copy_shows_until_a_backup_is_stored() {
-    let s = with_second().await;
+    let fixture = with_second().await;
     for (is_down, failed) in [(true, vec!["uploads"]), (false, vec![])] {
-        s.world.fakes.faults.switch("storage.gone.second", is_down);
-        into_both(&s.control, &s.shop).await.unwrap();
-        assert_eq!(failed_checks(&s).await, failed);
-        s.clock.pass(60);
+        fixture.world.fakes.faults.switch("storage.gone.second", is_down);
+        into_both(&fixture.control, &fixture.shop).await.unwrap();
+        assert_eq!(failed_checks(&fixture).await, failed);
+        fixture.clock.advance(60);
     }
 }
 
 #[tokio::test]
 async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
-    let s = with_second().await;
-    s.world.fakes.faults.switch("storage.breaks.second", true);
+    let fixture = with_second().await;
+    fixture.world.fakes.faults.switch("storage.breaks.second", true);
     let new = NewBackup { storages: vec!["second".into()], ..NewBackup::default() };
-    let (_, id) = backups::create(s.app(), &test_actor(), &s.shop, new).await.unwrap();
-    await_end(&s.app().runner, &id).await.unwrap();
+    let (_, id) = backups::create(fixture.app(), &test_actor(), &fixture.shop, new).await.unwrap();
+    await_end(&fixture.app().runner, &id).await.unwrap();
     for (is_down, failed) in [(true, vec!["reach"]), (false, vec![])] {
-        s.world.fakes.faults.switch("storage.gone.second", is_down);
-        s.clock.pass(120);
-        check_storages::all(s.app(), &mut Default::default()).await.unwrap();
-        assert_eq!(failed_checks(&s).await, failed);
+        fixture.world.fakes.faults.switch("storage.gone.second", is_down);
+        fixture.clock.advance(120);
+        check_storages::all(fixture.app(), &mut Default::default()).await.unwrap();
+        assert_eq!(failed_checks(&fixture).await, failed);
     }
 }
 
 #[tokio::test]
 async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
-    let s = with_second().await;
-    let second = services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap().id;
+    let fixture = with_second().await;
+    let second = services::storages::resolve(fixture.app(), &fixture.shop.project, "second")
+        .await
+        .unwrap()
+        .id;
     let last_error =
-        Some(ArchiveFailure { since: s.app().now(), sentence: "it does not answer".into() });
+        Some(ArchiveFailure { since: fixture.app().now(), sentence: "it does not answer".into() });
     let archive = WalArchiveState {
         storages: [(
             second.clone(),
@@ -90,33 +93,33 @@ async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
         (vec![second], 20, vec!["uploads"]),
         (vec![], 0, vec![]),
     ] {
-        let mut tx = s.app().store.begin_write().await.unwrap();
-        let mut shop = store::clusters::get(&mut tx, &s.shop.id).await.unwrap();
+        let mut tx = fixture.app().store.begin_write().await.unwrap();
+        let mut shop = store::clusters::get(&mut tx, &fixture.shop.id).await.unwrap();
         shop.pitr = Some(PitrConfig { storages, keep_days: 7 });
         store::clusters::update(&mut tx, &shop).await.unwrap();
         store::wal::put_archive_state(&mut tx, &shop.id, &archive).await.unwrap();
         store::commit(tx).await.unwrap();
-        s.clock.pass(seconds);
-        assert_eq!(failed_checks(&s).await, failed);
+        fixture.clock.advance(seconds);
+        assert_eq!(failed_checks(&fixture).await, failed);
     }
 }
 
 #[tokio::test]
 async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
-    let s = with_second().await;
-    let faults = &s.world.fakes.faults;
+    let fixture = with_second().await;
+    let faults = &fixture.world.fakes.faults;
     faults.switch("storage.locks.second", true);
     storages::check(
-        s.app(),
-        &services::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap(),
+        fixture.app(),
+        &services::storages::resolve(fixture.app(), &fixture.shop.project, "second").await.unwrap(),
     )
     .await
     .unwrap();
-    into_both(&s.control, &s.shop).await.unwrap();
+    into_both(&fixture.control, &fixture.shop).await.unwrap();
     for is_down in [true, false] {
         faults.switch("storage.gone.second", is_down);
-        s.clock.pass(600);
-        object_lock::lock_all(s.app()).await.unwrap();
-        assert_eq!(s.alerts().await.contains(&AlertKind::ObjectLockFailed), is_down);
+        fixture.clock.advance(600);
+        object_lock::lock_all(fixture.app()).await.unwrap();
+        assert_eq!(fixture.alerts().await.contains(&AlertKind::ObjectLockFailed), is_down);
     }
 }

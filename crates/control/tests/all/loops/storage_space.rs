@@ -2,8 +2,8 @@
 //! can still be changed.
 
 use crate::loops::{
-    copies::{Stand, age, partial, task},
-    scene::Shop,
+    copies::{Fixture, age, partial, task},
+    scenario::Shop,
 };
 use mainstay_control::{
     requests::{self, storages::Login},
@@ -15,19 +15,21 @@ use mainstay_world::project;
 
 #[tokio::test]
 async fn what_a_storage_missed_is_completed_where_there_is_room_for_it() {
-    let s = Stand::new().await;
-    let backup = partial(&s.world, &s.control, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    age(&s, &backup, 11).await;
-    s.world.fakes.faults.switch("storage.full.second", true);
-    assert_eq!(task(&s, &backup).await, (0, false), "a full one costs no try");
-    s.world.fakes.faults.switch("storage.full.second", false);
-    s.world.fakes.faults.switch("storage.low.second", true);
-    assert_eq!(task(&s, &backup).await, (0, true), "it fails its check, and the copy fits");
+    let fixture = Fixture::new().await;
+    let backup = partial(&fixture.world, &fixture.control, Shop { engine: "memo", replicas: 0 })
+        .await
+        .unwrap();
+    age(&fixture, &backup, 11).await;
+    fixture.world.fakes.faults.switch("storage.full.second", true);
+    assert_eq!(task(&fixture, &backup).await, (0, false), "a full one costs no try");
+    fixture.world.fakes.faults.switch("storage.full.second", false);
+    fixture.world.fakes.faults.switch("storage.low.second", true);
+    assert_eq!(task(&fixture, &backup).await, (0, true), "it fails its check, and the copy fits");
 }
 
 #[tokio::test]
 async fn a_full_storage_takes_another_login_and_no_new_backups() {
-    let s = Stand::new().await;
+    let fixture = Fixture::new().await;
     let key = |n: u8| {
         Secret::new(format!(
             "-----BEGIN OPENSSH PRIVATE KEY-----\n{n}\n-----END OPENSSH PRIVATE KEY-----"
@@ -47,18 +49,21 @@ async fn a_full_storage_takes_another_login_and_no_new_backups() {
         limits: Default::default(),
         offsite: None,
     };
-    let project = project(s.app()).await.unwrap().id;
-    let (row, _) = requests::storages::add(s.app(), &project, new("vault")).await.unwrap();
+    let project = project(fixture.app()).await.unwrap().id;
+    let (row, _) = requests::storages::add(fixture.app(), &project, new("vault")).await.unwrap();
     for state in ["storage.low.vault", "storage.full.vault"] {
-        s.world.fakes.faults.switch(state, true);
+        fixture.world.fakes.faults.switch(state, true);
         let login = Login { secret: Some(key(2)), ..Login::default() };
-        requests::storages::set_login(s.app(), &row, login).await.unwrap();
-        s.world.fakes.faults.switch(state, false);
+        requests::storages::set_login(fixture.app(), &row, login).await.unwrap();
+        fixture.world.fakes.faults.switch(state, false);
     }
-    assert_eq!(services::storages::spec(&s.app().store, &row).await.unwrap().secret, Some(key(2)));
-    s.world.fakes.faults.switch("storage.low.other", true);
     assert_eq!(
-        requests::storages::add(s.app(), &project, new("other")).await.unwrap_err().code,
+        services::storages::spec(&fixture.app().store, &row).await.unwrap().secret,
+        Some(key(2))
+    );
+    fixture.world.fakes.faults.switch("storage.low.other", true);
+    assert_eq!(
+        requests::storages::add(fixture.app(), &project, new("other")).await.unwrap_err().code,
         "storage_unwell"
     );
 }

@@ -1,7 +1,7 @@
 //! A storage that shows its bucket as of an earlier time accepts backups again if and only if its
 //! objects were undeleted.
 
-use crate::loops::scene::{Story, wrong};
+use crate::loops::scenario::{Scenario, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -22,7 +22,7 @@ async fn cloud(app: &App) -> Result<StorageRow> {
 pub struct Undelete;
 
 #[async_trait(?Send)]
-impl Story for Undelete {
+impl Scenario for Undelete {
     fn kind(&self) -> &'static str {
         UndeleteStorage::KIND
     }
@@ -50,7 +50,7 @@ impl Story for Undelete {
         if services::storages::takes_backups(&row).is_ok() == succeeded {
             Ok(())
         } else {
-            wrong(format!("{row:?}"))
+            check_failed(format!("{row:?}"))
         }
     }
 }

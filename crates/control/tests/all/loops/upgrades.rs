@@ -1,7 +1,7 @@
 //! Upgrades: no acknowledged write is lost, the old version can return with its data, and a
 //! rehearsal changes nothing.
 
-use crate::loops::scene::{Shop, Story, wrong};
+use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -33,7 +33,11 @@ async fn upgrade(app: &App, to: Option<&str>) -> Result<OperationId> {
 
 async fn has_version(app: &App, wanted: &str) -> Result<()> {
     let found = cluster(app, "shop").await?.version;
-    if found == wanted { Ok(()) } else { wrong(format!("it has version {found}, not {wanted}")) }
+    if found == wanted {
+        Ok(())
+    } else {
+        check_failed(format!("it has version {found}, not {wanted}"))
+    }
 }
 
 pub async fn set_version(app: &App, version: &str) -> Result<()> {
@@ -65,7 +69,7 @@ async fn an_upgrade_to_the_same_version_names_a_newer_one() {
 pub struct Upgrade(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Upgrade {
+impl Scenario for Upgrade {
     fn kind(&self) -> &'static str {
         UpgradeCluster::KIND
     }
@@ -75,7 +79,7 @@ impl Story for Upgrade {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         upgrade(app, Some("4")).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -87,7 +91,7 @@ impl Story for Upgrade {
         if kept.starts_with(&["a".into(), "b".into()]) {
             Ok(())
         } else {
-            wrong(format!("the old data is {kept:?}"))
+            check_failed(format!("the old data is {kept:?}"))
         }
     }
 }
@@ -96,7 +100,7 @@ impl Story for Upgrade {
 pub struct Undo(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Undo {
+impl Scenario for Undo {
     fn kind(&self) -> &'static str {
         UndoUpgrade::KIND
     }
@@ -108,17 +112,21 @@ impl Story for Undo {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         upgrades::undo(app, &test_actor(), &cluster(app, "shop").await?).await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
     }
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         has_version(app, if succeeded { OLD } else { NEW }).await?;
         let kept = aside(world, app).await?;
         let has_the_newest = kept.contains(&"c".to_string());
-        if has_the_newest == succeeded { Ok(()) } else { wrong(format!("kept aside is {kept:?}")) }
+        if has_the_newest == succeeded {
+            Ok(())
+        } else {
+            check_failed(format!("kept aside is {kept:?}"))
+        }
     }
 }
 
@@ -126,7 +134,7 @@ impl Story for Undo {
 pub struct Rehearse(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Rehearse {
+impl Scenario for Rehearse {
     fn kind(&self) -> &'static str {
         RehearseUpgrade::KIND
     }
@@ -150,7 +158,7 @@ pub struct Update(pub Shop);
 pub const GONE: &str = "3.1.2";
 
 #[async_trait(?Send)]
-impl Story for Update {
+impl Scenario for Update {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND
     }
@@ -178,7 +186,7 @@ impl Story for Update {
 pub struct Patch(pub Shop);
 
 #[async_trait(?Send)]
-impl Story for Patch {
+impl Scenario for Patch {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND
     }
@@ -199,7 +207,7 @@ impl Story for Patch {
             )?)
             .await
     }
-    fn leaves(&self) -> Option<BackupKind> {
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -208,7 +216,7 @@ impl Story for Patch {
             .await?
             .setup
             .rolling_update
-            .map_or(Ok(()), |update| wrong(format!("{update:?} is left")))
+            .map_or(Ok(()), |update| check_failed(format!("{update:?} is left")))
     }
 }
 

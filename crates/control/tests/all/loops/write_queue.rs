@@ -14,13 +14,13 @@ use std::time::Duration;
 
 const MANY: usize = 6;
 
-struct Stand {
+struct Fixture {
     world: World,
     clusters: Vec<Cluster>,
 }
 
-/// Two at once are all that Mainstay works on, so that those that wait would hold up the rest.
-fn narrow() -> RunnerOptions {
+/// Allows two operations at once, so that waiting backups would block all others.
+fn two_at_once() -> RunnerOptions {
     RunnerOptions { max_parallel: 2, ..fast_retries() }
 }
 
@@ -32,9 +32,9 @@ async fn limit(app: &App, parallel: Option<u32>) {
         .unwrap();
 }
 
-async fn stand() -> (Stand, ControlPlane) {
+async fn set_up() -> (Fixture, ControlPlane) {
     let world = World::new().await.unwrap();
-    let control = world.start_control_with(narrow()).await.unwrap();
+    let control = world.start_control_with(two_at_once()).await.unwrap();
     world.clients.set_idle(true);
     let mut all = vec![];
     for n in 0..MANY {
@@ -42,12 +42,12 @@ async fn stand() -> (Stand, ControlPlane) {
     }
     limit(&control.app, Some(1)).await;
     world.fakes.faults.switch("storage.stalls.local", true);
-    (Stand { world, clusters: all }, control)
+    (Fixture { world, clusters: all }, control)
 }
 
-async fn begin(s: &Stand, control: &ControlPlane) -> Vec<OperationId> {
+async fn start_backups(fixture: &Fixture, control: &ControlPlane) -> Vec<OperationId> {
     let mut all = vec![];
-    for cluster in &s.clusters {
+    for cluster in &fixture.clusters {
         let (_, id) = backups::create(&control.app, &test_actor(), cluster, NewBackup::default())
             .await
             .unwrap();
@@ -55,7 +55,7 @@ async fn begin(s: &Stand, control: &ControlPlane) -> Vec<OperationId> {
         tokio::time::sleep(Duration::from_millis(3)).await;
         // Nobody stands before the place is taken, and whoever comes first has it.
         if all.is_empty() {
-            says(control, &id, "reading").await;
+            await_sentence(control, &id, "reading").await;
         }
         all.push(id);
     }
@@ -66,12 +66,16 @@ async fn begin(s: &Stand, control: &ControlPlane) -> Vec<OperationId> {
 /// earlier.
 async fn stand_in_order(control: &ControlPlane, all: &[OperationId], ahead: usize) {
     for (n, id) in all.iter().enumerate().skip(1) {
-        says(control, id, &format!("waiting for storage local: {} ahead in the queue", n + ahead))
-            .await;
+        await_sentence(
+            control,
+            id,
+            &format!("waiting for storage local: {} ahead in the queue", n + ahead),
+        )
+        .await;
     }
 }
 
-async fn says(control: &ControlPlane, id: &OperationId, wanted: &str) {
+async fn await_sentence(control: &ControlPlane, id: &OperationId, wanted: &str) {
     let mut said = String::new();
     for _ in 0..3000 {
         said = control.app.runner.get(id).await.unwrap().sentence;
@@ -83,19 +87,19 @@ async fn says(control: &ControlPlane, id: &OperationId, wanted: &str) {
     assert_eq!(said, wanted);
 }
 
-async fn ends(s: &Stand, control: &ControlPlane, all: &[OperationId]) {
+async fn assert_all_succeed(fixture: &Fixture, control: &ControlPlane, all: &[OperationId]) {
     for id in all {
         control.await_success(id).await.unwrap();
     }
-    let made = s.world.backups().await.unwrap();
+    let made = fixture.world.backups().await.unwrap();
     assert!(made.len() == MANY, "{made:?}");
     assert!(made.iter().all(|b| b.status == BackupStatus::Completed), "{made:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_wait_in_order_and_hold_up_nobody() {
-    let (s, control) = stand().await;
-    let all = begin(&s, &control).await;
+    let (fixture, control) = set_up().await;
+    let all = start_backups(&fixture, &control).await;
     stand_in_order(&control, &all, 0).await;
     // Six wait or write, two are worked on at once, and something else has its turn all the same.
     control.deploy("other", "memo", 0).await.unwrap();
@@ -104,7 +108,7 @@ async fn they_wait_in_order_and_hold_up_nobody() {
     let view = mainstay_world::await_end(&control.app.runner, &all[2]).await.unwrap();
     assert_eq!(view.status, ExecutionStatus::Cancelled);
     stand_in_order(&control, &all[2..], 1).await;
-    s.world.fakes.faults.switch("storage.stalls.local", false);
+    fixture.world.fakes.faults.switch("storage.stalls.local", false);
     for id in all.iter().enumerate().filter(|(n, _)| *n != 2).map(|(_, id)| id) {
         control.await_success(id).await.unwrap();
     }
@@ -112,17 +116,19 @@ async fn they_wait_in_order_and_hold_up_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
-    let (s, control) = stand().await;
-    let all = begin(&s, &control).await;
+    let (fixture, control) = set_up().await;
+    let all = start_backups(&fixture, &control).await;
     stand_in_order(&control, &all, 0).await;
     control
         .await_success(
-            &requests::clusters::rotate(&control.app, &test_actor(), &s.clusters[1]).await.unwrap(),
+            &requests::clusters::rotate(&control.app, &test_actor(), &fixture.clusters[1])
+                .await
+                .unwrap(),
         )
         .await
         .unwrap();
-    s.world.fakes.faults.switch("storage.stalls.local", false);
-    ends(&s, &control, &all).await;
+    fixture.world.fakes.faults.switch("storage.stalls.local", false);
+    assert_all_succeed(&fixture, &control, &all).await;
 }
 
 /// One of them has the place, who was the first to ask for it again, and the others stand behind it
@@ -138,8 +144,10 @@ async fn stand_behind_one(control: &ControlPlane, all: &[OperationId]) {
     let mut last = vec![];
     for _ in 0..3000 {
         last = said().await;
-        let waiting: Vec<&String> =
-            last.iter().filter(|s| s.starts_with("waiting for storage local: ")).collect();
+        let waiting: Vec<&String> = last
+            .iter()
+            .filter(|sentence| sentence.starts_with("waiting for storage local: "))
+            .collect();
         let wanted =
             (1..all.len()).map(|n| format!("waiting for storage local: {n} ahead in the queue"));
         if waiting.len() == all.len() - 1
@@ -154,33 +162,33 @@ async fn stand_behind_one(control: &ControlPlane, all: &[OperationId]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_kill_they_stand_as_before() {
-    let (s, control) = stand().await;
-    let all = begin(&s, &control).await;
+    let (fixture, control) = set_up().await;
+    let all = start_backups(&fixture, &control).await;
     stand_in_order(&control, &all, 0).await;
     control.close().await;
-    s.world.kill_agent().await;
-    s.world.start_agent().await.unwrap();
-    let control = s.world.start_control_with(narrow()).await.unwrap();
+    fixture.world.kill_agent().await;
+    fixture.world.start_agent().await.unwrap();
+    let control = fixture.world.start_control_with(two_at_once()).await.unwrap();
     stand_behind_one(&control, &all).await;
-    s.world.fakes.faults.switch("storage.stalls.local", false);
-    ends(&s, &control, &all).await;
+    fixture.world.fakes.faults.switch("storage.stalls.local", false);
+    assert_all_succeed(&fixture, &control, &all).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_that_is_taken_away_lets_them_all_go() {
-    let (s, control) = stand().await;
-    let all = begin(&s, &control).await;
+    let (fixture, control) = set_up().await;
+    let all = start_backups(&fixture, &control).await;
     stand_in_order(&control, &all, 0).await;
     limit(&control.app, None).await;
     // Three at a time are the host's own limit.
     for (n, id) in all.iter().enumerate().skip(3) {
-        says(
+        await_sentence(
             &control,
             id,
             &format!("waiting for other backups on this host: {n} ahead in the queue"),
         )
         .await;
     }
-    s.world.fakes.faults.switch("storage.stalls.local", false);
-    ends(&s, &control, &all).await;
+    fixture.world.fakes.faults.switch("storage.stalls.local", false);
+    assert_all_succeed(&fixture, &control, &all).await;
 }

@@ -4,7 +4,7 @@
 //! intact. `make soak` runs the year; other runs cover the two months in which all four zones
 //! change their clocks.
 
-use crate::loops::retention_fixture::{Dice, HOUR, Hand};
+use crate::loops::retention_fixture::{HOUR, ManualClock, SeededRandom};
 use mainstay_control::{
     App,
     requests::backups::{
@@ -43,7 +43,7 @@ const ZONES: [(&str, u8); 4] = [
 struct Year {
     world: World,
     control: ControlPlane,
-    clock: Arc<Hand>,
+    clock: Arc<ManualClock>,
     clusters: Vec<Cluster>,
     /// Every backup that was ever good: when it was made, and until when it was promised.
     promised: BTreeMap<ClusterId, BTreeMap<BackupId, (Time, Time)>>,
@@ -53,7 +53,7 @@ struct Year {
 
 async fn begin() -> Year {
     let world = World::new().await.unwrap();
-    let clock = Hand::at("2026-03-01T00:00:00Z");
+    let clock = ManualClock::at("2026-03-01T00:00:00Z");
     world.set_clock(clock.clone());
     let control = world.start_control().await.unwrap();
     let mut clusters = Vec::new();
@@ -94,7 +94,7 @@ impl Year {
         self.latest = self.latest.max(now);
     }
 
-    async fn calm(&self) {
+    async fn await_idle(&self) {
         let active = OperationFilter { active_only: true, ..OperationFilter::default() };
         mainstay_testkit::eventually("all operations end", async || {
             mainstay_testkit::saw(
@@ -105,16 +105,16 @@ impl Year {
         .await;
     }
 
-    /// As the tasks do, one after the other.
-    async fn look(&mut self) {
+    /// Runs the scheduler and then retention.
+    async fn run_tasks(&mut self) {
         schedule::tick(self.app()).await.unwrap();
-        self.calm().await;
+        self.await_idle().await;
         self.note_good().await;
         expire::all(self.app()).await.unwrap();
-        self.calm().await;
+        self.await_idle().await;
     }
 
-    async fn of(&self, cluster: &Cluster) -> Vec<Backup> {
+    async fn backups_of(&self, cluster: &Cluster) -> Vec<Backup> {
         store::backups::of_cluster(&mut self.app().store.read().await.unwrap(), &cluster.id)
             .await
             .unwrap()
@@ -122,7 +122,7 @@ impl Year {
 
     async fn note_good(&mut self) {
         for cluster in &self.clusters.clone() {
-            for backup in self.of(cluster).await.into_iter().filter(Backup::is_good) {
+            for backup in self.backups_of(cluster).await.into_iter().filter(Backup::is_good) {
                 let until = backup.expires_at.unwrap_or(backup.created_at);
                 self.promised
                     .entry(cluster.id.clone())
@@ -143,12 +143,12 @@ impl Year {
         std::mem::replace(&mut self.control, fresh).close().await;
     }
 
-    async fn holds(&self, when: &str) {
+    async fn assert_retention(&self, when: &str) {
         let published: BTreeSet<String> =
             self.world.fakes.storages.published().into_values().flatten().collect();
         let mut rows = BTreeSet::new();
         for cluster in &self.clusters {
-            let all = self.of(cluster).await;
+            let all = self.backups_of(cluster).await;
             rows.extend(all.iter().map(|b| b.id.to_string()));
             let good: Vec<&Backup> = all.iter().filter(|b| b.is_good()).collect();
             let Some(promised) = self.promised.get(&cluster.id) else { continue };
@@ -182,7 +182,7 @@ impl Year {
         assert!(published.iter().all(|id| rows.contains(id)), "{when}: a snapshot without a row");
     }
 
-    async fn says_yes(&self) {
+    async fn confirm_deletions(&self) {
         for cluster in &self.clusters {
             let notes =
                 store::retention::notes(&mut self.app().store.read().await.unwrap(), &cluster.id)
@@ -205,7 +205,7 @@ impl Year {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seasons_of_schedules_and_retention() {
     let mut y = begin().await;
-    let mut dice = Dice(42);
+    let mut random = SeededRandom(42);
     let end = y.clock.now().plus_days(days());
     let mut steps = 0;
     let mut kills = 0;
@@ -215,19 +215,19 @@ async fn seasons_of_schedules_and_retention() {
     while y.clock.now() < end {
         let now = y.clock.now();
         let faults = y.world.fakes.faults.clone();
-        let then = match dice.throw(50) {
+        let then = match random.below(50) {
             0 | 1 => {
                 kills += 1;
                 y.kill(steps % 2 == 0).await;
-                now.plus_seconds(HOUR * dice.throw(72) as i64)
+                now.plus_seconds(HOUR * random.below(72) as i64)
             }
             2 => {
                 back += 1;
-                now.plus_seconds(-HOUR * (1 + dice.throw(30) as i64))
+                now.plus_seconds(-HOUR * (1 + random.below(30) as i64))
             }
             3 => {
                 leaps += 1;
-                now.plus_seconds(HOUR * (49 + dice.throw(48) as i64))
+                now.plus_seconds(HOUR * (49 + random.below(48) as i64))
             }
             4 | 5 => {
                 faults.fail("storage.put", 9, away.clone());
@@ -248,10 +248,10 @@ async fn seasons_of_schedules_and_retention() {
             _ => y.next().await,
         };
         y.set(then);
-        y.look().await;
+        y.run_tasks().await;
         faults.clear();
-        y.says_yes().await;
-        y.holds(&format!("step {steps} at {then}")).await;
+        y.confirm_deletions().await;
+        y.assert_retention(&format!("step {steps} at {then}")).await;
         steps += 1;
     }
     let counts: Vec<usize> = y.clusters.iter().map(|c| y.promised[&c.id].len()).collect();
@@ -262,7 +262,7 @@ async fn seasons_of_schedules_and_retention() {
         && 4 * leaps > months;
     assert!(enough, "{steps} steps, {counts:?}, {kills} {back} {leaps}");
     for cluster in &y.clusters {
-        let left = y.of(cluster).await.len();
+        let left = y.backups_of(cluster).await.len();
         assert!(
             left < 40,
             "{} of {} are left of {}: retention does its work",

@@ -61,7 +61,7 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     let open = all(&control.app, Some(true)).await;
     assert_eq!((open.len(), open[0].condition.sentence.as_str()), (1, "it is away"));
     // Told under its own switch, once.
-    assert_eq!(told(&world, &control, "ops").await, [NotificationKind::StorageUnwell]);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::StorageUnwell]);
     let seen = requests::monitoring::alerts::acknowledge(&control.app, &test_actor(), &open[0])
         .await
         .unwrap();
@@ -87,7 +87,7 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
         services::monitoring::alerts::settle(&control.app, &kinds, &[]).await.unwrap();
     }
     assert_eq!(
-        told(&world, &control, "ops").await,
+        delivered_kinds(&world, &control, "ops").await,
         [NotificationKind::StorageUnwell, NotificationKind::AlertCleared]
     );
     assert_eq!(
@@ -133,7 +133,7 @@ async fn an_absent_backup_is_missed_and_a_good_one_ends_it() {
     let open = all(&control.app, Some(true)).await;
     assert_eq!(open.len(), 1);
     assert!(open[0].condition.is_about(AlertKind::BackupOverdue, cluster.id.as_str()), "{open:?}");
-    assert_eq!(told(&world, &control, "ops").await, [NotificationKind::BackupOverdue]);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::BackupOverdue]);
 
     // A missed run is another matter, and its own alert.
     let run = ScheduleRun {
@@ -159,7 +159,7 @@ async fn an_absent_backup_is_missed_and_a_good_one_ends_it() {
         all(&control.app, Some(true)).await.into_iter().map(|a| a.condition.kind).collect();
     assert_eq!(kinds, [AlertKind::RunMissed]);
     assert_eq!(
-        told(&world, &control, "ops").await,
+        delivered_kinds(&world, &control, "ops").await,
         [NotificationKind::BackupOverdue, NotificationKind::AlertCleared]
     );
     control.close().await;
@@ -184,7 +184,7 @@ async fn a_failover_is_one_message() {
     }
     for _ in 0..2 {
         control.run_task("fail_over").await.unwrap();
-        assert_eq!(told(&world, &control, "ops").await, [NotificationKind::Failover]);
+        assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::Failover]);
     }
     control.close().await;
 }

@@ -1,6 +1,6 @@
 //! A warning of an engine reaches the status and the alerts, and blocks no work.
 
-use crate::notices::health::Ahead;
+use crate::notices::health::ShiftedClock;
 use mainstay_control::requests::clusters;
 use mainstay_model::{alert::AlertKind, cluster::ClusterStatus, node::NodeObservation};
 use mainstay_store as store;
@@ -18,7 +18,7 @@ use std::{
 async fn missing_copies_degrade_a_cluster_of_primaries_and_block_nothing() {
     for votes in [false, true] {
         let world = World::new().await.unwrap();
-        let clock = Arc::new(Ahead::default());
+        let clock = Arc::new(ShiftedClock::default());
         world.set_clock(clock.clone());
         world.fakes.faults.switch(VOTES, votes);
         world.fakes.faults.switch(TOO_FEW_COPIES, true);

@@ -25,10 +25,10 @@ async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
     }
     execute(&control.app, REFUSE).await;
     for _ in 0..3 {
-        assert_eq!(told(&world, &control, "ops").await.len(), 2);
+        assert_eq!(delivered_kinds(&world, &control, "ops").await.len(), 2);
     }
     execute(&control.app, "DROP TRIGGER no_space").await;
-    assert_eq!(told(&world, &control, "ops").await.len(), 2);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await.len(), 2);
     assert_eq!(
         store::outbox::head(&mut control.app.store.read().await.unwrap(), &row.id).await.unwrap(),
         None

@@ -19,9 +19,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The machine's clock, and so many seconds more.
 #[derive(Default)]
-pub struct Ahead(pub AtomicI64);
+pub struct ShiftedClock(pub AtomicI64);
 
-impl Clock for Ahead {
+impl Clock for ShiftedClock {
     fn now(&self) -> Time {
         SystemClock.now().plus_seconds(self.0.load(Ordering::SeqCst))
     }
@@ -40,7 +40,7 @@ async fn open(control: &ControlPlane) -> Vec<AlertKind> {
 #[tokio::test]
 async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     let world = World::new().await.unwrap();
-    let clock = Arc::new(Ahead::default());
+    let clock = Arc::new(ShiftedClock::default());
     world.set_clock(clock.clone());
     let control = world.start_control().await.unwrap();
     notifier(&control.app, "ops", "ok", &["alert_raised", "alert_cleared"]).await;
@@ -75,7 +75,7 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     }
     assert_eq!(looks, [vec![], vec![AlertKind::NodeDown], vec![AlertKind::NodeDown], vec![]]);
     assert_eq!(
-        told(&world, &control, "ops").await,
+        delivered_kinds(&world, &control, "ops").await,
         [NotificationKind::AlertRaised, NotificationKind::AlertCleared]
     );
     let mail = &world.notifiers.sent("ops")[0];

@@ -20,12 +20,12 @@ use mainstay_store::notifiers::NotifierRow;
 use mainstay_world::{ControlPlane, project};
 use std::{sync::Arc, time::Duration};
 
-/// A notifier that does what `does` says, see the fake.
-async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> NotifierRow {
+/// Adds a fake notifier. `behavior` is `ok`, `refuses` or `hangs`.
+async fn notifier(app: &App, name: &str, behavior: &str, events: &[&str]) -> NotifierRow {
     let new = NewNotifier {
         name: name.into(),
         channel: NotificationChannel::Webhook(WebhookChannel {
-            url: does.into(),
+            url: behavior.into(),
             ca: None,
             chat: None,
         }),
@@ -36,8 +36,8 @@ async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> Notifie
     notifiers::add(app, &project(app).await.unwrap().id, new).await.unwrap()
 }
 
-/// What the notifier was told of since, once all that is due was delivered.
-async fn told(
+/// Delivers the notifications that are due, and returns the kinds that the notifier received.
+async fn delivered_kinds(
     world: &mainstay_world::World,
     control: &ControlPlane,
     name: &str,

@@ -26,9 +26,9 @@ async fn ends_are_told_to_those_who_want_to_hear() {
     notifier(&control.app, "all", "ok", &["all"]).await;
     notifier(&control.app, "some", "ok", &["promotion_done", "backup_failed"]).await;
     let cluster = control.deploy("shop", "memo", 1).await.unwrap();
-    assert_eq!(told(&world, &control, "all").await, []);
+    assert_eq!(delivered_kinds(&world, &control, "all").await, []);
     let backup = control.back_up(&cluster).await.unwrap();
-    assert_eq!(told(&world, &control, "all").await, [NotificationKind::BackupSucceeded]);
+    assert_eq!(delivered_kinds(&world, &control, "all").await, [NotificationKind::BackupSucceeded]);
     let notice = world.notifiers.sent("all").remove(0);
     assert_eq!(
         (notice.object.as_str(), notice.cluster.as_deref(), notice.needs_no_action),
@@ -41,10 +41,10 @@ async fn ends_are_told_to_those_who_want_to_hear() {
     control.await_success(&id).await.unwrap();
     // The new primary's backup is told of, the other parts of the promotion are not.
     assert_eq!(
-        told(&world, &control, "all").await[1..],
+        delivered_kinds(&world, &control, "all").await[1..],
         [NotificationKind::BackupSucceeded, NotificationKind::PromotionDone]
     );
-    assert_eq!(told(&world, &control, "some").await, [NotificationKind::PromotionDone]);
+    assert_eq!(delivered_kinds(&world, &control, "some").await, [NotificationKind::PromotionDone]);
     assert!(world.notifiers.sent("some")[0].text.contains("promotion of shop-2"));
     control.close().await;
 }
@@ -73,7 +73,7 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
         services::backups::get(&control.app, &backup.id).await.unwrap().status,
         BackupStatus::Failed
     );
-    assert_eq!(told(&world, &control, "ops").await, [NotificationKind::BackupFailed]);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::BackupFailed]);
     let notice = world.notifiers.sent("ops").remove(0);
     assert!(!notice.needs_no_action, "{notice:?}");
     assert!(notice.text.contains("the disk is full"), "{notice:?}");
@@ -94,7 +94,7 @@ async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
         "taken; gone@example.com: no such user"
     );
     assert_eq!(
-        told(&world, &control, "ops").await,
+        delivered_kinds(&world, &control, "ops").await,
         [NotificationKind::Test, NotificationKind::AlertRaised]
     );
     assert!(world.notifiers.sent("ops")[1].text.contains("gone@example.com"));
@@ -129,7 +129,7 @@ async fn a_restore_is_told_once() {
         .await
         .unwrap();
     control.await_success(&begun.1).await.unwrap();
-    assert_eq!(told(&world, &control, "ops").await, [NotificationKind::RestoreDone]);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::RestoreDone]);
     control.close().await;
 }
 
@@ -150,9 +150,9 @@ async fn the_default_events_include_a_restore_that_succeeds() {
         .await
         .unwrap();
     control.await_success(&begun.1).await.unwrap();
-    assert_eq!(told(&world, &control, "default").await, [NotificationKind::RestoreDone]);
+    assert_eq!(delivered_kinds(&world, &control, "default").await, [NotificationKind::RestoreDone]);
     assert_eq!(world.notifiers.sent("default")[0].title, "shop: the restore succeeded");
-    assert_eq!(told(&world, &control, "chosen").await, []);
+    assert_eq!(delivered_kinds(&world, &control, "chosen").await, []);
     control.close().await;
 }
 
@@ -171,7 +171,7 @@ async fn the_default_events_include_a_restore_from_the_recycle_bin() {
     let (_, operation) =
         recycle_bin::undelete(&control.app, &test_actor(), &deleted, None).await.unwrap();
     control.await_success(&operation).await.unwrap();
-    assert_eq!(told(&world, &control, "default").await, [NotificationKind::RestoreDone]);
+    assert_eq!(delivered_kinds(&world, &control, "default").await, [NotificationKind::RestoreDone]);
     control.close().await;
 }
 
@@ -191,8 +191,11 @@ async fn the_default_events_leave_out_staging_copies_that_succeed() {
     let copy = mainstay_world::cluster(&control.app, "staging").await.unwrap();
     let refresh = test_copies::refresh(&control.app, &test_actor(), &copy).await.unwrap();
     control.await_success(&refresh).await.unwrap();
-    assert_eq!(told(&world, &control, "chosen").await, [NotificationKind::RestoreDone; 2]);
-    assert_eq!(told(&world, &control, "default").await, []);
+    assert_eq!(
+        delivered_kinds(&world, &control, "chosen").await,
+        [NotificationKind::RestoreDone; 2]
+    );
+    assert_eq!(delivered_kinds(&world, &control, "default").await, []);
     control.close().await;
 }
 
@@ -212,7 +215,7 @@ async fn a_failed_copy_is_not_called_a_restore() {
     let (_, operation) =
         test_copies::create(&control.app, &test_actor(), &shop, &new).await.unwrap();
     assert!(control.await_success(&operation).await.is_err());
-    assert_eq!(told(&world, &control, "ops").await, [NotificationKind::RestoreDone]);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::RestoreDone]);
     assert_eq!(world.notifiers.sent("ops")[0].title, "staging: creating the copy failed");
     control.close().await;
 }
@@ -304,7 +307,7 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     assert_eq!((v.counts.pending, v.counts.dead), (0, 1));
     assert_eq!(v.undelivered[0].error.as_deref(), Some("it does not want that"));
     // Others are told that it does not work, once.
-    assert_eq!(told(&world, &control, "other").await, [NotificationKind::AlertRaised]);
+    assert_eq!(delivered_kinds(&world, &control, "other").await, [NotificationKind::AlertRaised]);
     assert!(world.notifiers.sent("other")[0].text.contains("proud"));
     control.back_up(&cluster).await.unwrap();
     control.deliver().await.unwrap();
@@ -315,7 +318,7 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     );
     notifiers::remove(&control.app, &proud).await.unwrap();
     assert_eq!(
-        told(&world, &control, "other").await,
+        delivered_kinds(&world, &control, "other").await,
         [NotificationKind::AlertRaised, NotificationKind::AlertCleared]
     );
     assert_eq!(view(&control.app, &other).await.counts, Default::default());
@@ -371,7 +374,7 @@ async fn a_paused_one_is_given_nothing_new() {
     )
     .await
     .unwrap();
-    assert_eq!(told(&world, &control, "ops").await, []);
+    assert_eq!(delivered_kinds(&world, &control, "ops").await, []);
     control.close().await;
 }
 

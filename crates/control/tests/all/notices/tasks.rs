@@ -1,6 +1,6 @@
 //! A background task that panics.
 
-use super::{health::Ahead, *};
+use super::{health::ShiftedClock, *};
 use mainstay_control::tasks::supervisor::{activate, settle_alerts};
 use mainstay_model::{
     Error, Result,
@@ -16,7 +16,7 @@ async fn panics() -> Result<()> {
 #[tokio::test]
 async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
     let world = World::new().await.unwrap();
-    let clock = Arc::new(Ahead::default());
+    let clock = Arc::new(ShiftedClock::default());
     world.set_clock(clock.clone());
     let control = world.start_control().await.unwrap();
     let app = &control.app;
@@ -24,7 +24,7 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
     let after_hours = async |hours: i64| {
         clock.0.fetch_add(hours * 3600, Ordering::SeqCst);
         settle_alerts(app).await.unwrap();
-        told(&world, &control, "ops").await
+        delivered_kinds(&world, &control, "ops").await
     };
     let last_run = || app.task_results.all()["schedule"].last_run.map(|(_, succeeded)| succeeded);
 
@@ -38,7 +38,7 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
         assert_eq!(activate(app, "schedule", panics()).await, None);
     }
     assert_eq!(
-        (told(&world, &control, "ops").await, app.task_results.all()["schedule"].panics),
+        (delivered_kinds(&world, &control, "ops").await, app.task_results.all()["schedule"].panics),
         (vec![AlertRaised], 2)
     );
     assert_eq!(after_hours(2).await, [AlertRaised], "it has not worked since");

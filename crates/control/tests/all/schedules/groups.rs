@@ -61,7 +61,7 @@ impl Scene {
         .unwrap()
     }
 
-    async fn wholes(&self) -> Vec<group_backups::GroupBackupView> {
+    async fn group_backup_views(&self) -> Vec<group_backups::GroupBackupView> {
         groups::backups(&self.world.app, &self.group.project, None, &Paging::default())
             .await
             .unwrap()
@@ -70,10 +70,13 @@ impl Scene {
 
     /// All that is being made ends well, and all parts came to one point.
     async fn end(&self) {
-        self.world.end_well().await;
+        self.world.complete_backups().await;
         let mut tx = self.world.app.store.begin_write().await.unwrap();
-        for view in
-            self.wholes().await.into_iter().filter(|v| v.whole.status == GroupBackupStatus::Running)
+        for view in self
+            .group_backup_views()
+            .await
+            .into_iter()
+            .filter(|v| v.whole.status == GroupBackupStatus::Running)
         {
             let mut whole = view.whole;
             (whole.status, whole.is_consistent) = (GroupBackupStatus::Completed, true);
@@ -92,7 +95,7 @@ async fn each_time_is_one_backup_of_all_members() {
         s.at("2026-11-21T03:00:02Z").await;
     }
     let runs = s.runs().await;
-    let wholes = s.wholes().await;
+    let wholes = s.group_backup_views().await;
     assert_eq!((runs.len(), wholes.len()), (1, 1));
     let whole = &wholes[0].whole;
     assert_eq!(
@@ -144,7 +147,7 @@ async fn a_groups_time_waits_too_where_it_is_set_to() {
     s.at("2026-11-22T03:00:00Z").await;
     let shown =
         schedules::resolve(&s.world.app, &s.group.project, s.schedule.id.as_str()).await.unwrap();
-    let whole = s.wholes().await.remove(0).whole.id;
+    let whole = s.group_backup_views().await.remove(0).whole.id;
     assert!(shown.waiting.is_some_and(|why| why.contains(whole.as_str())));
     assert!(s.runs().await.len() == 1);
 }
@@ -159,7 +162,7 @@ async fn after_a_downtime_one_is_made_and_the_others_are_written_down() {
         status,
         [RunStatus::Started, RunStatus::Missed, RunStatus::Missed, RunStatus::Missed]
     );
-    assert_eq!(s.wholes().await.len(), 1);
+    assert_eq!(s.group_backup_views().await.len(), 1);
 }
 
 #[tokio::test]
@@ -177,7 +180,7 @@ async fn a_member_that_is_held_is_waited_for_and_nothing_of_the_others_is_begun(
     let holder = s.world.app.runner.submit(hold).await.unwrap();
     s.at("2026-11-21T03:00:00Z").await;
     assert!(s.runs().await.is_empty());
-    assert!(s.wholes().await.is_empty());
+    assert!(s.group_backup_views().await.is_empty());
     for member in &s.members {
         assert!(s.world.backups(member).await.is_empty(), "one write, or none");
     }
@@ -200,13 +203,13 @@ async fn a_member_that_is_stopped_or_gone_is_named() {
         (21, DesiredState::Stopped, "member store is stopped"),
         (22, DesiredState::Deleted, "member store is deleted"),
     ] {
-        s.world.want(&s.members[1], wanted).await;
+        s.world.set_desired_state(&s.members[1], wanted).await;
         s.at(&format!("2026-11-{day}T03:00:00Z")).await;
         let run = s.runs().await.remove(0);
         assert!(run.status == RunStatus::Skipped, "{run:?}");
         assert!(run.reason.as_ref().unwrap().starts_with(said), "{run:?}");
     }
-    assert!(s.wholes().await.is_empty());
+    assert!(s.group_backup_views().await.is_empty());
 }
 
 #[tokio::test]
@@ -226,7 +229,7 @@ async fn a_group_without_a_good_backup_is_overdue_and_its_members_have_their_own
     store::backups::delete(&mut tx, &part.id).await.unwrap();
     store::commit(tx).await.unwrap();
     assert_eq!(s.world.watchdog().await, [AlertKind::BackupFailed]);
-    let wholes = s.wholes().await;
+    let wholes = s.group_backup_views().await;
     assert_eq!(
         (wholes[0].whole.status, wholes[0].whole.error.as_deref()),
         (GroupBackupStatus::Failed, Some("shop: it was deleted"))
@@ -243,7 +246,7 @@ async fn schedules_go_with_their_group_and_new_members_come_with_the_next_backup
     store::groups::update(&mut tx, &group).await.unwrap();
     store::commit(tx).await.unwrap();
     s.at("2026-11-21T03:00:00Z").await;
-    let made = s.wholes().await.remove(0);
+    let made = s.group_backup_views().await.remove(0);
     assert_eq!(
         made.whole.parts.iter().map(|p| p.cluster_name.as_str()).collect::<Vec<_>>(),
         ["shop", "search"]
@@ -255,7 +258,7 @@ async fn schedules_go_with_their_group_and_new_members_come_with_the_next_backup
         schedules::resolve(&s.world.app, &group.project, s.schedule.id.as_str()).await.unwrap_err();
     assert_eq!(gone.kind, mainstay_model::ErrorKind::NotFound);
     s.at("2026-11-22T03:00:00Z").await;
-    assert_eq!(s.wholes().await.len(), 1, "and nothing makes more");
+    assert_eq!(s.group_backup_views().await.len(), 1, "and nothing makes more");
 }
 
 /// The names of the storages of each member's newest backup.

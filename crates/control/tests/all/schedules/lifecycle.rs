@@ -25,7 +25,7 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-async fn of(control: &ControlPlane, cluster: &Cluster) -> Vec<Schedule> {
+async fn schedules_of(control: &ControlPlane, cluster: &Cluster) -> Vec<Schedule> {
     store::schedules::of_cluster(&mut control.app.store.read().await.unwrap(), &cluster.id)
         .await
         .unwrap()
@@ -70,8 +70,8 @@ async fn a_scheduled_backup_is_a_good_one() {
     );
 }
 
-/// As if it had been set two hours ago, and the clock came to its time.
-async fn comes_due(control: &ControlPlane, schedule: &Schedule) {
+/// Makes the schedule due, as if it had been set two hours ago, and runs the scheduler.
+async fn make_due(control: &ControlPlane, schedule: &Schedule) {
     let mut tx = control.app.store.begin_write().await.unwrap();
     let mut row = store::schedules::get(&mut tx, &schedule.id).await.unwrap();
     (row.done_until, row.next_at) =
@@ -117,7 +117,7 @@ async fn a_request_waits_for_a_backup_that_nobody_asked_for() {
         .unwrap()
         .schedule;
     world.fakes.faults.hold("engine.capture");
-    comes_due(&control, &schedule).await;
+    make_due(&control, &schedule).await;
     world.fakes.faults.reached("engine.capture").await;
     let by = test_actor();
     let stopping = clusters::stop(&control.app, &by, &cluster);
@@ -136,9 +136,9 @@ async fn a_request_waits_for_a_backup_that_nobody_asked_for() {
     assert!(world.backups().await.unwrap().pop().unwrap().is_good());
 }
 
-struct Hand(AtomicI64);
+struct ManualClock(AtomicI64);
 
-impl mainstay_operations::Clock for Hand {
+impl mainstay_operations::Clock for ManualClock {
     fn now(&self) -> Time {
         Time::from_micros(self.0.load(Ordering::SeqCst))
     }
@@ -149,8 +149,9 @@ impl mainstay_operations::Clock for Hand {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_time_that_waits_begins_when_the_backup_before_has_ended() {
     let world = World::new().await.unwrap();
-    let clock =
-        Arc::new(Hand(AtomicI64::new(Time::parse("2026-11-20T12:30:00Z").unwrap().micros())));
+    let clock = Arc::new(ManualClock(AtomicI64::new(
+        Time::parse("2026-11-20T12:30:00Z").unwrap().micros(),
+    )));
     world.set_clock(clock.clone());
     let control = world.start_control().await.unwrap();
     let cluster = control.deploy("shop", "memo", 0).await.unwrap();
@@ -216,7 +217,7 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
         .await
         .unwrap()
         .schedule;
-    comes_due(&control, &schedule).await;
+    make_due(&control, &schedule).await;
     let holder =
         control.app.runner.lock_holder(group.id.as_str()).await.unwrap().expect("it is begun");
     assert_eq!(
@@ -235,7 +236,7 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
     assert!(rows[0].contains(&"a".into()), "{rows:?}");
     assert!(rows[1].contains(&"b".into()), "{rows:?}");
     // The same time is not used again.
-    comes_due(&control, &schedule).await;
+    make_due(&control, &schedule).await;
     let runs =
         store::schedules::runs(&mut control.app.store.read().await.unwrap(), &schedule.id, 10)
             .await
@@ -248,7 +249,7 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
 async fn they_are_born_copied_and_gone_with_their_cluster() {
     let (_world, control, cluster) = scene().await;
     let app = &control.app;
-    let born = of(&control, &cluster).await;
+    let born = schedules_of(&control, &cluster).await;
     assert_eq!(
         (born.len(), born[0].name.as_str(), born[0].enabled, born[0].retention.days),
         (1, "default", true, Some(7))
@@ -260,7 +261,7 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
 
     let backup = control.back_up(&cluster).await.unwrap();
     let copied = restore(&control, backup.id.as_str(), "copy").await;
-    let copies = of(&control, &copied).await;
+    let copies = schedules_of(&control, &copied).await;
     assert_eq!(
         (copies.len(), &copies[0].timing, copies[0].enabled, copies[0].next_at),
         (1, &born[0].timing, false, None)
@@ -275,15 +276,15 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
         .await
         .unwrap();
     // It rests in the bin with its cluster, and nobody wakes it there.
-    let binned = of(&control, &cluster).await;
+    let binned = schedules_of(&control, &cluster).await;
     assert_eq!((binned.len(), binned[0].next_at), (1, None));
     assert_eq!(
         schedules::set_enabled(app, &binned[0], true).await.unwrap_err().code,
         "cluster_deleted"
     );
-    assert_eq!(of(&control, &copied).await.len(), 1);
+    assert_eq!(schedules_of(&control, &copied).await.len(), 1);
     // Of a cluster that is gone there is nothing to copy, and nobody else backs its data up.
-    let last = of(&control, &restore(&control, backup.id.as_str(), "last").await).await;
+    let last = schedules_of(&control, &restore(&control, backup.id.as_str(), "last").await).await;
     assert_eq!((last.len(), last[0].enabled), (1, true));
 }
 
@@ -315,12 +316,12 @@ async fn a_cluster_that_never_came_to_be_leaves_none() {
         create::create(&control.app, &test_actor(), &project, cluster_request("shop", "memo", 0))
             .await
             .unwrap();
-    assert_eq!(of(&control, &cluster).await.len(), 1);
+    assert_eq!(schedules_of(&control, &cluster).await.len(), 1);
     assert_eq!(
         await_end(&control.app.runner, &id).await.unwrap().status,
         mainstay_operations::ExecutionStatus::Failed
     );
-    assert_eq!(of(&control, &cluster).await, []);
+    assert_eq!(schedules_of(&control, &cluster).await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -99,7 +99,7 @@ async fn a_run_makes_a_backup_that_says_whose_it_is() {
 async fn two_control_planes_and_restarts_make_one() {
     let (mut world, cluster) = world().await;
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
-    let other = world.another().await;
+    let other = world.open_another().await;
     world.set(at("2026-11-21T03:00:00Z"));
     let tick = |app: &std::sync::Arc<App>| {
         let app = app.clone();
@@ -300,10 +300,10 @@ async fn a_held_cluster_is_waited_for() {
 async fn a_stopped_cluster_is_left_alone() {
     let (world, cluster) = world().await;
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
-    world.want(&cluster, DesiredState::Stopped).await;
+    world.set_desired_state(&cluster, DesiredState::Stopped).await;
     at_tick(&world, "2026-11-21T03:00:00Z").await;
     assert_eq!(reason(&world, &schedule).await, "the cluster is stopped");
-    world.want(&cluster, DesiredState::Running).await;
+    world.set_desired_state(&cluster, DesiredState::Running).await;
     at_tick(&world, "2026-11-22T03:00:00Z").await;
     assert_eq!(runs(&world, &schedule).await, [skipped("11-21T03:00"), started("11-22T03:00")]);
 }
@@ -459,7 +459,7 @@ async fn what_is_set_is_checked_and_changed_by_name() {
     let same = schedules::set(&world.app, &cluster, short(&[("local", 90)])).await.unwrap();
     assert!(same.copy_retention.is_empty(), "as long as the backup is nothing of its own");
     let mut gone = clusters::resolve(&world.app, &cluster.project, "shop").await.unwrap();
-    world.want(&cluster, DesiredState::Deleted).await;
+    world.set_desired_state(&cluster, DesiredState::Deleted).await;
     gone.desired_state = DesiredState::Deleted;
     assert_eq!(
         schedules::set(&world.app, &gone, SetSchedule::default()).await.unwrap_err().code,

@@ -17,8 +17,8 @@ use mainstay_store::{self as store, Paging, backups::BackupFilter};
 const HOUR: i64 = 3600;
 
 impl World {
-    /// Every backup that is being made ends, read back and good.
-    pub async fn end_well(&self) {
+    /// Completes every running backup as verified.
+    pub async fn complete_backups(&self) {
         let running = BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
         let mut tx = self.app.store.begin_write().await.unwrap();
         for mut backup in
@@ -62,7 +62,7 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     for day in 1..=3 {
         world.set(Time::parse(&format!("2026-03-0{day}T03:00:01Z")).unwrap());
         world.tick().await;
-        world.end_well().await;
+        world.complete_backups().await;
         assert_eq!(world.watchdog().await, [], "day {day}");
     }
     // From here on nothing ticks. A restart in between changes nothing, nor does who asks.
@@ -96,7 +96,7 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     assert!(open.contains(&AlertKind::BackupFailed), "{open:?}");
     world.set(last.plus_seconds(72 * HOUR));
     world.tick().await;
-    world.end_well().await;
+    world.complete_backups().await;
     assert_eq!(world.watchdog().await, []);
 }
 
@@ -128,7 +128,7 @@ async fn one_schedule_hides_no_other() {
             store::backups::update(&mut tx, &backup).await.unwrap();
         }
         store::commit(tx).await.unwrap();
-        world.end_well().await;
+        world.complete_backups().await;
         let late = world.watchdog().await.contains(&AlertKind::BackupOverdue);
         assert_eq!(late, hour >= 48, "after {hour} hours");
     }

@@ -19,9 +19,9 @@ use std::sync::{
 };
 
 #[derive(Default)]
-pub struct Hand(AtomicI64);
+pub struct ManualClock(AtomicI64);
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn now(&self) -> Time {
         Time::from_micros(self.0.load(Ordering::SeqCst))
     }
@@ -29,7 +29,7 @@ impl Clock for Hand {
 
 pub struct World {
     pub app: Arc<App>,
-    pub clock: Arc<Hand>,
+    pub clock: Arc<ManualClock>,
     url: String,
     dir: tempfile::TempDir,
 }
@@ -41,20 +41,20 @@ fn scratch() -> tempfile::TempDir {
 impl World {
     pub async fn at(now: Time) -> World {
         let dir = scratch();
-        let clock = Arc::new(Hand::default());
+        let clock = Arc::new(ManualClock::default());
         clock.0.store(now.micros(), Ordering::SeqCst);
         let url = store::sqlite_url(&dir.path().join("db")).unwrap();
         World { app: open(&url, dir.path(), &clock).await, clock, url, dir }
     }
 
-    /// Another control plane over the same store and clock.
-    pub async fn another(&self) -> Arc<App> {
+    /// Opens another control plane with the same store and clock.
+    pub async fn open_another(&self) -> Arc<App> {
         open(&self.url, self.dir.path(), &self.clock).await
     }
 
-    /// As after a kill: nothing is kept but the store.
+    /// Restarts the control plane as after a kill: only the store is kept.
     pub async fn restart(&mut self) {
-        let fresh = self.another().await;
+        let fresh = self.open_another().await;
         let old = std::mem::replace(&mut self.app, fresh);
         old.store.close().await;
     }
@@ -67,7 +67,7 @@ impl World {
         schedule::tick(&self.app).await.unwrap()
     }
 
-    /// A cluster that runs, without a schedule.
+    /// Stores a running cluster without a schedule.
     pub async fn cluster(&self, name: &str) -> Cluster {
         let project = projects::resolve(&self.app, projects::DEFAULT).await.unwrap();
         let cluster = Cluster {
@@ -102,7 +102,7 @@ impl World {
         cluster
     }
 
-    pub async fn want(&self, cluster: &Cluster, desired_state: DesiredState) {
+    pub async fn set_desired_state(&self, cluster: &Cluster, desired_state: DesiredState) {
         let cluster = Cluster {
             desired_state,
             ..requests::clusters::resolve(&self.app, &cluster.project, cluster.id.as_str())
@@ -114,7 +114,7 @@ impl World {
         store::commit(tx).await.unwrap();
     }
 
-    /// Newest first.
+    /// Returns the cluster's backups, newest first.
     pub async fn backups(&self, cluster: &Cluster) -> Vec<Backup> {
         let filter = BackupFilter { cluster: Some(cluster.id.clone()), ..Default::default() };
         let mut conn = self.app.store.read().await.unwrap();
@@ -124,7 +124,7 @@ impl World {
             .items
     }
 
-    /// Every backup that is being made ends so.
+    /// Ends every running backup with this status.
     pub async fn end_backups(&self, status: BackupStatus) {
         let filter = BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
         let mut tx = self.app.store.begin_write().await.unwrap();
@@ -135,15 +135,16 @@ impl World {
                 .items
         {
             assert_eq!(backup.kind, BackupKind::Scheduled);
-            (backup.status, backup.verification, backup.finished_at) =
-                (status, Verification::Verified, Some(self.app.now()));
+            backup.status = status;
+            backup.verification = Verification::Verified;
+            backup.finished_at = Some(self.app.now());
             store::backups::update(&mut tx, &backup).await.unwrap();
         }
         store::commit(tx).await.unwrap();
     }
 }
 
-async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Arc<App> {
+async fn open(url: &str, dir: &std::path::Path, clock: &Arc<ManualClock>) -> Arc<App> {
     let parts = AppDependencies {
         store: Store::open(url, Sealer::from_key([5; 32])).await.unwrap(),
         agent: mainstay_rpc::AgentClient::local(dir.join("nobody.sock")).unwrap(),
@@ -161,7 +162,7 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Arc<App> {
     App::open(parts).await.unwrap()
 }
 
-/// `schedule set` with days and hours; none of either is every.
+/// Returns a request for a schedule with this timing, to the default storage.
 pub fn schedule_request(
     name: &str,
     timing: &mainstay_model::schedule::Timing,

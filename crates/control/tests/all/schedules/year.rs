@@ -29,9 +29,9 @@ const ZONES: [&str; 4] =
     ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago"];
 
 /// One minute-by-minute life would take long, so time goes from one thing that happens to the next.
-struct Dice(u64);
+struct SeededRandom(u64);
 
-impl Dice {
+impl SeededRandom {
     fn below(&mut self, n: i64) -> i64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -48,7 +48,7 @@ struct Promise {
 }
 
 impl Promise {
-    fn look(&mut self, timing: &Timing, now: Time) {
+    fn record_tick(&mut self, timing: &Timing, now: Time) {
         let due: Vec<Time> =
             slots(timing, self.looked.min(now)).unwrap().take_while(|s| *s <= now).collect();
         for slot in &due {
@@ -80,21 +80,21 @@ async fn a_year_of_exactly_the_runs_promised() {
             all.push((schedule, Promise { looked: at(BEGIN), ..Promise::default() }));
         }
     }
-    let mut dice = Dice(2026);
+    let mut random = SeededRandom(2026);
     let mut now = at(BEGIN);
     let end = at(BEGIN).plus_days(days());
     while now < end {
-        now = match dice.below(100) {
+        now = match random.below(100) {
             // Down for some hours or days.
             0..2 => {
                 world.restart().await;
-                now.plus_seconds(3600 * (1 + dice.below(80)))
+                now.plus_seconds(3600 * (1 + random.below(80)))
             }
             // The clock is put back, by seconds or by hours.
-            2..4 => now.plus_seconds(-1 - dice.below(9)),
-            4 => now.plus_seconds(-3600 * (1 + dice.below(12))),
+            2..4 => now.plus_seconds(-1 - random.below(9)),
+            4 => now.plus_seconds(-3600 * (1 + random.below(12))),
             // Forward by hours, and a restart without any time passing.
-            5 => now.plus_seconds(3600 * dice.below(30)),
+            5 => now.plus_seconds(3600 * random.below(30)),
             6 => {
                 world.restart().await;
                 now
@@ -103,11 +103,11 @@ async fn a_year_of_exactly_the_runs_promised() {
         };
         world.set(now);
         world.tick().await;
-        all.iter_mut().for_each(|(schedule, promise)| promise.look(&schedule.timing, now));
+        all.iter_mut().for_each(|(schedule, promise)| promise.record_tick(&schedule.timing, now));
         world.end_backups(BackupStatus::Completed).await;
     }
     for (schedule, promise) in &all {
-        kept(&world, schedule, promise).await;
+        assert_runs_match(&world, schedule, promise).await;
     }
 }
 
@@ -123,17 +123,17 @@ async fn a_year_of_times_that_wait() {
     };
     let schedule = schedules::set(&world.app, &cluster, queue).await.unwrap().schedule;
     let mut promise = Promise { looked: at(BEGIN), ..Promise::default() };
-    let mut dice = Dice(7);
+    let mut random = SeededRandom(7);
     let mut now = at(BEGIN);
     let end = at(BEGIN).plus_days(days());
     let mut busy = None::<Time>;
     let mut waited = 0;
     while now < end {
-        let hours = now.plus_seconds(3600 * (1 + dice.below(5)));
-        now = match (dice.below(40), busy) {
+        let hours = now.plus_seconds(3600 * (1 + random.below(5)));
+        now = match (random.below(40), busy) {
             (0, _) => {
                 world.restart().await;
-                now.plus_seconds(3600 * (1 + dice.below(20)))
+                now.plus_seconds(3600 * (1 + random.below(20)))
             }
             (1..20, Some(until)) => until.max(now.plus_seconds(31)),
             (_, Some(_)) => hours,
@@ -149,18 +149,18 @@ async fn a_year_of_times_that_wait() {
             busy.is_some() && newest.is_some_and(|slot| now.seconds_since(slot) <= 6.0 * 3600.0);
         waited += i64::from(waits);
         if !waits {
-            promise.look(&timing, now);
+            promise.record_tick(&timing, now);
         }
         world.tick().await;
         let mut running = world.backups(&cluster).await;
         running.retain(|b| b.status == BackupStatus::Running);
         assert!(running.len() <= 1, "never two");
         if busy.is_none() && running.len() == 1 {
-            busy = Some(now.plus_seconds(60 * dice.below(500)));
+            busy = Some(now.plus_seconds(60 * random.below(500)));
         }
     }
     assert!(waited > days() / 4, "{waited}");
-    kept(&world, &schedule, &promise).await;
+    assert_runs_match(&world, &schedule, &promise).await;
 }
 
 /// As the task sleeps: until the next thing is due, and a day at most.
@@ -169,14 +169,15 @@ async fn next(world: &World, now: Time) -> Time {
     next.map_or(now.plus_days(1), |at| at.max(now.plus_seconds(1)).min(now.plus_days(1)))
 }
 
-async fn kept(world: &World, schedule: &Schedule, promise: &Promise) {
+async fn assert_runs_match(world: &World, schedule: &Schedule, promise: &Promise) {
     let mut conn = world.app.store.read().await.unwrap();
     let runs = store::schedules::runs(&mut conn, &schedule.id, 1000).await.unwrap();
-    let told: BTreeMap<Time, RunStatus> = runs.iter().map(|r| (r.scheduled_at, r.status)).collect();
+    let recorded: BTreeMap<Time, RunStatus> =
+        runs.iter().map(|r| (r.scheduled_at, r.status)).collect();
     // It remembers its newest five hundred.
     let remembered: BTreeMap<Time, RunStatus> =
         promise.runs.iter().rev().take(500).map(|(t, s)| (*t, *s)).collect();
-    assert_eq!(told, remembered, "{}", schedule.timing);
+    assert_eq!(recorded, remembered, "{}", schedule.timing);
     let begun: Vec<_> = runs.iter().filter_map(|r| r.backup.clone()).collect();
     let of_this =
         store::backups::of_cluster(&mut conn, schedule.owner.cluster().unwrap()).await.unwrap();

@@ -14,7 +14,7 @@ mod scene;
 
 use mainstay_testkit::{now, set_now, soaks};
 use rand::{SeedableRng, rngs::StdRng};
-use random_faults::Troubles;
+use random_faults::RandomFaults;
 use scene::Scene;
 
 const HOUR: i64 = 3600;
@@ -35,12 +35,12 @@ async fn backups_stay_good_and_nothing_grows() {
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let mut scene = Scene::start().await;
-    let mut troubles = Troubles::new(&scene, days, &mut random);
+    let mut faults = RandomFaults::new(&scene, days, &mut random);
     let mut samples = vec![];
     for day in 0..days {
         for hour in (0..24).step_by(STEP_HOURS) {
             set_now(scene.start.plus_seconds(day * DAY + hour * HOUR).max(now()));
-            troubles.happen(&mut scene, hour, &mut random).await;
+            faults.inject_due(&mut scene, hour, &mut random).await;
             scene.run_tasks(day, hour).await;
         }
         for place in 0..scene.places.len() {
@@ -49,7 +49,7 @@ async fn backups_stay_good_and_nothing_grows() {
             }
         }
         scene.s3.tidy();
-        operator::attend(&scene).await;
+        operator::follow_advice(&scene).await;
         if day % 7 == 6 {
             operator::assert_within_budget(&scene).await;
             operator::restore(&mut scene, &mut random).await;

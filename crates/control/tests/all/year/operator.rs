@@ -36,7 +36,7 @@ async fn retention_warnings(scene: &Scene) -> Vec<String> {
 }
 
 /// Once a day, unless a storage is down: does what Mainstay asks for.
-pub async fn attend(scene: &Scene) {
+pub async fn follow_advice(scene: &Scene) {
     if scene.has_outage() {
         return;
     }

@@ -26,8 +26,8 @@ fn scrub_days(scene: &Scene, place: usize) -> i64 {
 /// The hour of the default schedule.
 const BACKUP_HOUR: i64 = 3;
 
-/// The times of what is still to come, latest first.
-pub struct Troubles {
+/// The times of the faults that are still to come, latest first.
+pub struct RandomFaults {
     restarts: Vec<Time>,
     outages: Vec<Time>,
     flips: Vec<Time>,
@@ -37,8 +37,8 @@ fn is_due(times: &[Time]) -> bool {
     times.last().is_some_and(|at| *at <= now())
 }
 
-impl Troubles {
-    pub fn new(scene: &Scene, days: i64, random: &mut StdRng) -> Troubles {
+impl RandomFaults {
+    pub fn new(scene: &Scene, days: i64, random: &mut StdRng) -> RandomFaults {
         let mut times = |count: usize, last_day: i64| {
             let mut all: Vec<Time> = (0..count)
                 .map(|_| scene.start.plus_seconds(random.random_range(2 * DAY..last_day * DAY)))
@@ -48,14 +48,14 @@ impl Troubles {
         };
         let (restarts, outages, flips) = if soaks() { (30, 15, 32) } else { (4, 3, 4) };
         // Restarts would hide a leak of memory, so the last quarter has none.
-        Troubles {
+        RandomFaults {
             restarts: times(restarts, days * 3 / 4),
             outages: times(outages, days - quiet_days(scene)),
             flips: times(flips, days - quiet_days(scene)),
         }
     }
 
-    pub async fn happen(&mut self, scene: &mut Scene, hour: i64, random: &mut StdRng) {
+    pub async fn inject_due(&mut self, scene: &mut Scene, hour: i64, random: &mut StdRng) {
         for place in 0..scene.places.len() {
             if scene.places[place].down_until.take_if(|until| *until <= now()).is_some() {
                 update_outage(scene, place);

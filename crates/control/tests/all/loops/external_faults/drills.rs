@@ -4,31 +4,32 @@ use super::*;
 
 #[tokio::test]
 async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_does_not() {
-    let s = stand("memo", 0).await;
-    s.world.fakes.faults.fail("engine.prepare", 1, broken());
-    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
-    assert_eq!(s.look(&s.backup).await.verification, Verification::Verified);
-    s.is_sound().await;
+    let fixture = set_up("memo", 0).await;
+    fixture.world.fakes.faults.fail("engine.prepare", 1, broken());
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
+    assert_eq!(fixture.reload(&fixture.backup).await.verification, Verification::Verified);
+    fixture.assert_invariants().await;
 
-    s.world.fakes.faults.switch("engine.check_finds_loss", true);
-    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Failed);
-    let found = s.look(&s.backup).await;
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", true);
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
+    let found = fixture.reload(&fixture.backup).await;
     assert!(!found.is_restorable());
     assert!(found.restore_test.is_some_and(|d| !d.ok));
 
     // That its copies read well is no news. That a drill passes is.
-    let id = requests::backups::verify(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    let found = s.look(&s.backup).await;
+    let id =
+        requests::backups::verify(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    let found = fixture.reload(&fixture.backup).await;
     assert!(!found.is_restorable());
     assert!(found.verification == Verification::None);
     assert!(found.error.unwrap().starts_with("the restore test failed"));
-    s.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-    assert_eq!(s.end(&id).await.status, ExecutionStatus::Succeeded);
-    let found = s.look(&s.backup).await;
+    fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
+    let found = fixture.reload(&fixture.backup).await;
     assert!(found.is_good(), "{found:?}");
     assert!(found.verification == Verification::Drilled, "{found:?}");
     assert!(found.error.is_none(), "{found:?}");
@@ -36,7 +37,7 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
 
 #[tokio::test]
 async fn what_users_assert_is_asked_of_each_drill() {
-    let s = stand("memo", 0).await;
+    let fixture = set_up("memo", 0).await;
     let asserted = |all: &[(&str, &str, &str)]| -> Vec<AssertionRequest> {
         all.iter()
             .map(|(name, query, expect)| AssertionRequest {
@@ -47,20 +48,22 @@ async fn what_users_assert_is_asked_of_each_drill() {
             .collect()
     };
     let set = async |all: &[(&str, &str, &str)]| {
-        let all = assertions::checked(s.app(), &s.cluster, &asserted(all)).await.unwrap();
-        let saved = assertions::set(s.app(), &s.cluster, &all).await;
+        let all =
+            assertions::checked(fixture.app(), &fixture.cluster, &asserted(all)).await.unwrap();
+        let saved = assertions::set(fixture.app(), &fixture.cluster, &all).await;
         assert_eq!(saved.is_err(), all.iter().any(|one| one.query == "?"), "{saved:?}");
         // Earlier versions saved an invalid one.
-        let mut tx = s.app().store.begin_write().await.unwrap();
-        mainstay_store::assertions::put(&mut tx, &s.cluster.id, &all).await.unwrap();
+        let mut tx = fixture.app().store.begin_write().await.unwrap();
+        mainstay_store::assertions::put(&mut tx, &fixture.cluster.id, &all).await.unwrap();
         mainstay_store::commit(tx).await.unwrap();
         all
     };
     let drilled = async || {
-        let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-        let end = s.end(&id).await;
-        let found = s.look(&s.backup).await;
-        let record = restore_tests::list(s.app(), &s.cluster, &Paging::default())
+        let id =
+            requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+        let end = fixture.end(&id).await;
+        let found = fixture.reload(&fixture.backup).await;
+        let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
             .await
             .unwrap()
             .items
@@ -78,7 +81,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
 
     // The backup has one row, and the live data another since.
     let all = set(&[("one-row", "count", "equals 1"), ("a-is-there", "a", "not empty")]).await;
-    let live = assertions::try_now(s.app(), &s.cluster, all).await.unwrap();
+    let live = assertions::try_now(fixture.app(), &fixture.cluster, all).await.unwrap();
     assert_eq!(live.iter().map(|c| c.ok).collect::<Vec<_>>(), [false, true], "{live:?}");
     let (end, asked, found, record) = drilled().await;
     assert_eq!(
@@ -91,14 +94,17 @@ async fn what_users_assert_is_asked_of_each_drill() {
     );
 
     // One that cannot be answered now says nothing of the backup.
-    s.world.fakes.faults.fail("engine.ask", 9, away());
-    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-    let end = s.end(&id).await;
-    let found = s.look(&s.backup).await;
-    s.world.fakes.faults.clear();
+    fixture.world.fakes.faults.fail("engine.ask", 9, unavailable());
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let end = fixture.end(&id).await;
+    let found = fixture.reload(&fixture.backup).await;
+    fixture.world.fakes.faults.clear();
     assert_eq!((end.status, found.is_good()), (ExecutionStatus::Failed, true), "{end:?}");
-    let record =
-        restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
+        .await
+        .unwrap()
+        .items
+        .remove(0);
     assert_eq!(record.result, RestoreTestOutcome::NotDone);
 
     // Neither holds, and both are told.
@@ -118,11 +124,14 @@ async fn what_users_assert_is_asked_of_each_drill() {
     set(&[]).await;
     assert!(drilled().await.2.is_good());
     set(&[("understood", "?", "not empty")]).await;
-    let id = requests::backups::drill(s.app(), &test_actor(), &s.backup).await.unwrap();
-    let end = s.end(&id).await;
-    let found = s.look(&s.backup).await;
-    let record =
-        restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let end = fixture.end(&id).await;
+    let found = fixture.reload(&fixture.backup).await;
+    let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
+        .await
+        .unwrap()
+        .items
+        .remove(0);
     assert_eq!(
         (end.status, found.is_good(), record.result),
         (ExecutionStatus::Failed, true, RestoreTestOutcome::NotDone)

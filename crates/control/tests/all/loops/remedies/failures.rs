@@ -1,6 +1,6 @@
 //! The failures that a seed injects, and their moment.
 
-use crate::loops::seeded_random::Dice;
+use crate::loops::seeded_random::SeededRandom;
 use async_trait::async_trait;
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{HostId, NodeId, OperationId, Time, backup::Backup, node::Node};
@@ -31,9 +31,9 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub fn choose(dice: &mut Dice, nodes: &[Node], backup: &Backup) -> Failure {
-        let node = nodes[dice.below(nodes.len())].clone();
-        match dice.below(9) {
+    pub fn choose(random: &mut SeededRandom, nodes: &[Node], backup: &Backup) -> Failure {
+        let node = nodes[random.below(nodes.len())].clone();
+        match random.below(9) {
             0 => Failure::Crash(node),
             1 => Failure::Break(node),
             2 => Failure::Hang(node),
@@ -80,7 +80,7 @@ struct State {
     /// That number when an operation came to its first step that disrupts clients.
     silenced_before: BTreeMap<OperationId, usize>,
     has_paused: BTreeSet<OperationId>,
-    story: Vec<String>,
+    log: Vec<String>,
 }
 
 impl Failures {
@@ -104,12 +104,12 @@ impl Failures {
         self.state.lock().unwrap().first_at
     }
 
-    pub fn tell(&self, line: String) {
-        self.state.lock().unwrap().story.push(line);
+    pub fn record(&self, line: String) {
+        self.state.lock().unwrap().log.push(line);
     }
 
-    pub fn story(&self) -> Vec<String> {
-        self.state.lock().unwrap().story.clone()
+    pub fn log(&self) -> Vec<String> {
+        self.state.lock().unwrap().log.clone()
     }
 
     /// The nodes of a host that is lost permanently.
@@ -133,7 +133,7 @@ impl Failures {
 
     /// Returns whether the control plane must die.
     pub async fn inject(&self, failure: &Failure, place: &str) -> bool {
-        self.tell(format!("FAILURE {} {place}", failure.name()));
+        self.record(format!("FAILURE {} {place}", failure.name()));
         self.state.lock().unwrap().injected += 1;
         self.state.lock().unwrap().first_at.get_or_insert_with(mainstay_testkit::now);
         let silence = |node: &Node| {

@@ -1,7 +1,7 @@
 //! A user who knows nothing but the remedies, and the checks at the end.
 
 use super::failures::Failures;
-use crate::loops::{rewinds::damaged_page, seeded_random::Dice};
+use crate::loops::{rewinds::damaged_page, seeded_random::SeededRandom};
 use mainstay_control::{
     App,
     requests::{
@@ -36,7 +36,7 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 pub struct Operator {
     world: Arc<World>,
     control: ControlPlane,
-    pub dice: Dice,
+    pub random: SeededRandom,
     pub failures: Arc<Failures>,
     /// Whether it always takes the first remedy that it has not tried, or any.
     is_careful: bool,
@@ -62,14 +62,14 @@ async fn start(world: &World, failures: &Arc<Failures>) -> Result<ControlPlane> 
 }
 
 impl Operator {
-    pub async fn new(world: &Arc<World>, mut dice: Dice) -> Result<Operator> {
+    pub async fn new(world: &Arc<World>, mut random: SeededRandom) -> Result<Operator> {
         let failures = Arc::new(Failures::new(world.clone()));
         let control = start(world, &failures).await?;
-        let is_careful = dice.one_in(2);
+        let is_careful = random.one_in(2);
         Ok(Operator {
             world: world.clone(),
             control,
-            dice,
+            random,
             failures,
             is_careful,
             announced: vec![],
@@ -83,7 +83,7 @@ impl Operator {
 
     pub async fn finish(self) -> Vec<String> {
         self.control.stop().await;
-        self.failures.story()
+        self.failures.log()
     }
 
     pub async fn observe(&self) {
@@ -103,11 +103,11 @@ impl Operator {
 
     /// Follows a user's own operation. Some users cancel it, and skip or abandon it once it is
     /// stuck.
-    pub async fn see_through(&mut self, id: &OperationId) -> Result<()> {
-        let decision = self.dice.below(6);
-        let after_steps = self.dice.below(12);
+    pub async fn run_to_end(&mut self, id: &OperationId) -> Result<()> {
+        let decision = self.random.below(6);
+        let after_steps = self.random.below(12);
         let kind = self.app().runner.get(id).await?.kind;
-        self.failures.tell(format!("request {kind}"));
+        self.failures.record(format!("request {kind}"));
         if decision < 2 {
             let begun = Instant::now();
             while self.failures.steps() < after_steps
@@ -121,7 +121,7 @@ impl Operator {
             } else {
                 runner.force_cancel(id, "test").await
             };
-            self.failures.tell(format!(
+            self.failures.record(format!(
                 "cancel, forced {}: {:?}",
                 decision == 1,
                 answer.map(|view| view.step).map_err(|e| e.code)
@@ -133,15 +133,15 @@ impl Operator {
         {
             return fail("clients were paused for an operation that could not finish".into());
         }
-        if view.status == ExecutionStatus::Stuck && self.dice.one_in(2) {
-            let skips = self.dice.one_in(2);
+        if view.status == ExecutionStatus::Stuck && self.random.one_in(2) {
+            let skips = self.random.one_in(2);
             let runner = &self.app().runner;
             let answer = if skips {
                 runner.skip(id, "test").await
             } else {
                 runner.abandon(id, "test").await
             };
-            self.failures.tell(format!(
+            self.failures.record(format!(
                 "{}: {:?}",
                 if skips { "skip" } else { "abandon" },
                 answer.map(|view| view.sentence)
@@ -210,7 +210,7 @@ impl Operator {
                 Some(Ok(Ok(view)))
                     if view.status.is_final() || view.status == ExecutionStatus::Stuck =>
                 {
-                    self.failures.tell(format!(
+                    self.failures.record(format!(
                         "  {} {:?}: {}",
                         view.kind,
                         view.status,
@@ -276,11 +276,11 @@ impl Operator {
             {
                 possible.extend(self.can_follow(remedy).await.then_some(remedy));
             }
-            let at = if self.is_careful { 0 } else { self.dice.below(possible.len()) };
+            let at = if self.is_careful { 0 } else { self.random.below(possible.len()) };
             let Some(remedy) = possible.get(at).copied() else {
                 return fail(format!("no remedy is left of {:?}", titles(&offered)));
             };
-            self.failures.tell(format!(
+            self.failures.record(format!(
                 "{} ({}) as {}, of {:?}",
                 remedy.title,
                 remedy.describe_loss(),

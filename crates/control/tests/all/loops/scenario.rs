@@ -1,5 +1,5 @@
-//! Adapts a `Story` (setup, request and expected result) to a scenario of the fault-injection
-//! harness. Each run starts from a fresh copy of the same world.
+//! Runs a `Scenario` (setup, request and expected result) in the fault-injection harness. Each run
+//! starts from a fresh copy of the same world.
 
 use crate::loops::pause_check::Pauses;
 use async_trait::async_trait;
@@ -24,38 +24,38 @@ use std::{
 };
 
 #[async_trait(?Send)]
-pub trait Story: Send + Sync + 'static {
+pub trait Scenario: Send + Sync + 'static {
     fn kind(&self) -> &'static str;
 
-    /// What there must be before, made by a desk that nothing disturbs.
+    /// Creates the starting state. No fault is injected meanwhile.
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()>;
 
     async fn submit(&self, app: &App) -> Result<OperationId>;
 
-    /// Backups of this kind are made on the way and stay, also when the rest is undone.
-    fn leaves(&self) -> Option<BackupKind> {
+    /// Returns the kind of the backups that the operation takes and keeps, even if it is undone.
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
         None
     }
 
-    /// Whether the operation, when it succeeded, gave up this acknowledged write on purpose.
-    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+    /// Whether the operation, when it succeeded, discarded this acknowledged write on purpose.
+    fn may_lose(&self, world: &World, ack: &Ack) -> bool {
         let _ = (world, ack);
         false
     }
 
-    /// The snapshot without what an undo leaves changed on purpose.
+    /// Removes from the snapshot the changes that an undo keeps on purpose.
     fn comparable(&self, snapshot: String) -> String {
         snapshot
     }
 
-    /// What must be true at the end beside what is true of every world.
+    /// Checks the result of this scenario, in addition to the invariants of the world.
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let _ = (world, app, succeeded);
         Ok(())
     }
 }
 
-/// What most stories begin with: the cluster `shop` with a row, a backup of it, and a row since.
+/// The start of most scenarios: the cluster `shop` with one row, a backup, and one later row.
 #[derive(Clone, Copy)]
 pub struct Shop {
     pub engine: &'static str,
@@ -71,7 +71,7 @@ impl Shop {
         Ok((cluster, backup))
     }
 
-    /// The same, and stopped.
+    /// Does the same as [`Shop::open`], and then stops the cluster.
     pub async fn close(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (cluster, _) = self.open(world, control).await?;
         control
@@ -81,26 +81,28 @@ impl Shop {
     }
 }
 
-pub fn wrong<T>(what: impl Into<String>) -> Result<T> {
-    Err(Error::failed("wrong".into(), what))
+/// Returns the error of a scenario whose result is wrong.
+pub fn check_failed<T>(message: impl Into<String>) -> Result<T> {
+    Err(Error::failed("wrong".into(), message))
 }
 
-/// All plays of a story begin in the same world, which is made once and put back each time.
-/// Not generic, or the whole harness would be compiled once for each story.
-struct Scene {
-    story: Arc<dyn Story>,
-    made: tokio::sync::OnceCell<Made>,
+/// Adapts a scenario to the harness. Its world is prepared once, and reset before each run.
+/// The type is not generic, or the whole harness would be compiled once for each scenario.
+struct Adapter {
+    scenario: Arc<dyn Scenario>,
+    prepared: tokio::sync::OnceCell<Prepared>,
 }
 
-struct Made {
+struct Prepared {
     world: Arc<World>,
-    begin: Saved,
+    initial_state: Saved,
 }
 
-struct Set {
-    story: Arc<dyn Story>,
+/// One run of a scenario.
+struct Run {
+    scenario: Arc<dyn Scenario>,
     world: Arc<World>,
-    /// What there was before.
+    /// The backups that existed before the operation.
     backups: BTreeSet<BackupId>,
     boots: AtomicUsize,
     pauses: Arc<Pauses>,
@@ -109,22 +111,23 @@ struct Set {
 }
 
 #[async_trait(?Send)]
-impl FaultScenario for Scene {
+impl FaultScenario for Adapter {
     type AppUnderTest = App;
 
     fn kind(&self) -> &'static str {
-        self.story.kind()
+        self.scenario.kind()
     }
 
     async fn set_up(&self) -> Result<Box<dyn ScenarioEnv<App>>> {
-        let Made { world, begin } = self.made.get_or_try_init(|| self.make()).await?;
-        world.reset_to(begin).await?;
+        let Prepared { world, initial_state } =
+            self.prepared.get_or_try_init(|| self.prepare_world()).await?;
+        world.reset_to(initial_state).await?;
         let backups = world.backups().await?.into_iter().map(|b| b.id).collect();
-        let story = self.story.clone();
+        let scenario = self.scenario.clone();
         let world = world.clone();
         let pauses = Arc::new(Pauses::new(world.clone()));
-        Ok(Box::new(Set {
-            story,
+        Ok(Box::new(Run {
+            scenario,
             world,
             backups,
             boots: AtomicUsize::new(0),
@@ -135,25 +138,25 @@ impl FaultScenario for Scene {
     }
 }
 
-impl Scene {
-    async fn make(&self) -> Result<Made> {
+impl Adapter {
+    async fn prepare_world(&self) -> Result<Prepared> {
         let world = Arc::new(World::new().await?);
         let control = world.start_control().await?;
         world.clients.set_idle(true);
-        self.story.prepare(&world, &control).await.map_err(|e| e.context("preparing"))?;
+        self.scenario.prepare(&world, &control).await.map_err(|e| e.context("preparing"))?;
         world.clients.set_idle(false);
         control.close().await;
-        Ok(Made { begin: world.save().await?, world })
+        Ok(Prepared { initial_state: world.save().await?, world })
     }
 }
 
-impl Set {
+impl Run {
     fn app(&self) -> Arc<App> {
         self.app.lock().unwrap().clone().expect("it was booted")
     }
 
-    async fn left(&self) -> Result<BTreeSet<BackupId>> {
-        let Some(kind) = self.story.leaves() else { return Ok(BTreeSet::new()) };
+    async fn kept_backups(&self) -> Result<BTreeSet<BackupId>> {
+        let Some(kind) = self.scenario.kept_backup_kind() else { return Ok(BTreeSet::new()) };
         let all = self.world.backups().await?;
         Ok(all
             .into_iter()
@@ -162,31 +165,33 @@ impl Set {
             .collect())
     }
 
-    /// What must be true now that the operation has ended.
-    async fn judge(&self) -> Result<()> {
+    /// Checks the invariants and the scenario's result after the operation has ended.
+    async fn check_result(&self) -> Result<()> {
         let Some(id) = self.operation.lock().unwrap().clone() else { return Ok(()) };
         let app = self.app();
         let succeeded = app.runner.get(&id).await?.status == ExecutionStatus::Succeeded;
-        let faults =
-            self.world.violations(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
-        if !faults.is_empty() {
+        let violations = self
+            .world
+            .violations(|ack| succeeded && self.scenario.may_lose(&self.world, ack))
+            .await?;
+        if !violations.is_empty() {
             return Err(Error::failed(
                 "faults".into(),
-                format!("succeeded {succeeded}:\n{}", faults.join("\n")),
+                format!("succeeded {succeeded}:\n{}", violations.join("\n")),
             ));
         }
         if let Some(place) = self.pauses.too_early() {
-            return wrong(format!(
+            return check_failed(format!(
                 "clients were paused at {place}, before any step that is marked `.disrupts()`"
             ));
         }
-        self.story.check(&self.world, &app, succeeded).await
+        self.scenario.check(&self.world, &app, succeeded).await
     }
 }
 
 #[async_trait(?Send)]
-impl ScenarioEnv<App> for Set {
-    /// Every second time the agent is a new one too.
+impl ScenarioEnv<App> for Run {
+    /// Every second boot restarts the agent too.
     async fn boot(&self, mut options: RunnerOptions) -> Result<BootedRunner<App>> {
         options.faults = self.pauses.wrap_injector(options.faults);
         if self.boots.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
@@ -199,21 +204,21 @@ impl ScenarioEnv<App> for Set {
     }
 
     async fn submit(&self, _: &OperationRunner<App>) -> Result<OperationId> {
-        let id = self.story.submit(&self.app()).await?;
+        let id = self.scenario.submit(&self.app()).await?;
         *self.operation.lock().unwrap() = Some(id.clone());
         Ok(id)
     }
 
     async fn snapshot(&self) -> Result<String> {
-        self.judge().await?;
-        Ok(self.story.comparable(self.world.snapshot(&self.left().await?).await?))
+        self.check_result().await?;
+        Ok(self.scenario.comparable(self.world.snapshot(&self.kept_backups().await?).await?))
     }
 }
 
-/// All loops, and how long they took.
-pub async fn survives(story: Arc<dyn Story>) {
-    let begun = Instant::now();
-    let reports = harness::run_all(&Scene { story, made: Default::default() })
+/// Runs the scenario with every kind of fault at every fault point, and prints how long it took.
+pub async fn assert_survives_faults(scenario: Arc<dyn Scenario>) {
+    let started = Instant::now();
+    let reports = harness::run_all(&Adapter { scenario, prepared: Default::default() })
         .await
         .unwrap_or_else(|e| panic!("{}: {}\n{:?}", e.code, e.message, e.internal_detail));
     let points = |r: &FaultTestReport| format!("{} {}", r.check, r.points);
@@ -221,6 +226,6 @@ pub async fn survives(story: Arc<dyn Story>) {
         "{}: {} in {:?}",
         reports[0].kind,
         reports.iter().map(points).collect::<Vec<_>>().join(", "),
-        begun.elapsed()
+        started.elapsed()
     );
 }
