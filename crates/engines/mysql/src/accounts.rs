@@ -18,17 +18,13 @@ use mainstay_drivers::{
     engine::{AccountManager, Exposure, Node},
     wait::Wait,
 };
-use mainstay_model::{
-    ClusterName, Error, ErrorCode, Secret, credentials::Credentials, db_user::DbAccount,
-    text::pluralize,
-};
+use mainstay_engine_support::sessions::{SESSION_END_TIMEOUT, sessions_remain};
+use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::DbAccount};
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 
 const REPLICATION_PRIVILEGES: &str =
     "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
-/// How long killed sessions may take to end. Each first rolls back its transaction.
-const SESSION_END_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl AccountManager for MariaDb {
@@ -80,16 +76,6 @@ impl AccountManager for MariaDb {
         }
         Err(sessions_remain(&node.plan.name, remaining))
     }
-}
-
-fn sessions_remain(node_name: &str, count: usize) -> Error {
-    let message = format!(
-        "{node_name} could not end {} within {} s; try again when large transactions \
-         have rolled back",
-        pluralize(count, "client session"),
-        SESSION_END_TIMEOUT.as_secs()
-    );
-    Error::unavailable(ErrorCode::WritersBusy, message)
 }
 
 /// Restarts replication at its position with the current password, if that has changed.
@@ -234,13 +220,6 @@ pub(super) async fn ensure_database(node: &Node, session: &mut Session) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sessions_that_remain_are_a_transient_error() {
-        let error = sessions_remain("shop-1", 2);
-        assert!(error.is_transient());
-        assert!(error.message.starts_with("shop-1 could not end 2 client sessions"), "{error}");
-    }
 
     #[test]
     fn passwords_are_stored_as_the_server_stores_them() {

@@ -14,8 +14,13 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Error, Result,
     engine::{AccountManager, Exposure, Node},
+    wait::Wait,
 };
-use mainstay_engine_support::{served_instance, version_key};
+use mainstay_engine_support::{
+    served_instance,
+    sessions::{SESSION_END_TIMEOUT, sessions_remain},
+    version_key,
+};
 use mainstay_model::{ClusterName, ErrorCode, Secret, credentials::Credentials};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -57,24 +62,26 @@ impl AccountManager for Postgres {
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         node.put_files(vec![hba_file(node, false)]).await?;
         reload_access_rules(node).await?;
-        // The second round ends the sessions that were still logging in under the old rules.
-        for _ in 0..2 {
-            sleep(Duration::from_millis(100)).await;
-            connect_admin(node)
-                .await?
-                .batch_execute(END_SESSIONS)
-                .await
-                .map_err(sql("ending the sessions of clients"))?;
+        let session = connect_admin(node).await?;
+        // The first sleep lets logins that began under the old rules appear among the sessions.
+        let mut wait = Wait::new(SESSION_END_TIMEOUT, Duration::from_millis(200));
+        let mut remaining = 0;
+        while wait.tick().await {
+            let ended = session.query(END_SESSIONS, &[]).await;
+            remaining = ended.map_err(sql("ending the sessions of clients"))?.len();
+            if remaining == 0 {
+                return Ok(());
+            }
         }
-        Ok(())
+        Err(sessions_remain(&node.plan.name, remaining))
     }
 }
 
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Terminates all client sessions, and waits up to 10 s for each to end.
+/// Terminates all client sessions, and returns a row for each.
 const END_SESSIONS: &str = "
-SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
  WHERE backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
 /// Reloads `pg_hba.conf`, and waits until new sessions get its rules.

@@ -15,6 +15,7 @@ mod queries;
 pub mod restore_checksums;
 pub mod row_clauses;
 pub mod script;
+pub mod sessions;
 pub mod source_tls;
 pub mod staged;
 pub mod start_parameters;
