@@ -203,7 +203,7 @@ pub(crate) fn row(objects: &[UndeletableObject], control_plane: Option<&str>) ->
         "left_behind",
         format!(
             "deleted, but still using space in the storage: {}: {why}; retried every day",
-            parts.join(", and by ")
+            parts.join(", and ")
         ),
     ))
 }
