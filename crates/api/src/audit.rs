@@ -83,61 +83,61 @@ pub struct AuditOutcome {
 }
 
 impl AuditOutcome {
-    pub fn of(act: &AuditedRequest<'_>, response: &Response) -> Self {
-        AuditOutcome { result: result(response), detail: detail(act, response) }
+    pub fn of(audited: &AuditedRequest<'_>, response: &Response) -> Self {
+        AuditOutcome { result: result(response), detail: detail(audited, response) }
     }
 }
 
 pub(crate) async fn write(
     app: &App,
-    act: &AuditedRequest<'_>,
+    audited: &AuditedRequest<'_>,
     outcome: AuditOutcome,
 ) -> Result<()> {
-    let object = known(app, act).await;
-    let named = act.named.first().cloned();
+    let object = resolve_object(app, audited).await;
+    let named = audited.named.first().cloned();
     let (kind, id, name) = match object {
-        Some(o) => (o.kind.to_string(), Some(o.id), Some(o.name)),
-        None => (act.kind.clone(), named.clone(), named),
+        Some(object) => (object.kind.to_string(), Some(object.id), Some(object.name)),
+        None => (audited.kind.clone(), named.clone(), named),
     };
     let entry = AuditEntry {
         id: AuditId::new(),
         at: app.now(),
-        actor: act
+        actor: audited
             .actor
             .as_ref()
             .map(|a| &a.name)
-            .or(act.became.get())
+            .or(audited.became.get())
             .map_or("anonymous".into(), Clone::clone),
-        action: act.endpoint.id.clone(),
-        project: act.project.as_ref().map(|p| p.id.clone()),
+        action: audited.endpoint.id.clone(),
+        project: audited.project.as_ref().map(|p| p.id.clone()),
         object_kind: kind,
         object_id: id,
         object_name: name,
         result: outcome.result,
-        from: Some(act.peer.to_string()),
+        from: Some(audited.peer.to_string()),
         detail: outcome.detail,
     };
     match append(app, &entry).await {
         // Only known users may use up the reserved disk space.
         Err(e)
             if e.kind == ErrorKind::NoSpace
-                && act.actor.is_some()
+                && audited.actor.is_some()
                 && disks::release_for_request(app).await =>
         {
             append(app, &entry).await
         }
-        done => done,
+        result => result,
     }
 }
 
 /// A request that was refused for its host name or origin, before routing and authentication.
-pub fn turned_away(app: &App, request: &Request, peer: IpAddr, why: &Error) -> AuditEntry {
+pub fn turned_away(app: &App, request: &Request, peer: IpAddr, error: &Error) -> AuditEntry {
     let header = |name: &str| {
         request.headers().get(name).map(|v| sanitize(&String::from_utf8_lossy(v.as_bytes())))
     };
     let path = without_token(&sanitize(request.uri().path()));
     let detail = json!({
-        "code": why.code, "message": why.message, "method": request.method().as_str(), "path": path,
+        "code": error.code, "message": error.message, "method": request.method().as_str(), "path": path,
         "host": header("host"), "origin": header("origin"),
     });
     AuditEntry {
@@ -157,13 +157,13 @@ pub(crate) async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
 
 /// A request may be refused before its object is looked up. Its entry should still be listed with
 /// the cluster's others.
-async fn known(app: &App, act: &AuditedRequest<'_>) -> Option<Object> {
-    if let Some(object) = act.object.get() {
+async fn resolve_object(app: &App, audited: &AuditedRequest<'_>) -> Option<Object> {
+    if let Some(object) = audited.object.get() {
         return Some(object.clone());
     }
-    let project = act.project.as_ref()?;
-    let name = act.named.first()?;
-    if act.kind != "cluster" {
+    let project = audited.project.as_ref()?;
+    let name = audited.named.first()?;
+    if audited.kind != "cluster" {
         return None;
     }
     let cluster = clusters::resolve(app, &project.id, name).await.ok()?;
@@ -175,28 +175,31 @@ async fn known(app: &App, act: &AuditedRequest<'_>) -> Option<Object> {
     })
 }
 
-fn detail(act: &AuditedRequest<'_>, response: &Response) -> Value {
+fn detail(audited: &AuditedRequest<'_>, response: &Response) -> Value {
     let mut detail = serde_json::Map::new();
     let mut put = |name: &str, value: Value| {
         if !matches!(&value, Value::Null) && value != json!({}) {
             detail.insert(name.into(), value);
         }
     };
-    if act.is_dry_run {
+    if audited.is_dry_run {
         put("dry_run", Value::Bool(true));
     }
     if let Some(e) = problem::fault(response) {
         put("code", json!(e.code));
         put("message", json!(e.message));
     }
-    let placeholders =
-        act.endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let placeholders = audited
+        .endpoint
+        .path
+        .split('/')
+        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     placeholders
-        .zip(&act.named)
+        .zip(&audited.named)
         .skip(1)
         .for_each(|(placeholder, name)| put(placeholder, json!(name)));
-    put("cluster", json!(act.object.get().and_then(|o| o.cluster.as_deref())));
-    put("asked", act.asked.clone());
+    put("cluster", json!(audited.object.get().and_then(|object| object.cluster.as_deref())));
+    put("asked", audited.asked.clone());
     if let Some(proof) = response.extensions().get::<CodeKind>() {
         let used = match proof {
             CodeKind::Code => "code",
@@ -205,9 +208,9 @@ fn detail(act: &AuditedRequest<'_>, response: &Response) -> Value {
         };
         put("second_factor", json!(used));
     }
-    if let Some(begun) = response.extensions().get::<StartedOperation>() {
-        put("operation", json!(begun.operation));
-        put("made", begun.made.as_ref().map_or(Value::Null, |(kind, id)| json!({ *kind: id })));
+    if let Some(started) = response.extensions().get::<StartedOperation>() {
+        put("operation", json!(started.operation));
+        put("made", started.made.as_ref().map_or(Value::Null, |(kind, id)| json!({ *kind: id })));
     }
     Value::Object(detail)
 }
@@ -226,11 +229,14 @@ fn named(template: &str, path: &str) -> (String, Vec<String>) {
     let noun = template.split('/').find(|s| !s.is_empty()).unwrap_or_default();
     let path = path.strip_prefix(shared::BASE).unwrap_or(path);
     let parts = template.split('/').zip(path.split('/')).filter(|(t, _)| t.starts_with('{'));
-    (noun.trim_end_matches('s').into(), parts.map(|(_, p)| without_token(&decoded(p))).collect())
+    (
+        noun.trim_end_matches('s').into(),
+        parts.map(|(_, p)| without_token(&percent_decode(p))).collect(),
+    )
 }
 
 /// Percent-decodes a path segment. Invalid UTF-8 is replaced.
-fn decoded(segment: &str) -> String {
+fn percent_decode(segment: &str) -> String {
     let mut bytes = Vec::with_capacity(segment.len());
     let mut rest = segment.as_bytes();
     while let [first, tail @ ..] = rest {

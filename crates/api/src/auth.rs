@@ -72,12 +72,12 @@ impl Visitor {
 
     /// The signed-in user. Fails for an API token.
     pub fn person(&self) -> Answer<&app::SignedInUser> {
-        let why = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
+        let message = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
         Ok(self
             .known()?
             .signed_in
             .as_deref()
-            .ok_or_else(|| Error::conflict(ErrorCode::NoProfile, why))?)
+            .ok_or_else(|| Error::conflict(ErrorCode::NoProfile, message))?)
     }
 
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {
@@ -86,19 +86,22 @@ impl Visitor {
 }
 
 pub fn permitted(actor: &Actor, need: RouteAccess) -> Result<()> {
-    let may = match need {
+    let is_permitted = match need {
         RouteAccess::Role(role) => actor.administrator || actor.role.covers(role),
         RouteAccess::Administrator => actor.administrator,
         RouteAccess::Known | RouteAccess::Open => true,
     };
-    let what = match need {
+    let requirement = match need {
         RouteAccess::Role(role) => format!("the role {}", role.as_str()),
         _ => "an administrator of the installation".into(),
     };
-    if may {
+    if is_permitted {
         Ok(())
     } else {
-        Err(Error::forbidden(format!("this requires {what}; your role is {}", actor.role.as_str())))
+        Err(Error::forbidden(format!(
+            "this requires {requirement}; your role is {}",
+            actor.role.as_str()
+        )))
     }
 }
 
@@ -130,13 +133,13 @@ pub(crate) async fn authenticated(
 }
 
 pub fn too_many(wait: u64) -> Error {
-    let why = format!("too many failed attempts; try again in {wait} s");
-    Error::new(ErrorKind::TooMany, ErrorCode::TooManyFailures, why).with_retry_after(wait)
+    let message = format!("too many failed attempts; try again in {wait} s");
+    Error::new(ErrorKind::TooMany, ErrorCode::TooManyFailures, message).with_retry_after(wait)
 }
 
 pub fn too_many_openings(wait: u64) -> Error {
-    let why = format!("too many consoles opened; try again in {wait} s");
-    Error::new(ErrorKind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(wait)
+    let message = format!("too many consoles opened; try again in {wait} s");
+    Error::new(ErrorKind::TooMany, ErrorCode::TooManyTerminals, message).with_retry_after(wait)
 }
 
 fn unknown() -> Error {
@@ -154,14 +157,14 @@ async fn actor(
     headers: &HeaderMap,
     peer: IpAddr,
 ) -> Result<Actor> {
-    let Some(sent) = headers.get(header::AUTHORIZATION) else {
+    let Some(authorization) = headers.get(header::AUTHORIZATION) else {
         let secret = cookies::session(headers, shared.secure).ok_or_else(unknown)?;
         let actor = people::authenticate(&shared.app, secret.reveal(), Some(peer)).await?;
         no_forgery(method, headers)?;
         return Ok(actor);
     };
     let (scheme, token) =
-        sent.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
+        authorization.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
     if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() || token.len() > 256 {
         return Err(unknown());
     }
@@ -176,11 +179,11 @@ async fn actor(
 /// [`crate::hosts`] has checked before.
 pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
     if is_handshake(headers) {
-        let why = "opening a console with a session requires the header Origin";
+        let message = "opening a console with a session requires the header Origin";
         return if headers.contains_key(header::ORIGIN) {
             Ok(())
         } else {
-            Err(Error::forbidden(why).with_code(ErrorCode::Csrf))
+            Err(Error::forbidden(message).with_code(ErrorCode::Csrf))
         };
     }
     if matches!(*method, Method::GET | Method::HEAD) || headers.contains_key(cookies::CSRF) {

@@ -72,11 +72,11 @@ pub(crate) async fn read(content: Body) -> Result<Bytes> {
 /// The request body for the audit log. Values of fields that may be secret are hidden.
 pub fn shown(bytes: &Bytes) -> Value {
     let mut value: Value = serde_json::from_slice(bytes).unwrap_or_default();
-    hide(&mut value);
+    hide_secrets(&mut value);
     value
 }
 
-fn hide(value: &mut Value) {
+fn hide_secrets(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (name, inner) in fields {
@@ -87,11 +87,11 @@ fn hide(value: &mut Value) {
                         .any(|word| name.contains(word))
                 {
                     true => *inner = Value::from("(hidden)"),
-                    false => hide(inner),
+                    false => hide_secrets(inner),
                 }
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(hide),
+        Value::Array(items) => items.iter_mut().for_each(hide_secrets),
         _ => {}
     }
 }
@@ -120,13 +120,13 @@ fn explain(path: &str, message: &str) -> Error {
     if message.starts_with("unknown field") {
         let known =
             expected.map_or("no fields are allowed here".into(), |e| format!("expected {e}"));
-        return unknown(&joined(path, quoted), &known);
+        return unknown(&field_path(path, quoted), &known);
     }
     if message.starts_with("missing field") {
-        return Error::invalid(&joined(path, quoted), "this field is required");
+        return Error::invalid(&field_path(path, quoted), "this field is required");
     }
     if message.starts_with("duplicate field") {
-        return Error::invalid(&joined(path, quoted), "this field is given twice");
+        return Error::invalid(&field_path(path, quoted), "this field is given twice");
     }
     let field = if path == "." { "body" } else { path };
     Error::invalid(
@@ -143,7 +143,7 @@ fn unknown(field: &str, known: &str) -> Error {
 
 /// Full path of a field. Some errors are reported for the field, some for the object that contains
 /// it.
-fn joined(path: &str, field: &str) -> String {
+fn field_path(path: &str, field: &str) -> String {
     match path {
         "." => field.into(),
         p if p == field || p.ends_with(&format!(".{field}")) => p.into(),
@@ -188,9 +188,9 @@ impl Query {
                 let known: Vec<&str> = std::iter::once("project")
                     .chain(endpoint.query.iter().map(|(n, _)| *n))
                     .collect();
-                let why =
+                let message =
                     format!("unknown parameter \"{shown}\"; allowed are {}", known.join(", "));
-                return Err(Error::invalid(&shown, why).with_code(ErrorCode::UnknownParameter));
+                return Err(Error::invalid(&shown, message).with_code(ErrorCode::UnknownParameter));
             }
             if self.0[..i].iter().any(|(other, _)| other == name) {
                 return Err(Error::invalid(&shown, "this parameter is given twice"));
@@ -211,8 +211,8 @@ impl Query {
     }
 
     pub fn number(&self, name: &str) -> Result<Option<u64>> {
-        let bad = |_| Error::invalid(name, "expected a whole number, 0 or more");
-        self.get(name).map(|v| v.parse().map_err(bad)).transpose()
+        let not_a_number = |_| Error::invalid(name, "expected a whole number, 0 or more");
+        self.get(name).map(|v| v.parse().map_err(not_a_number)).transpose()
     }
 
     pub fn time(&self, name: &str, now: Time) -> Result<Option<Time>> {

@@ -24,7 +24,7 @@ const INDEX: &str = "index.html";
 /// Paths of the dashboard's pages. The dashboard handles the paths below a project itself.
 const PAGES: [&str; 8] =
     ["/", "/sign-in", "/sign-in/sso", "/welcome", "/me", "/users", "/sso", "/cli-login"];
-const BELOW: &str = "/p/";
+const PROJECT_PREFIX: &str = "/p/";
 
 /// Serves all paths outside the API: the manual, a file of the dashboard, or its page. For an
 /// unknown path, browsers get the page with status 404, and programs an error.
@@ -59,14 +59,14 @@ async fn page(method: Method, uri: Uri, headers: HeaderMap) -> Response {
 
 fn is_page(path: &str) -> bool {
     !path.contains("//")
-        && (path.starts_with(BELOW)
+        && (path.starts_with(PROJECT_PREFIX)
             || PAGES.contains(&path)
             || PAGES.contains(&path.trim_end_matches('/')))
 }
 
-fn index(asked: &HeaderMap) -> Response {
+fn index(request_headers: &HeaderMap) -> Response {
     match Files::get(INDEX) {
-        Some(file) => served(INDEX, &file, asked),
+        Some(file) => served(INDEX, &file, request_headers),
         None => not_built(),
     }
 }

@@ -32,21 +32,21 @@ const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
 const ALL: u32 = 500;
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
+    State(shared): State<ApiState>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     method: Method,
     headers: HeaderMap,
 ) -> Answer<impl IntoResponse> {
-    let mut found = projects::list(&s.app).await?;
+    let mut visible_projects = projects::list(&shared.app).await?;
     if headers.contains_key(header::AUTHORIZATION)
         || !peer.ip().to_canonical().is_loopback()
-        || s.hosts.may_be_forwarded(&headers)
+        || shared.hosts.may_be_forwarded(&headers)
     {
-        let actor = auth::authenticated(&s, &method, &headers, peer.ip()).await?;
+        let actor = auth::authenticated(&shared, &method, &headers, peer.ip()).await?;
         if let Some(scope) = &actor.copy_scope {
             return Err(scope.out_of_scope_error().into());
         }
-        found.retain(|project| actor.can_see(&project.id));
+        visible_projects.retain(|project| actor.can_see(&project.id));
     }
     let mut families = Families::default();
     families.set(
@@ -55,9 +55,9 @@ pub(crate) async fn show(
         &vec![("version", env!("CARGO_PKG_VERSION").to_string())],
         1.0,
     );
-    add_tasks(&s, &mut families);
-    for project in &found {
-        add_project(&s, project, &mut families).await?;
+    add_tasks(&shared, &mut families);
+    for project in &visible_projects {
+        add_project(&shared, project, &mut families).await?;
     }
     let mut accepted =
         headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
@@ -66,8 +66,8 @@ pub(crate) async fn show(
     Ok(([(header::CONTENT_TYPE, media)], families.encode(is_openmetrics)?))
 }
 
-fn add_tasks(s: &ApiState, families: &mut Families) {
-    for (task, result) in s.app.task_results.all() {
+fn add_tasks(shared: &ApiState, families: &mut Families) {
+    for (task, result) in shared.app.task_results.all() {
         let labels = vec![("task", task.to_string())];
         families.set(
             "task_crashes",
@@ -99,20 +99,21 @@ fn add_tasks(s: &ApiState, families: &mut Families) {
     }
 }
 
-async fn add_project(s: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
-    let own = || vec![("project", project.name.to_string())];
+async fn add_project(shared: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
+    let project_labels = || vec![("project", project.name.to_string())];
     let paging = Paging { limit: ALL, cursor: None };
-    let hosts = mainstay_control::services::hosts::all(&s.app).await?;
-    for view in clusters::list(&s.app, &project.id, false, &paging).await?.items {
-        add_cluster(s, &own(), &view, families);
-        databases::add_cluster(s, &view, &hosts, families).await?;
+    let hosts = mainstay_control::services::hosts::all(&shared.app).await?;
+    for view in clusters::list(&shared.app, &project.id, false, &paging).await?.items {
+        add_cluster(shared, &project_labels(), &view, families);
+        databases::add_cluster(shared, &view, &hosts, families).await?;
     }
-    let storages = store::storages::list(&mut *s.app.store.read().await?, &project.id).await?;
+    let storages = store::storages::list(&mut *shared.app.store.read().await?, &project.id).await?;
     for storage in
-        mainstay_control::requests::storages::health::with_uploads(&s.app, storages).await?
+        mainstay_control::requests::storages::health::with_uploads(&shared.app, storages).await?
     {
         let labels =
-            [own(), vec![("storage", storage.name.to_string()), ("kind", storage.kind)]].concat();
+            [project_labels(), vec![("storage", storage.name.to_string()), ("kind", storage.kind)]]
+                .concat();
         if let Some(check) = storage.last_check {
             families.set(
                 "storage_healthy",
@@ -122,21 +123,26 @@ async fn add_project(s: &ApiState, project: &Project, families: &mut Families) -
             );
         }
     }
-    let mut conn = s.app.store.read().await?;
+    let mut conn = shared.app.store.read().await?;
     let open = AlertFilter {
         project: Some(project.id.clone()),
         open: Some(true),
         ..AlertFilter::default()
     };
     for alert in store::alerts::list(&mut conn, &open, &paging).await?.items {
-        let c = alert.condition;
-        let labels =
-            [own(), vec![("kind", c.kind.as_str().to_string()), ("object", c.object_name)]]
-                .concat();
+        let condition = alert.condition;
+        let labels = [
+            project_labels(),
+            vec![("kind", condition.kind.as_str().to_string()), ("object", condition.object_name)],
+        ]
+        .concat();
         families.set("alert", "Open alerts", &labels, 1.0);
         let labels = [
             labels,
-            vec![("cluster", c.cluster_name.unwrap_or_default()), ("id", alert.id.to_string())],
+            vec![
+                ("cluster", condition.cluster_name.unwrap_or_default()),
+                ("id", alert.id.to_string()),
+            ],
         ]
         .concat();
         let help = "When the open alert was raised, as a Unix timestamp";
@@ -153,19 +159,30 @@ async fn add_project(s: &ApiState, project: &Project, families: &mut Families) -
         status: Some(ExecutionStatus::Stuck),
         ..OperationFilter::default()
     };
-    let stuck = s.app.runner.list(stuck, None, ALL as usize).await?.items.len();
-    families.set("operations_stuck", "Stuck operations that need a decision", &own(), stuck as f64);
+    let stuck = shared.app.runner.list(stuck, None, ALL as usize).await?.items.len();
+    families.set(
+        "operations_stuck",
+        "Stuck operations that need a decision",
+        &project_labels(),
+        stuck as f64,
+    );
     Ok(())
 }
 
-fn add_cluster(s: &ApiState, own: &Labels, view: &ClusterView, families: &mut Families) {
-    let cluster = [own.clone(), vec![("cluster", view.cluster.name.to_string())]].concat();
-    let serves = matches!(view.status, ClusterStatus::Running | ClusterStatus::Degraded);
+fn add_cluster(
+    shared: &ApiState,
+    project_labels: &Labels,
+    view: &ClusterView,
+    families: &mut Families,
+) {
+    let cluster =
+        [project_labels.clone(), vec![("cluster", view.cluster.name.to_string())]].concat();
+    let is_serving = matches!(view.status, ClusterStatus::Running | ClusterStatus::Degraded);
     families.set(
         "cluster_up",
         "Whether the cluster accepts client connections",
         &cluster,
-        f64::from(serves),
+        f64::from(is_serving),
     );
     let recoverable_to = view.recoverability.to.map_or(0.0, |to| to.micros() as f64 / 1e6);
     let help = "Latest point in time that the cluster can be restored to, as a Unix timestamp; 0 if there is none";
@@ -192,7 +209,7 @@ fn add_cluster(s: &ApiState, own: &Labels, view: &ClusterView, families: &mut Fa
                 gauge.value,
             );
         }
-        for (series, value) in s.app.metrics.current_values(&node.node.id, s.app.now()) {
+        for (series, value) in shared.app.metrics.current_values(&node.node.id, shared.app.now()) {
             let (name, value) = match series.strip_suffix("_percent") {
                 Some(part) => (format!("node_{part}_ratio"), value / 100.0),
                 None => (format!("node_{series}"), value),

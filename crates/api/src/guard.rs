@@ -81,8 +81,8 @@ pub fn router(shared: ApiState) -> Router {
 async fn ready(State(shared): State<ApiState>) -> problem::Answer<&'static str> {
     shared.app.leadership.require_active().map_err(|e| Error::unavailable(e.code.clone(), e))?;
     if !shared.app.runner.has_recovered() {
-        let why = "operations of the previous process are being resumed; try again in a moment";
-        return Err(Error::unavailable(ErrorCode::Recovering, why).into());
+        let message = "operations of the previous process are being resumed; try again in a moment";
+        return Err(Error::unavailable(ErrorCode::Recovering, message).into());
     }
     projects::list(&shared.app).await?;
     shared.app.agent.call(&mainstay_rpc::verbs::ListRouteStatuses {}).await?;
@@ -91,7 +91,7 @@ async fn ready(State(shared): State<ApiState>) -> problem::Answer<&'static str> 
 
 // ---- every answer ----
 
-const FIXED: [(&str, &str); 5] = [
+const SECURITY_HEADERS: [(&str, &str); 5] = [
     ("x-content-type-options", "nosniff"),
     (
         "content-security-policy",
@@ -108,14 +108,14 @@ async fn outermost(State(shared): State<ApiState>, request: Request, next: Next)
         Ok(()) => next.run(request).await,
         Err(e) => {
             let peer = peer_of(&request);
-            let heard = shared.strangers.note(counted(peer)).is_none();
-            let entry = heard.then(|| audit::turned_away(&shared.app, &request, peer, &e));
+            let is_recorded = shared.strangers.note(counted(peer)).is_none();
+            let entry = is_recorded.then(|| audit::turned_away(&shared.app, &request, peer, &e));
             turned_away(&shared, entry, e).await
         }
     };
     let mut response = problem::render(answer, &id);
     let headers = response.headers_mut();
-    for (name, value) in FIXED {
+    for (name, value) in SECURITY_HEADERS {
         // The dashboard sets its own policy.
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
@@ -132,8 +132,8 @@ async fn turned_away(shared: &ApiState, entry: Option<AuditEntry>, e: Error) -> 
     let Some(entry) = entry else { return error_response(e) };
     match audit::append(&shared.app, &entry).await {
         Ok(()) => error_response(e),
-        Err(unwritten) => {
-            error_response(unwritten.context("the refusal could not be written to the audit log"))
+        Err(write_error) => {
+            error_response(write_error.context("the refusal could not be written to the audit log"))
         }
     }
 }
@@ -150,18 +150,18 @@ fn peer_of(request: &Request) -> IpAddr {
 /// Runs in a separate task, so that a client that disconnects leaves neither a missing audit log
 /// entry nor an idempotency key in progress.
 async fn guard(
-    State(g): State<GuardState>,
+    State(guard_state): State<GuardState>,
     matched: MatchedPath,
     request: Request,
     next: Next,
 ) -> Response {
     let work = async move {
-        let endpoint = match g.table.row(request.method(), matched.as_str()) {
+        let endpoint = match guard_state.table.row(request.method(), matched.as_str()) {
             Ok(endpoint) => endpoint,
             Err(e) => return error_response(e),
         };
         let needs_substitutes = earlier_cli::needs_substitutes(endpoint, request.headers());
-        let response = guarded(&g.shared, endpoint, request, next).await;
+        let response = guarded(&guard_state.shared, endpoint, request, next).await;
         if !needs_substitutes {
             return response;
         }
@@ -174,49 +174,50 @@ async fn guard(
 
 async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next: Next) -> Response {
     let peer = peer_of(&request);
-    let mut act = AuditedRequest::new(endpoint, request.uri().path(), peer);
+    let mut audited = AuditedRequest::new(endpoint, request.uri().path(), peer);
     let (parts, content) = request.into_parts();
     let response =
-        admit(shared, &mut act, parts, content, next).await.unwrap_or_else(error_response);
-    let response = crate::remedies::add_to_refusal(&shared.app, &act, response).await;
-    let response = revocation::while_allowed(&shared.app, &act, response);
-    let planned = act.is_dry_run && response.status().is_success();
+        admit(shared, &mut audited, parts, content, next).await.unwrap_or_else(error_response);
+    let response = crate::remedies::add_to_refusal(&shared.app, &audited, response).await;
+    let response = revocation::while_allowed(&shared.app, &audited, response);
+    let planned = audited.is_dry_run && response.status().is_success();
     // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are
     // recorded.
-    let is_stranger = act.actor.is_none() && act.became.get().is_none();
-    let unheard = endpoint.audited && is_stranger && shared.strangers.note(counted(peer)).is_some();
-    if !endpoint.audited || planned || unheard {
-        return redaction::redact_refusal(act.actor.as_ref(), response);
+    let is_anonymous = audited.actor.is_none() && audited.became.get().is_none();
+    let is_flood =
+        endpoint.audited && is_anonymous && shared.strangers.note(counted(peer)).is_some();
+    if !endpoint.audited || planned || is_flood {
+        return redaction::redact_refusal(audited.actor.as_ref(), response);
     }
-    let outcome = AuditOutcome::of(&act, &response);
-    match audit::write(&shared.app, &act, outcome).await {
-        Ok(()) => redaction::redact_refusal(act.actor.as_ref(), response),
+    let outcome = AuditOutcome::of(&audited, &response);
+    match audit::write(&shared.app, &audited, outcome).await {
+        Ok(()) => redaction::redact_refusal(audited.actor.as_ref(), response),
         Err(e) => error_response(e.context("the request could not be written to the audit log")),
     }
 }
 
-/// Adds what becomes known to `act`, so that a refusal is recorded with it.
+/// Adds what becomes known to `audited`, so that a refusal is recorded with it.
 async fn admit(
     shared: &ApiState,
-    act: &mut AuditedRequest<'_>,
+    audited: &mut AuditedRequest<'_>,
     mut parts: Parts,
     content: Body,
     next: Next,
 ) -> Result<Response> {
-    let endpoint = act.endpoint;
+    let endpoint = audited.endpoint;
     let actor = match endpoint.need {
         RouteAccess::Open => {
             auth::no_forgery(&parts.method, &parts.headers)?;
             None
         }
-        _ => Some(auth::authenticated(shared, &parts.method, &parts.headers, act.peer).await?),
+        _ => Some(auth::authenticated(shared, &parts.method, &parts.headers, audited.peer).await?),
     };
-    act.actor = actor.clone();
+    audited.actor = actor.clone();
     let query = Query::read(&parts.uri)?;
-    act.is_dry_run = query.is_true("dry_run");
+    audited.is_dry_run = query.is_true("dry_run");
     let caller = match actor.clone() {
         Some(actor) if !matches!(endpoint.need, RouteAccess::Known) => {
-            Some(caller(shared, act, actor, &query).await?)
+            Some(caller(shared, audited, actor, &query).await?)
         }
         _ => None,
     };
@@ -240,7 +241,7 @@ async fn admit(
         body::nothing(&parts.headers, &bytes)?;
     }
     if !endpoint.discreet {
-        act.asked = body::shown(&bytes);
+        audited.asked = body::shown(&bytes);
     }
     let key = match &actor {
         Some(actor) if parts.method == Method::POST => idempotency::key(&parts, &bytes, actor)?,
@@ -248,17 +249,17 @@ async fn admit(
     };
     parts.extensions.insert(Visitor {
         actor,
-        peer: act.peer,
-        object: act.object.clone(),
-        became: act.became.clone(),
+        peer: audited.peer,
+        object: audited.object.clone(),
+        became: audited.became.clone(),
     });
     if let Some(caller) = caller {
         parts.extensions.insert(caller);
     }
-    if act.is_dry_run {
+    if audited.is_dry_run {
         return dry_run::answer(endpoint, parts, bytes, |request| run(next.clone(), request)).await;
     }
-    if act.actor.is_some() && endpoint.audited && endpoint.method != endpoint::Method::Get {
+    if audited.actor.is_some() && endpoint.audited && endpoint.method != endpoint::Method::Get {
         disks::make_room_for_request(&shared.app).await;
     }
     let request = Request::from_parts(parts, Body::from(bytes));
@@ -279,36 +280,38 @@ fn is_served_when_replaced(endpoint: &Endpoint) -> bool {
 /// The caller in the project of the request, if permitted.
 async fn caller(
     shared: &ApiState,
-    act: &mut AuditedRequest<'_>,
+    audited: &mut AuditedRequest<'_>,
     mut actor: Actor,
     query: &Query,
 ) -> Result<Caller> {
     // Routes below `/projects/{id}` have the project in their path.
-    let in_path = act.endpoint.path.starts_with("/projects/{id}").then(|| act.named()).flatten();
-    let own =
-        match act.endpoint.path.starts_with("/operations/{id}") && query.get("project").is_none() {
-            true => project_of_operation(shared, act, &actor).await,
-            false => None,
-        };
-    let named = in_path.as_deref().or(query.get("project")).or(own.as_deref());
+    let in_path =
+        audited.endpoint.path.starts_with("/projects/{id}").then(|| audited.named()).flatten();
+    let operation_project = match audited.endpoint.path.starts_with("/operations/{id}")
+        && query.get("project").is_none()
+    {
+        true => project_of_operation(shared, audited, &actor).await,
+        false => None,
+    };
+    let named = in_path.as_deref().or(query.get("project")).or(operation_project.as_deref());
     let project = auth::project(&shared.app, &actor, named).await?;
     actor.role = actor.role_in(&project.id).unwrap_or(actor.role);
-    act.project = Some(project.clone());
+    audited.project = Some(project.clone());
     // A limited token has no role. `admit` keeps it to the routes that allow it.
     if actor.copy_scope.is_none() {
-        auth::permitted(&actor, act.endpoint.need)?;
+        auth::permitted(&actor, audited.endpoint.need)?;
     }
-    Ok(Caller { actor, project, object: act.object.clone() })
+    Ok(Caller { actor, project, object: audited.object.clone() })
 }
 
 /// An operation can be requested by its ID alone, without its project. `None` if the caller cannot
 /// access it.
 async fn project_of_operation(
     shared: &ApiState,
-    act: &AuditedRequest<'_>,
+    audited: &AuditedRequest<'_>,
     actor: &Actor,
 ) -> Option<String> {
-    let id = OperationId::parse(&act.named()?)?;
+    let id = OperationId::parse(&audited.named()?)?;
     let project = shared.app.runner.get(&id).await.ok()?.project?;
     auth::seen(&shared.app, actor, &project).await.ok().map(|p| p.id.to_string())
 }

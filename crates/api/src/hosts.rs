@@ -81,15 +81,16 @@ impl Hosts {
         let absolute = uri.authority().map(Authority::as_str);
         let host = text(header::HOST.as_str()).or(absolute).unwrap_or_default();
         if !self.is_ours(host) || absolute.is_some_and(|a| !self.is_ours(a)) {
-            let why = "this server does not accept the host name of the request; allow it with `up --public-url`";
-            return Err(Error::new(ErrorKind::Invalid, ErrorCode::WrongHost, why));
+            let message = "this server does not accept the host name of the request; allow it with `up --public-url`";
+            return Err(Error::new(ErrorKind::Invalid, ErrorCode::WrongHost, message));
         }
         // A WebSocket can change data, although its handshake is a GET.
-        let safe = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+        let is_safe_method = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
             && !is_handshake(headers);
-        let foreign = text("origin").is_some_and(|o| !self.is_own_origin(o, host));
-        let cross = text("sec-fetch-site").is_some_and(|s| s != "same-origin" && s != "none");
-        if !safe && (foreign || cross) {
+        let is_foreign_origin = text("origin").is_some_and(|o| !self.is_own_origin(o, host));
+        let is_cross_site =
+            text("sec-fetch-site").is_some_and(|s| s != "same-origin" && s != "none");
+        if !is_safe_method && (is_foreign_origin || is_cross_site) {
             return Err(Error::forbidden(
                 "changes requested by a page of another site are refused",
             )
@@ -175,18 +176,20 @@ mod tests {
     fn requests_of_other_sites_may_only_look() {
         let hosts = Hosts::new(Some("https://db.example"), None);
         let own = ("host", "127.0.0.1:8420");
-        for foreign in [
+        for is_foreign_origin in [
             "https://evil.example",
             "null",
             "http://127.0.0.1:9999",
             "http://127.0.0.1:8420.evil.example",
         ] {
             assert_eq!(
-                check(&hosts, Method::POST, &[own, ("origin", foreign)]).unwrap_err().code,
+                check(&hosts, Method::POST, &[own, ("origin", is_foreign_origin)])
+                    .unwrap_err()
+                    .code,
                 "csrf",
-                "{foreign}"
+                "{is_foreign_origin}"
             );
-            assert!(check(&hosts, Method::GET, &[own, ("origin", foreign)]).is_ok());
+            assert!(check(&hosts, Method::GET, &[own, ("origin", is_foreign_origin)]).is_ok());
         }
         for ours in ["http://127.0.0.1:8420", "https://db.example"] {
             assert!(check(&hosts, Method::DELETE, &[own, ("origin", ours)]).is_ok(), "{ours}");
@@ -196,13 +199,15 @@ mod tests {
             "csrf"
         );
         let upgrade = ("upgrade", "websocket");
-        for foreign in
+        for is_foreign_origin in
             ["https://evil.example", "null", "http://127.0.0.1:9999", "http://localhost:8420"]
         {
             assert_eq!(
-                check(&hosts, Method::GET, &[own, upgrade, ("origin", foreign)]).unwrap_err().code,
+                check(&hosts, Method::GET, &[own, upgrade, ("origin", is_foreign_origin)])
+                    .unwrap_err()
+                    .code,
                 "csrf",
-                "{foreign}"
+                "{is_foreign_origin}"
             );
         }
         assert!(

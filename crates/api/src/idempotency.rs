@@ -82,8 +82,8 @@ impl Key {
                 "a request with this key is still running; send it again later to get its response",
             )),
             IdempotencyStatus::Mismatch => {
-                let why = "this key was used for another request; use a new key";
-                Err(Error::invalid("Idempotency-Key", why)
+                let message = "this key was used for another request; use a new key";
+                Err(Error::invalid("Idempotency-Key", message)
                     .with_code(ErrorCode::IdempotencyMismatch))
             }
         }

@@ -118,40 +118,40 @@ fn path_style(style: PathStyle) -> &'static str {
     }
 }
 
-fn borg_key(k: recovery_kit::BorgKey) -> dto::KitBorgKey {
-    let (key_export, error) = match k.export {
+fn borg_key(key: recovery_kit::BorgKey) -> dto::KitBorgKey {
+    let (key_export, error) = match key.export {
         Ok(text) => (Some(text.reveal().to_string()), None),
         Err(e) => (None, Some(e.message)),
     };
     dto::KitBorgKey {
-        storage: k.storage,
-        repository: k.repository,
-        passphrase: k.passphrase.reveal().into(),
+        storage: key.storage,
+        repository: key.repository,
+        passphrase: key.passphrase.reveal().into(),
         key_export,
         error,
     }
 }
 
-fn by_hand(h: recovery_kit::KitRestoreGuide) -> dto::KitCommands {
-    let copies = h.copies.into_iter().map(commands).collect();
-    let engine = Some(h.engine);
-    let engine_version = Some(h.engine_version);
+fn by_hand(guide: recovery_kit::KitRestoreGuide) -> dto::KitCommands {
+    let copies = guide.copies.into_iter().map(commands).collect();
+    let engine = Some(guide.engine);
+    let engine_version = Some(guide.engine_version);
     dto::KitCommands {
-        cluster: h.cluster.to_string(),
-        backup: h.backup.to_string(),
+        cluster: guide.cluster.to_string(),
+        backup: guide.backup.to_string(),
         engine,
         engine_version,
-        made_at: h.made_at,
+        made_at: guide.made_at,
         copies,
     }
 }
 
-pub fn commands(c: backups::ManualRestore) -> dto::CopyCommands {
-    let (commands, error) = match c.commands {
+pub fn commands(restore: backups::ManualRestore) -> dto::CopyCommands {
+    let (commands, error) = match restore.commands {
         Ok(commands) => (commands, None),
         Err(e) => (vec![], Some(e.message)),
     };
-    dto::CopyCommands { storage: c.storage, commands, error }
+    dto::CopyCommands { storage: restore.storage, commands, error }
 }
 
 #[cfg(test)]

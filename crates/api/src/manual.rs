@@ -18,7 +18,7 @@ const INDEX: &str = "index.html";
 const NOT_FOUND: &str = "404.html";
 
 /// `None` if the path is outside the manual. A page is also found without its ending `.html`.
-pub fn respond(path: &str, asked: &HeaderMap) -> Option<Response> {
+pub fn respond(path: &str, request_headers: &HeaderMap) -> Option<Response> {
     // Links are relative, so the address of a folder must end with a slash.
     let to_folder = || Redirect::temporary(&format!("{path}/")).into_response();
     if path == ROOT {
@@ -28,7 +28,7 @@ pub fn respond(path: &str, asked: &HeaderMap) -> Option<Response> {
     let page = if path.ends_with('/') { format!("{name}{INDEX}") } else { format!("{name}.html") };
     for candidate in [name, page.as_str()] {
         if let Some(file) = read(candidate) {
-            return Some(served(candidate, &file, asked));
+            return Some(served(candidate, &file, request_headers));
         }
     }
     let is_folder = read(&format!("{name}/{INDEX}")).is_some();

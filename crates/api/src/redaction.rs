@@ -22,7 +22,7 @@ const OWN_CONFLICTS: [ErrorCode; 8] = [
 ];
 
 fn redact_error(error: &Error, details_in: &str) -> Error {
-    let what = match &error.code {
+    let summary = match &error.code {
         ErrorCode::ScriptFailed => "the masking script failed",
         ErrorCode::OperationInProgress | ErrorCode::ClusterChanged => {
             "another operation is running, so try again later"
@@ -33,7 +33,7 @@ fn redact_error(error: &Error, details_in: &str) -> Error {
     Error::new(
         error.kind,
         error.code.clone(),
-        format!("{what}; an admin of the project finds the details in {details_in}"),
+        format!("{summary}; an admin of the project finds the details in {details_in}"),
     )
 }
 

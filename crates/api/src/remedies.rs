@@ -16,10 +16,10 @@ use mainstay_model::{
 use mainstay_operations::{ExecutionStatus, OperationView};
 use std::collections::BTreeMap;
 
-/// A page of alerts has the remedies of so many clusters at most.
+/// A page of alerts includes the remedies of at most this many clusters.
 const CLUSTERS_PER_PAGE: usize = 20;
-/// The remedies are those of the present, so an operation has them only for so many seconds after
-/// its failure.
+/// Remedies describe the cluster's current state, so an operation includes them only for this many
+/// seconds after its failure.
 const RECENT_SECONDS: f64 = 300.0;
 
 const ALERTS: [AlertKind; 4] = [
@@ -56,13 +56,13 @@ pub(crate) async fn for_view(app: &App, actor: &Actor, view: &ClusterView) -> Ve
 
 pub(crate) async fn add_to_refusal(
     app: &App,
-    act: &AuditedRequest<'_>,
+    audited: &AuditedRequest<'_>,
     mut response: Response,
 ) -> Response {
     let is_about_health =
         problem::fault(&response).is_some_and(|error| REFUSALS.contains(&error.code));
-    let is_allowed = act.actor.as_ref().is_some_and(|actor| actor.copy_scope.is_none());
-    let cluster = act
+    let is_allowed = audited.actor.as_ref().is_some_and(|actor| actor.copy_scope.is_none());
+    let cluster = audited
         .object
         .get()
         .and_then(|object| ClusterId::parse(object.cluster.as_ref().unwrap_or(&object.id)));

@@ -33,8 +33,8 @@ impl Recipient {
 /// Returns complete responses unchanged. Others are aborted when the session, token or role of the
 /// caller ends, so that a partial download is not mistaken for a complete one. Event streams are
 /// closed normally, as browsers would report an error.
-pub fn while_allowed(app: &Arc<App>, act: &AuditedRequest<'_>, response: Response) -> Response {
-    let (Some(actor), Some(project)) = (&act.actor, &act.project) else { return response };
+pub fn while_allowed(app: &Arc<App>, audited: &AuditedRequest<'_>, response: Response) -> Response {
+    let (Some(actor), Some(project)) = (&audited.actor, &audited.project) else { return response };
     if response.body().size_hint().exact().is_some() {
         return response;
     }
@@ -42,7 +42,7 @@ pub fn while_allowed(app: &Arc<App>, act: &AuditedRequest<'_>, response: Respons
         .headers()
         .get(CONTENT_TYPE)
         .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
-    let role = if let RouteAccess::Role(role) = act.endpoint.need { role } else { Role::Owner };
+    let role = if let RouteAccess::Role(role) = audited.endpoint.need { role } else { Role::Owner };
     let recipient =
         Recipient { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
     let mut access_checks = interval(ACCESS_CHECK_INTERVAL);

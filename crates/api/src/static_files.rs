@@ -24,11 +24,11 @@ pub fn not_built() -> Response {
     ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], NOT_BUILT).into_response()
 }
 
-pub fn says(asked: &HeaderMap, name: header::HeaderName, what: &str) -> bool {
-    asked.get(name).and_then(|v| v.to_str().ok()).is_some_and(|v| v.contains(what))
+pub fn says(request_headers: &HeaderMap, name: header::HeaderName, needle: &str) -> bool {
+    request_headers.get(name).and_then(|v| v.to_str().ok()).is_some_and(|v| v.contains(needle))
 }
 
-pub fn served(name: &str, file: &EmbeddedFile, asked: &HeaderMap) -> Response {
+pub fn served(name: &str, file: &EmbeddedFile, request_headers: &HeaderMap) -> Response {
     let tag = format!("\"{}\"", hex::encode(&file.metadata.sha256_hash()[..12]));
     let mut headers = HeaderMap::new();
     let mut put = |name: header::HeaderName, value: &str| {
@@ -40,13 +40,14 @@ pub fn served(name: &str, file: &EmbeddedFile, asked: &HeaderMap) -> Response {
     put(header::CACHE_CONTROL, cache_control(name));
     put(header::VARY, "accept-encoding");
     put(header::CONTENT_SECURITY_POLICY, POLICY);
-    if says(asked, header::IF_NONE_MATCH, &tag) {
+    if says(request_headers, header::IF_NONE_MATCH, &tag) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
     let kind = kind(name);
     put(header::CONTENT_TYPE, kind);
-    let zipped = is_text(kind) && says(asked, header::ACCEPT_ENCODING, "gzip");
-    let body = if zipped { zipped_of(&tag, &file.data) } else { Arc::new(file.data.to_vec()) };
+    let zipped = is_text(kind) && says(request_headers, header::ACCEPT_ENCODING, "gzip");
+    let body =
+        if zipped { compress_cached(&tag, &file.data) } else { Arc::new(file.data.to_vec()) };
     if zipped {
         put(header::CONTENT_ENCODING, "gzip");
     }
@@ -79,16 +80,16 @@ fn is_text(kind: &str) -> bool {
 }
 
 /// Compresses each file once: there are a few hundred, and they stay the same while Mainstay runs.
-fn zipped_of(tag: &str, data: &[u8]) -> Arc<Vec<u8>> {
+fn compress_cached(tag: &str, data: &[u8]) -> Arc<Vec<u8>> {
     static ZIPPED: LazyLock<Mutex<HashMap<String, Arc<Vec<u8>>>>> = LazyLock::new(Mutex::default);
-    let mut known = ZIPPED.lock();
-    if let Some(zipped) = known.get(tag) {
+    let mut cache = ZIPPED.lock();
+    if let Some(zipped) = cache.get(tag) {
         return zipped.clone();
     }
     let mut encoder = GzEncoder::new(Vec::with_capacity(data.len() / 3), Compression::default());
     let zipped =
         encoder.write_all(data).and_then(|()| encoder.finish()).map(Arc::new).unwrap_or_default();
-    known.insert(tag.into(), zipped.clone());
+    cache.insert(tag.into(), zipped.clone());
     zipped
 }
 
@@ -108,7 +109,7 @@ mod tests {
     #[test]
     fn what_is_zipped_comes_out_the_same() {
         let data = "main ".repeat(1000).into_bytes();
-        let zipped = zipped_of("\"x\"", &data);
+        let zipped = compress_cached("\"x\"", &data);
         let mut out = Vec::new();
         std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(zipped.as_slice()), &mut out)
             .unwrap();

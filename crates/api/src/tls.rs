@@ -14,8 +14,8 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-const HANDSHAKE: Duration = Duration::from_secs(10);
-const AT_ONCE: usize = 256;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_HANDSHAKES: usize = 256;
 /// The ALPN protocol with which a CA checks the name. Such a connection ends with its handshake
 /// (RFC 8737).
 const ACME_CHALLENGE: &[u8] = b"acme-tls/1";
@@ -46,21 +46,21 @@ async fn accept(
     acceptor: TlsAcceptor,
     ready: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
 ) {
-    let turns = Arc::new(Semaphore::new(AT_ONCE));
+    let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     loop {
-        let Ok(turn) = turns.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         // The listener's own `accept`: it continues when file descriptors run out for a moment.
         let (stream, peer) = Listener::accept(&mut listener).await;
         let acceptor = acceptor.clone();
         let ready = ready.clone();
         tokio::spawn(async move {
-            match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+            match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(ACME_CHALLENGE) => {}
                 Ok(Ok(stream)) => drop(ready.send((stream, peer)).await),
                 Ok(Err(e)) => tracing::debug!("{peer} made no TLS connection: {e}"),
                 Err(_) => tracing::debug!("{peer} made no TLS connection in time"),
             }
-            drop(turn);
+            drop(permit);
         });
     }
 }

@@ -30,12 +30,12 @@ use mainstay_store::{storages::StorageRow, tokens::TokenRow};
 pub use message::*;
 use std::collections::BTreeMap;
 
-pub fn backup(stored: Backup, why: RetentionExplanation) -> dto::Backup {
+pub fn backup(stored: Backup, retention: RetentionExplanation) -> dto::Backup {
     let data_as_of = stored.metadata.is_some().then(|| stored.data_as_of());
     let (error, error_actions, error_times) =
         stored_text(stored.error.as_deref(), &stored.error_actions);
     let undelete = [ActionKind::UndeleteBackup.target(&stored.id).short()];
-    let keep_reason = Message::quoting(why.keep_reason, &undelete).with_times();
+    let keep_reason = Message::quoting(retention.keep_reason, &undelete).with_times();
     dto::Backup {
         shards: stored.shard_count(),
         id: stored.id.to_string(),
@@ -50,13 +50,13 @@ pub fn backup(stored: Backup, why: RetentionExplanation) -> dto::Backup {
         keep_reason: keep_reason.text,
         keep_reason_actions: keep_reason.actions,
         keep_reason_times: keep_reason.times,
-        keep_rule: why.keep_rule,
-        deleting_until: why.deleting_until,
+        keep_rule: retention.keep_rule,
+        deleting_until: retention.deleting_until,
         description: stored.description,
         created_at: stored.created_at,
         data_as_of,
         finished_at: stored.finished_at,
-        expires_at: why.expires_at,
+        expires_at: retention.expires_at,
         engine: stored.engine,
         engine_version: plain_version(&stored.engine_version).into(),
         engine_build: split_version(&stored.engine_version).1.map(Into::into),
@@ -71,19 +71,19 @@ pub fn backup(stored: Backup, why: RetentionExplanation) -> dto::Backup {
         error,
         error_actions,
         error_times,
-        copies: stored.copies.into_iter().map(|c| copy(c, &why.copies, &undelete)).collect(),
+        copies: stored.copies.into_iter().map(|c| copy(c, &retention.copies, &undelete)).collect(),
     }
 }
 
 fn copy(
     stored: mainstay_model::backup::StoredCopy,
-    why: &BTreeMap<StorageId, String>,
+    keep_reasons: &BTreeMap<StorageId, String>,
     undelete: &[Action],
 ) -> dto::BackupCopy {
     let (error, error_actions, error_times) =
         stored_text(stored.error.as_deref(), &stored.error_actions);
     let (keep_reason, keep_reason_actions, keep_reason_times) =
-        stored_text(why.get(&stored.storage).map(String::as_str), undelete);
+        stored_text(keep_reasons.get(&stored.storage).map(String::as_str), undelete);
     dto::BackupCopy {
         expires_at: stored.expires_at,
         deleting_until: stored.deleting_until,
@@ -105,14 +105,14 @@ fn copy(
 
 /// Label with the trigger and the storage kinds. Everything that no user started is automated.
 fn method(kind: BackupKind, copies: &[mainstay_model::backup::StoredCopy]) -> String {
-    let by = match kind {
+    let trigger = match kind {
         BackupKind::Manual => "Manual",
         BackupKind::Scheduled
         | BackupKind::Promotion
         | BackupKind::Final
         | BackupKind::PreRestore => "Automated",
     };
-    let into = |kind: &str| match kind {
+    let storage_label = |kind: &str| match kind {
         "snapshot" => "snapshot",
         "borg" => "remote (Borg)",
         "sftp" => "remote (SFTP)",
@@ -120,12 +120,12 @@ fn method(kind: BackupKind, copies: &[mainstay_model::backup::StoredCopy]) -> St
         _ => "local",
     };
     let mut places: Vec<&str> = vec![];
-    for place in copies.iter().map(|c| into(&c.kind)) {
+    for place in copies.iter().map(|c| storage_label(&c.kind)) {
         if !places.contains(&place) {
             places.push(place);
         }
     }
-    format!("{by} {}", places.join(", "))
+    format!("{trigger} {}", places.join(", "))
 }
 
 pub fn group(view: GroupView) -> dto::Group {
@@ -145,8 +145,8 @@ pub fn group_backup(view: GroupBackupView) -> dto::GroupBackup {
         cluster: part.cluster_name,
         backup_id: part.backup.to_string(),
         backup: found.map(|b| {
-            let why = RetentionExplanation::alone(&b);
-            backup(b, why)
+            let retention = RetentionExplanation::alone(&b);
+            backup(b, retention)
         }),
     };
     dto::GroupBackup {
@@ -299,8 +299,8 @@ fn step(view: mainstay_operations::StepView) -> dto::Step {
     }
 }
 
-fn status(s: ExecutionStatus) -> dto::OperationStatus {
-    match s {
+fn status(execution_status: ExecutionStatus) -> dto::OperationStatus {
+    match execution_status {
         ExecutionStatus::Queued => dto::OperationStatus::Queued,
         ExecutionStatus::Running => dto::OperationStatus::Running,
         ExecutionStatus::RollingBack => dto::OperationStatus::Unwinding,
@@ -377,11 +377,11 @@ pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
     }
 }
 
-pub fn project(p: Project, recovery_key_exported: bool) -> dto::Project {
+pub fn project(project: Project, recovery_key_exported: bool) -> dto::Project {
     dto::Project {
-        id: p.id.to_string(),
-        name: p.name.to_string(),
-        created_at: p.created_at,
+        id: project.id.to_string(),
+        name: project.name.to_string(),
+        created_at: project.created_at,
         recovery_key_exported,
     }
 }

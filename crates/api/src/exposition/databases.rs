@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 
 pub(super) async fn add_cluster(
-    s: &ApiState,
+    shared: &ApiState,
     view: &ClusterView,
     hosts: &[Host],
     families: &mut Families,
@@ -49,11 +49,11 @@ pub(super) async fn add_cluster(
             &labels,
             f64::from(node.role == NodeRole::Primary),
         );
-        if let Some(counters) = s.app.metrics.counters(&node.node.id, s.app.now()) {
+        if let Some(counters) = shared.app.metrics.counters(&node.node.id, shared.app.now()) {
             add_counters(&counters, &labels, families);
         }
     }
-    for slot in s.app.slots.get(&cluster.id).unwrap_or_default() {
+    for slot in shared.app.slots.get(&cluster.id).unwrap_or_default() {
         if let Some(bytes) = slot.retained_bytes {
             let labels = with_label(&labels, "slot", &slot.name);
             families.set(
@@ -64,10 +64,10 @@ pub(super) async fn add_cluster(
             );
         }
     }
-    if let Some(reading) = s.app.objects.get(&cluster.id) {
-        add_objects(reading.current(s.app.now()), &labels, families);
+    if let Some(reading) = shared.app.objects.get(&cluster.id) {
+        add_objects(reading.current(shared.app.now()), &labels, families);
     }
-    let last_good = s.app.last_good_backup(&cluster.id).await?;
+    let last_good = shared.app.last_good_backup(&cluster.id).await?;
     if let Some(backup) = last_good {
         add_backup(&backup, &labels, families);
     }

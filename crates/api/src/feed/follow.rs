@@ -13,7 +13,7 @@ use tokio::{
 };
 
 /// Interval for reading change notes.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the task continues without clients: enough to reload a page or change networks.
 const LINGER: Duration = Duration::from_secs(60);
 /// Number of change notes read at once.
@@ -21,80 +21,82 @@ const BATCH: i64 = 500;
 
 type Dirty = BTreeSet<(String, String, String)>;
 
-pub(crate) async fn run(s: ApiState) {
-    let shutdown = s.shutdown.clone();
+pub(crate) async fn run(shared: ApiState) {
+    let shutdown = shared.shutdown.clone();
     let _ = shutdown
         .run_until_cancelled(async {
             loop {
-                listen(&s).await
+                listen(&shared).await
             }
         })
         .await;
 }
 
 /// Runs from the first client until the last one has been gone for some time.
-async fn listen(s: &ApiState) {
-    s.feed.heard.notified().await;
-    let Ok(mut seq) = newest(s).await else { return tokio::time::sleep(LOOK).await };
-    let mut operations = s.app.runner.subscribe();
-    let mut observed = s.app.probe_changes.subscribe();
-    let mut alone_since = None;
-    let mut moved: BTreeSet<OperationId> = BTreeSet::new();
-    s.feed.following.send_replace(true);
-    while !is_over(&s.feed, &mut alone_since) {
+async fn listen(shared: &ApiState) {
+    shared.feed.heard.notified().await;
+    let Ok(mut seq) = latest_seq(shared).await else {
+        return tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let mut operations = shared.app.runner.subscribe();
+    let mut observed = shared.app.probe_changes.subscribe();
+    let mut idle_since = None;
+    let mut changed_operations: BTreeSet<OperationId> = BTreeSet::new();
+    shared.feed.following.send_replace(true);
+    while !is_idle_too_long(&shared.feed, &mut idle_since) {
         let mut dirty = Dirty::new();
-        if let Err(e) = noted(s, &mut seq, &mut dirty).await {
+        if let Err(e) = read_changes(shared, &mut seq, &mut dirty).await {
             tracing::debug!("what changed could not be read: {e}");
         }
         loop {
             match operations.try_recv() {
-                Ok(id) => drop(moved.insert(id)),
+                Ok(id) => drop(changed_operations.insert(id)),
                 Err(TryRecvError::Lagged(_)) => {}
                 Err(_) => break,
             }
         }
-        if let Ok(running) = s.app.runner.list(objects::active(), None, 500).await {
-            moved.extend(running.items.into_iter().map(|v| v.id));
+        if let Ok(running) = shared.app.runner.list(objects::active(), None, 500).await {
+            changed_operations.extend(running.items.into_iter().map(|v| v.id));
         }
         while let Ok((cluster, project)) = observed.try_recv() {
             dirty.insert(("cluster".into(), cluster.to_string(), project.to_string()));
         }
-        for id in std::mem::take(&mut moved) {
-            objects::operation(s, &id).await;
+        for id in std::mem::take(&mut changed_operations) {
+            objects::operation(shared, &id).await;
         }
         for (noun, id, project) in dirty {
             if let Some(project) = ProjectId::parse(&project) {
-                objects::tell(s, &noun, &id, &project).await;
+                objects::tell(shared, &noun, &id, &project).await;
             }
         }
-        wait(&mut operations, &mut moved).await;
+        wait(&mut operations, &mut changed_operations).await;
     }
-    s.feed.following.send_replace(false);
-    s.feed.forget();
+    shared.feed.following.send_replace(false);
+    shared.feed.forget();
 }
 
-async fn newest(s: &ApiState) -> Result<i64> {
-    changes::head(&mut *s.app.store.read().await?).await
+async fn latest_seq(shared: &ApiState) -> Result<i64> {
+    changes::head(&mut *shared.app.store.read().await?).await
 }
 
 /// A changed operation is sent immediately, everything else at the next interval.
 async fn wait(
     operations: &mut tokio::sync::broadcast::Receiver<OperationId>,
-    moved: &mut BTreeSet<OperationId>,
+    changed_operations: &mut BTreeSet<OperationId>,
 ) {
-    match tokio::time::timeout(LOOK, operations.recv()).await {
+    match tokio::time::timeout(POLL_INTERVAL, operations.recv()).await {
         Ok(Ok(id)) => {
-            moved.insert(id);
+            changed_operations.insert(id);
             // Operations that change quickly are sent a few times per second.
-            tokio::time::sleep(LOOK / 4).await;
+            tokio::time::sleep(POLL_INTERVAL / 4).await;
         }
-        Ok(Err(RecvError::Closed)) => tokio::time::sleep(LOOK).await,
+        Ok(Err(RecvError::Closed)) => tokio::time::sleep(POLL_INTERVAL).await,
         Ok(Err(RecvError::Lagged(_))) | Err(_) => {}
     }
 }
 
-async fn noted(s: &ApiState, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
-    let mut conn = s.app.store.read().await?;
+async fn read_changes(shared: &ApiState, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
+    let mut conn = shared.app.store.read().await?;
     if changes::head(&mut conn).await? == *seq {
         return Ok(());
     }
@@ -106,12 +108,12 @@ async fn noted(s: &ApiState, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
     }
 }
 
-fn is_over(feed: &EventFeed, alone_since: &mut Option<Instant>) -> bool {
+fn is_idle_too_long(feed: &EventFeed, idle_since: &mut Option<Instant>) -> bool {
     if feed.listeners() > 0 {
-        *alone_since = None;
+        *idle_since = None;
         return false;
     }
-    alone_since.get_or_insert_with(Instant::now).elapsed() > LINGER
+    idle_since.get_or_insert_with(Instant::now).elapsed() > LINGER
 }
 
 /// Starts the task that follows changes. It ends with the server.

@@ -1,4 +1,4 @@
-//! Alerts.
+//! The handlers for alerts.
 
 use crate::{
     auth::Caller,
@@ -24,8 +24,8 @@ use mainstay_control::requests::{
 use mainstay_model::{Error, Result, alert::Alert, cluster::Cluster, error::sanitize};
 use mainstay_store::alerts::AlertFilter;
 
-fn open(q: &Query) -> Result<Option<bool>> {
-    match q.get("state") {
+fn parse_state_filter(query: &Query) -> Result<Option<bool>> {
+    match query.get("state") {
         None | Some("open") => Ok(Some(true)),
         Some("cleared") => Ok(Some(false)),
         Some("all") => Ok(None),
@@ -36,9 +36,13 @@ fn open(q: &Query) -> Result<Option<bool>> {
     }
 }
 
-async fn cluster(s: &ApiState, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
-    match q.get("cluster") {
-        Some(name) => clusters::resolve(&s.app, &c.project.id, name)
+async fn cluster_in_query(
+    shared: &ApiState,
+    caller: &Caller,
+    query: &Query,
+) -> Result<Option<Cluster>> {
+    match query.get("cluster") {
+        Some(name) => clusters::resolve(&shared.app, &caller.project.id, name)
             .await
             .map(Some)
             .map_err(|e| e.with_field("cluster")),
@@ -47,45 +51,54 @@ async fn cluster(s: &ApiState, c: &Caller, q: &Query) -> Result<Option<Cluster>>
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let cluster = cluster(&s, &c, &q).await?.map(|c| c.id);
-    let filter = AlertFilter { project: Some(c.project.id.clone()), cluster, open: open(&q)? };
-    let found = alerts::list(&s.app, &filter, &q.paging()?).await?;
+    let cluster = cluster_in_query(&shared, &caller, &query).await?.map(|cluster| cluster.id);
+    let filter = AlertFilter {
+        project: Some(caller.project.id.clone()),
+        cluster,
+        open: parse_state_filter(&query)?,
+    };
+    let page = alerts::list(&shared.app, &filter, &query.paging()?).await?;
     Ok(Json(dto::List {
-        items: remedies::with_alerts(&s.app, found.items).await,
-        next: found.next,
+        items: remedies::with_alerts(&shared.app, page.items).await,
+        next: page.next,
     })
     .into_response())
 }
 
-async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Alert> {
-    let alert = alerts::resolve(&s.app, &c.project.id, id).await?;
-    c.on("alert", alert.id.as_str(), alert.condition.kind.as_str());
+async fn find_alert(shared: &ApiState, caller: &Caller, id: &str) -> Result<Alert> {
+    let alert = alerts::resolve(&shared.app, &caller.project.id, id).await?;
+    caller.on("alert", alert.id.as_str(), alert.condition.kind.as_str());
     Ok(alert)
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    Ok(Json(remedies::with_alerts(&s.app, vec![get(&s, &c, &id).await?]).await.pop())
-        .into_response())
+    Ok(Json(
+        remedies::with_alerts(&shared.app, vec![find_alert(&shared, &caller, &id).await?])
+            .await
+            .pop(),
+    )
+    .into_response())
 }
 
 pub(crate) async fn acknowledge(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let alert = get(&s, &c, &id).await?;
-    Ok(Json(views::alert(alerts::acknowledge(&s.app, &c.actor, &alert).await?)).into_response())
+    let alert = find_alert(&shared, &caller, &id).await?;
+    Ok(Json(views::alert(alerts::acknowledge(&shared.app, &caller.actor, &alert).await?))
+        .into_response())
 }
 
-async fn view_thresholds(s: &ApiState, c: &Caller, cluster: Option<&Cluster>) -> Answer {
+async fn view_thresholds(shared: &ApiState, caller: &Caller, cluster: Option<&Cluster>) -> Answer {
     let threshold = |ThresholdView { row, value, from }| dto::Threshold {
         name: row.name.into(),
         value,
@@ -94,30 +107,31 @@ async fn view_thresholds(s: &ApiState, c: &Caller, cluster: Option<&Cluster>) ->
         most: row.max,
         meaning: row.description.into(),
     };
-    let all = thresholds::view(&s.app, &c.project.id, cluster).await?;
-    Ok(Json(dto::Thresholds { thresholds: all.into_iter().map(threshold).collect() })
+    let views = thresholds::view(&shared.app, &caller.project.id, cluster).await?;
+    Ok(Json(dto::Thresholds { thresholds: views.into_iter().map(threshold).collect() })
         .into_response())
 }
 
 pub(crate) async fn show_thresholds(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    view_thresholds(&s, &c, cluster(&s, &c, &q).await?.as_ref()).await
+    view_thresholds(&shared, &caller, cluster_in_query(&shared, &caller, &query).await?.as_ref())
+        .await
 }
 
 pub(crate) async fn patch_thresholds(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::PatchThresholds>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::PatchThresholds>,
 ) -> Answer {
-    let cluster = cluster(&s, &c, &q).await?;
+    let cluster = cluster_in_query(&shared, &caller, &query).await?;
     match &cluster {
-        Some(cluster) => c.on("cluster", cluster.id.as_str(), cluster.name.as_str()),
-        None => c.on("project", c.project.id.as_str(), c.project.name.as_str()),
+        Some(cluster) => caller.on("cluster", cluster.id.as_str(), cluster.name.as_str()),
+        None => caller.on("project", caller.project.id.as_str(), caller.project.name.as_str()),
     }
-    thresholds::set(&s.app, &c.project.id, cluster.as_ref(), &b.thresholds).await?;
-    view_thresholds(&s, &c, cluster.as_ref()).await
+    thresholds::set(&shared.app, &caller.project.id, cluster.as_ref(), &body.thresholds).await?;
+    view_thresholds(&shared, &caller, cluster.as_ref()).await
 }

@@ -21,39 +21,43 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 /// Type and ID of the object that an operation creates.
-type Made<'a> = Option<(&'static str, &'a str)>;
+type CreatedObject<'a> = Option<(&'static str, &'a str)>;
 
-/// 202 with the operation, its location and the object that it creates.
-pub(crate) async fn accepted(shared: &ApiState, id: &OperationId, made: Made<'_>) -> Answer {
-    Ok(accepted_view(shared.app.runner.get(id).await?, made))
+/// Responds with 202, the operation, its location and the object that it creates.
+pub(crate) async fn accepted(
+    shared: &ApiState,
+    id: &OperationId,
+    created: CreatedObject<'_>,
+) -> Answer {
+    Ok(accepted_view(shared.app.runner.get(id).await?, created))
 }
 
-/// The same for a route that a limited token can use.
+/// Like [`accepted`], but redacts the operation for a limited token.
 pub(crate) async fn accepted_for(
     shared: &ApiState,
     actor: &Actor,
     id: &OperationId,
-    made: Made<'_>,
+    created: CreatedObject<'_>,
 ) -> Answer {
     let operation = shared.app.runner.get(id).await?;
-    Ok(accepted_view(redaction::redact_operation(actor, operation), made))
+    Ok(accepted_view(redaction::redact_operation(actor, operation), created))
 }
 
-fn accepted_view(operation: OperationView, made: Made<'_>) -> Response {
+fn accepted_view(operation: OperationView, created: CreatedObject<'_>) -> Response {
     let id = operation.id.clone();
     let mut view = views::operation(operation);
-    view.object = made.map(|(kind, id)| dto::ObjectRef { kind: kind.into(), id: id.into() });
+    view.object = created.map(|(kind, id)| dto::ObjectRef { kind: kind.into(), id: id.into() });
     let location = format!("{}/operations/{id}", shared::BASE);
     let mut answer =
         (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(view)).into_response();
     answer.extensions_mut().insert(StartedOperation {
         operation: id.to_string(),
-        made: made.map(|(kind, id)| (kind, id.to_string())),
+        made: created.map(|(kind, id)| (kind, id.to_string())),
     });
     answer
 }
 
-/// The answer with these warnings, which the command line and the dashboard show.
+/// Adds these warnings to the response, which the command line and the dashboard show.
 pub(crate) fn warned(
     mut answer: Response,
     warnings: impl IntoIterator<Item = impl AsRef<str>>,
@@ -67,7 +71,7 @@ pub(crate) fn warned(
     answer
 }
 
-/// The plan of a request.
+/// Describes what a request would do. Handlers build it for `?dry_run=true`.
 pub(crate) struct DryRunPlan<'a> {
     kind: &'static str,
     steps: Vec<Step>,
@@ -93,7 +97,7 @@ impl<'a> DryRunPlan<'a> {
     }
     /// Removes steps that have nothing to do.
     pub(crate) fn without(mut self, steps: &[&str]) -> Self {
-        self.steps.retain(|s| !steps.contains(&s.name));
+        self.steps.retain(|step| !steps.contains(&step.name));
         self
     }
     pub(crate) fn locking(self, key: &'a str) -> Self {
@@ -120,26 +124,26 @@ impl<'a> DryRunPlan<'a> {
             Some(key) => shared.app.runner.blocker(key, self.lock).await?,
             None => None,
         };
-        if let Some(h) = holder {
-            let warning = match shared.app.runner.can_preempt(&h.id).await? {
+        if let Some(blocker) = holder {
+            let warning = match shared.app.runner.can_preempt(&blocker.id).await? {
                 true => format!(
                     "the operation \"{}\" ({}) is stuck and will be abandoned",
-                    h.name(),
-                    h.id
+                    blocker.name(),
+                    blocker.id
                 ),
                 false => format!(
                     "the operation \"{}\" ({}) is running; this request will be refused until it \
                      ends",
-                    h.name(),
-                    h.id
+                    blocker.name(),
+                    blocker.id
                 ),
             };
             self.warnings.push(warning.into());
         }
-        let step = |s: &Step| dto::PlannedStep {
-            name: s.name.into(),
-            title: s.title.into(),
-            point_of_no_return: s.point_of_no_return,
+        let step = |step: &Step| dto::PlannedStep {
+            name: step.name.into(),
+            title: step.title.into(),
+            point_of_no_return: step.point_of_no_return,
         };
         let steps = self.steps.iter().map(step).collect();
         let DryRunPlan { kind, summary, warnings, numbers, .. } = self;
@@ -157,32 +161,32 @@ pub(crate) fn page<T, U>(
 
 /// A page of a list that is read completely. The cursor is the key of the last item.
 pub(crate) fn part<T>(
-    q: &Query,
+    query: &Query,
     items: Vec<T>,
     key: impl Fn(&T) -> &str,
 ) -> Answer<Json<dto::List<T>>> {
-    let paging = q.paging()?;
+    let paging = query.paging()?;
     let limit = paging.limit as usize;
     let start = match &paging.cursor {
         None => 0,
         Some(cursor) => match items.iter().position(|item| key(item) == cursor) {
             Some(last) => last + 1,
             None => {
-                let why =
+                let message =
                     "the cursor is invalid or its object was deleted; start again without a cursor";
-                return Err(Error::malformed(why).with_code(ErrorCode::InvalidCursor).into());
+                return Err(Error::malformed(message).with_code(ErrorCode::InvalidCursor).into());
             }
         },
     };
-    let more = items.len() > start + limit;
+    let has_more = items.len() > start + limit;
     let items: Vec<T> = items.into_iter().skip(start).take(limit).collect();
-    let next = items.last().filter(|_| more).map(|last| key(last).to_string());
+    let next = items.last().filter(|_| has_more).map(|last| key(last).to_string());
     Ok(Json(dto::List { items, next }))
 }
 
 /// ETag: a short hash of everything that matters for a decision about an object.
-pub(crate) fn etag(of: &impl serde::Serialize) -> String {
-    let text = serde_json::to_vec(of).unwrap_or_default();
+pub(crate) fn etag(value: &impl serde::Serialize) -> String {
+    let text = serde_json::to_vec(value).unwrap_or_default();
     hex::encode(&Sha256::digest(&text)[..12])
 }
 
@@ -203,8 +207,8 @@ pub(crate) fn if_match(headers: &HeaderMap) -> Option<Vec<&str>> {
 /// Fails if the object has changed since the caller read it. `tags` are the current ETags of the
 /// objects that the caller may have read.
 pub(crate) fn still(headers: &HeaderMap, tags: &[&str]) -> Answer<()> {
-    let Some(seen) = if_match(headers) else { return Ok(()) };
-    if seen.iter().any(|tag| *tag == "*" || tags.contains(tag)) {
+    let Some(client_tags) = if_match(headers) else { return Ok(()) };
+    if client_tags.iter().any(|tag| *tag == "*" || tags.contains(tag)) {
         return Ok(());
     }
     Err(Fault(Error::new(

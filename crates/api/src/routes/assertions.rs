@@ -20,28 +20,40 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::backups::assertions::{self, AssertionRequest};
 use mainstay_model::{Message, assertion::Assertion, backup::Check, cluster::Cluster};
 
-fn seen(a: Assertion) -> dto::Assertion {
-    dto::Assertion { name: a.name.to_string(), query: a.query, expect: a.expect.to_string() }
+fn assertion_view(assertion: Assertion) -> dto::Assertion {
+    dto::Assertion {
+        name: assertion.name.to_string(),
+        query: assertion.query,
+        expect: assertion.expect.to_string(),
+    }
 }
 
-fn wishes(all: Vec<dto::Assertion>) -> Vec<AssertionRequest> {
-    all.into_iter()
-        .map(|a| AssertionRequest { name: a.name, query: a.query, expect: a.expect })
+fn to_requests(requested: Vec<dto::Assertion>) -> Vec<AssertionRequest> {
+    requested
+        .into_iter()
+        .map(|assertion| AssertionRequest {
+            name: assertion.name,
+            query: assertion.query,
+            expect: assertion.expect,
+        })
         .collect()
 }
 
-fn list_tag(all: &[Assertion]) -> String {
+fn list_tag(requested: &[Assertion]) -> String {
     etag(
-        &all.iter()
-            .map(|a| (a.name.to_string(), a.query.clone(), a.expect.to_string()))
+        &requested
+            .iter()
+            .map(|assertion| {
+                (assertion.name.to_string(), assertion.query.clone(), assertion.expect.to_string())
+            })
             .collect::<Vec<_>>(),
     )
 }
 
-async fn answer(s: &ApiState, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
-    let tag = list_tag(&all);
-    let form = assertions::form(&s.app, cluster).await?;
-    let assertions = all.into_iter().map(seen).collect();
+async fn respond_with(shared: &ApiState, cluster: &Cluster, requested: Vec<Assertion>) -> Answer {
+    let tag = list_tag(&requested);
+    let form = assertions::form(&shared.app, cluster).await?;
+    let assertions = requested.into_iter().map(assertion_view).collect();
     Ok(with_etag(
         &tag,
         Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions }),
@@ -49,61 +61,71 @@ async fn answer(s: &ApiState, cluster: &Cluster, all: Vec<Assertion>) -> Answer 
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let all = assertions::list(&s.app, &cluster).await?;
-    answer(&s, &cluster, all).await
+    let cluster = find(&shared, &caller, &id).await?;
+    let requested = assertions::list(&shared.app, &cluster).await?;
+    respond_with(&shared, &cluster, requested).await
 }
 
 pub(crate) async fn set(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::SetAssertions>,
+    Body(body): Body<dto::SetAssertions>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let today = assertions::list(&s.app, &cluster).await?;
-    still(&headers, &[&list_tag(&today)])?;
-    let all = assertions::checked(&s.app, &cluster, &wishes(b.assertions)).await?;
-    if q.is_true("dry_run") {
-        return planned(&cluster, &today, &all);
+    let cluster = find(&shared, &caller, &id).await?;
+    let current = assertions::list(&shared.app, &cluster).await?;
+    still(&headers, &[&list_tag(&current)])?;
+    let requested =
+        assertions::checked(&shared.app, &cluster, &to_requests(body.assertions)).await?;
+    if query.is_true("dry_run") {
+        return dry_run_response(&cluster, &current, &requested);
     }
-    assertions::set(&s.app, &cluster, &all).await?;
-    answer(&s, &cluster, all).await
+    assertions::set(&shared.app, &cluster, &requested).await?;
+    respond_with(&shared, &cluster, requested).await
 }
 
-/// Dry run: added, removed and changed assertions. There are no steps.
-fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer {
-    let said =
-        |a: &Assertion| format!("assertion {}: {}; expected result: {}", a.name, a.query, a.expect);
-    let come = all.iter().filter(|a| !today.contains(a)).map(said);
-    let go = today
+/// Answers a dry run with the added, removed and changed assertions. The plan has no steps.
+fn dry_run_response(cluster: &Cluster, current: &[Assertion], requested: &[Assertion]) -> Answer {
+    let describe = |assertion: &Assertion| {
+        format!(
+            "assertion {}: {}; expected result: {}",
+            assertion.name, assertion.query, assertion.expect
+        )
+    };
+    let added = requested.iter().filter(|assertion| !current.contains(assertion)).map(describe);
+    let removed = current
         .iter()
-        .filter(|a| !all.iter().any(|n| n.name == a.name))
-        .map(|a| format!("assertion {} will be removed", a.name));
-    let head =
-        format!("the next restore test of {} will run {} assertions", cluster.name, all.len());
-    let summary = std::iter::once(head).chain(come).chain(go).map(Message::from).collect();
+        .filter(|assertion| !requested.iter().any(|new| new.name == assertion.name))
+        .map(|assertion| format!("assertion {} will be removed", assertion.name));
+    let heading = format!(
+        "the next restore test of {} will run {} assertions",
+        cluster.name,
+        requested.len()
+    );
+    let summary = std::iter::once(heading).chain(added).chain(removed).map(Message::from).collect();
     Ok(Json(crate::views::dry_run_plan("assertions", summary, vec![])).into_response())
 }
 
 pub(crate) async fn try_now(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::TryAssertions>,
+    Body(body): Body<dto::TryAssertions>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let all = match b.assertions {
-        Some(all) => assertions::checked(&s.app, &cluster, &wishes(all)).await?,
-        None => assertions::list(&s.app, &cluster).await?,
+    let cluster = find(&shared, &caller, &id).await?;
+    let requested = match body.assertions {
+        Some(requested) => {
+            assertions::checked(&shared.app, &cluster, &to_requests(requested)).await?
+        }
+        None => assertions::list(&shared.app, &cluster).await?,
     };
-    let checks: Vec<Check> = assertions::try_now(&s.app, &cluster, all).await?;
-    let ok = checks.iter().all(|c| c.ok);
+    let checks: Vec<Check> = assertions::try_now(&shared.app, &cluster, requested).await?;
+    let ok = checks.iter().all(|check| check.ok);
     Ok(Json(dto::TriedAssertions { cluster: cluster.name.to_string(), ok, checks }).into_response())
 }

@@ -27,47 +27,57 @@ use mainstay_control::{
 use mainstay_model::{Error, Secret};
 
 pub(crate) async fn attach(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::AttachCluster>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::AttachCluster>,
 ) -> Answer {
-    if b.user.is_some() != b.password.is_some() {
+    if body.user.is_some() != body.password.is_some() {
         return Err(Error::invalid("user", "give both user and password, or neither").into());
     }
-    let login = b.user.zip(b.password.map(Secret::new));
-    let schedule = schedules::wish(b.schedule.unwrap_or_default())?;
-    let wish = Attachment { name: b.name, engine: b.engine, settings: b.settings, login, schedule };
+    let login = body.user.zip(body.password.map(Secret::new));
+    let schedule = schedules::wish(body.schedule.unwrap_or_default())?;
+    let attachment = Attachment {
+        name: body.name,
+        engine: body.engine,
+        settings: body.settings,
+        login,
+        schedule,
+    };
     let warnings = Vec::from_iter(
-        engines::get(&s.app, &wish.engine).await.ok().and_then(|entry| entry.experimental_note()),
+        engines::get(&shared.app, &attachment.engine)
+            .await
+            .ok()
+            .and_then(|entry| entry.experimental_note()),
     );
-    if q.is_true("dry_run") {
-        let (found, is_new) = attach::examine(&s.app, &c.project, &wish).await?;
-        let cluster = found.cluster;
-        let what = if is_new { "can be attached" } else { "can get these settings" };
+    if query.is_true("dry_run") {
+        let (examined, is_new) = attach::examine(&shared.app, &caller.project, &attachment).await?;
+        let cluster = examined.cluster;
+        let outcome = if is_new { "can be attached" } else { "can get these settings" };
         let summary = format!(
-            "the {} cluster {} at {} answers and {what}",
+            "the {} cluster {} at {} answers and {outcome}",
             cluster.engine, cluster.name, cluster.read_write
         );
-        return DryRunPlan::of::<AttachCluster>(summary).warning(warnings).planned(&s).await;
+        return DryRunPlan::of::<AttachCluster>(summary).warning(warnings).planned(&shared).await;
     }
-    let (attached, operation) = attach::attach(&s.app, &c.actor, &c.project, wish).await?;
-    c.on("cluster", attached.cluster.id.as_str(), attached.cluster.name.as_str());
+    let (attached, operation) =
+        attach::attach(&shared.app, &caller.actor, &caller.project, attachment).await?;
+    caller.on("cluster", attached.cluster.id.as_str(), attached.cluster.name.as_str());
     Ok(warned(
-        accepted(&s, &operation, Some(("cluster", attached.cluster.id.as_str()))).await?,
+        accepted(&shared, &operation, Some(("cluster", attached.cluster.id.as_str()))).await?,
         warnings,
     ))
 }
 
 pub(crate) async fn restore_steps(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let backup = backups::resolve(&s.app, &c.project.id, &id).await?;
+    let backup = backups::resolve(&shared.app, &caller.project.id, &id).await?;
     Ok(Json(dto::RestoreSteps {
         backup: backup.id.to_string(),
-        steps: backups::restore_steps(&s.app, &backup).await?,
+        steps: backups::restore_steps(&shared.app, &backup).await?,
     })
     .into_response())
 }

@@ -1,4 +1,4 @@
-//! The audit log.
+//! The handlers for the audit log.
 
 use crate::{
     auth::Caller,
@@ -13,16 +13,17 @@ use mainstay_api_types as dto;
 use mainstay_store::audit;
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let filter = audit_export::filter(&s, &c, &q).await?;
-    let found = audit::list(&mut *s.app.store.read().await?, &filter, &q.paging()?).await?;
-    Ok(page(found, views::audit).into_response())
+    let filter = audit_export::filter(&shared, &caller, &query).await?;
+    let entries =
+        audit::list(&mut *shared.app.store.read().await?, &filter, &query.paging()?).await?;
+    Ok(page(entries, views::audit).into_response())
 }
 
-pub(crate) async fn verify(State(s): State<ApiState>) -> Answer {
-    let rows = audit::verify(&mut *s.app.store.read().await?).await?;
+pub(crate) async fn verify(State(shared): State<ApiState>) -> Answer {
+    let rows = audit::verify(&mut *shared.app.store.read().await?).await?;
     Ok(Json(dto::AuditVerified { rows }).into_response())
 }

@@ -1,4 +1,4 @@
-//! Export of the audit log.
+//! The handler that exports the audit log as CSV or JSON.
 
 use crate::{auth::Caller, body::Query, problem::Answer, shared::ApiState, views};
 use axum::{
@@ -15,75 +15,83 @@ use mainstay_store::{
     audit::{self, AuditFilter, ObjectFilter},
 };
 
-pub(crate) async fn filter(s: &ApiState, c: &Caller, q: &Query) -> Result<AuditFilter> {
+pub(crate) async fn filter(
+    shared: &ApiState,
+    caller: &Caller,
+    query: &Query,
+) -> Result<AuditFilter> {
     // An administrator also sees entries without a project.
-    let project = if c.actor.administrator && q.get("project").is_none() {
+    let project = if caller.actor.administrator && query.get("project").is_none() {
         None
     } else {
-        Some(c.project.id.clone())
+        Some(caller.project.id.clone())
     };
-    let object = match q.get("object") {
-        Some(named) => Some(object(s, c, named).await),
+    let object = match query.get("object") {
+        Some(name_or_id) => Some(object_filter(shared, caller, name_or_id).await),
         None => None,
     };
     let no_address = |_| Error::invalid("from", "expected an IP address such as 203.0.113.5");
     Ok(AuditFilter {
         project,
-        actor: q.get("actor").map(String::from),
-        action: q.get("action").map(String::from),
+        actor: query.get("actor").map(String::from),
+        action: query.get("action").map(String::from),
         object,
-        result: q.word::<AuditResult>("result")?,
-        from: q.get("from").map(|t| t.parse().map_err(no_address)).transpose()?,
-        since: q.time("since", s.app.now())?,
-        until: q.time("until", s.app.now())?,
+        result: query.word::<AuditResult>("result")?,
+        from: query.get("from").map(|t| t.parse().map_err(no_address)).transpose()?,
+        since: query.time("since", shared.app.now())?,
+        until: query.time("until", shared.app.now())?,
         ..AuditFilter::default()
     })
 }
 
 /// Entries have IDs, but users enter names. If there is no such object, the text is compared as it
 /// is.
-async fn object(s: &ApiState, c: &Caller, named: &str) -> ObjectFilter {
-    if let Ok(cluster) = clusters::resolve(&s.app, &c.project.id, named).await {
+async fn object_filter(shared: &ApiState, caller: &Caller, name_or_id: &str) -> ObjectFilter {
+    if let Ok(cluster) = clusters::resolve(&shared.app, &caller.project.id, name_or_id).await {
         return ObjectFilter::Cluster(cluster.id);
     }
     ObjectFilter::Id(
-        storages::resolve(&s.app, &c.project.id, named)
+        storages::resolve(&shared.app, &caller.project.id, name_or_id)
             .await
-            .map_or_else(|_| named.into(), |row| row.id.to_string()),
+            .map_or_else(|_| name_or_id.into(), |row| row.id.to_string()),
     )
 }
 
 /// Maximum number of entries. Larger exports must be split with `since` and `until`.
-const MOST: usize = 50_000;
+const MAX_ENTRIES: usize = 50_000;
 
 pub(crate) async fn export(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let format = match q.get("format") {
+    let format = match query.get("format") {
         None | Some("csv") => Format::Csv,
         Some("json") => Format::Json,
         Some(_) => return Err(Error::invalid("format", "expected csv or json").into()),
     };
-    let rows = rows(&s, &c, &q).await?;
+    let rows = load_entries(&shared, &caller, &query).await?;
     Ok(format.file(&rows))
 }
 
 /// Entries, newest first.
-async fn rows(s: &ApiState, c: &Caller, q: &Query) -> Result<Vec<dto::AuditEntry>> {
-    let filter = filter(s, c, q).await?;
-    let mut conn = s.app.store.read().await?;
+async fn load_entries(
+    shared: &ApiState,
+    caller: &Caller,
+    query: &Query,
+) -> Result<Vec<dto::AuditEntry>> {
+    let filter = filter(shared, caller, query).await?;
+    let mut conn = shared.app.store.read().await?;
     let mut rows = Vec::new();
     let mut cursor = None;
     loop {
         let page = audit::list(&mut conn, &filter, &Paging::new(Some(500), cursor.take())?).await?;
         rows.extend(page.items.into_iter().map(views::audit));
-        if rows.len() > MOST {
+        if rows.len() > MAX_ENTRIES {
             return Err(Error::invalid(
                 "since",
                 format!(
-                    "more than {MOST} entries match; select a smaller period with since and until"
+                    "more than {MAX_ENTRIES} entries match; select a smaller period with since and until"
                 ),
             ));
         }
@@ -102,7 +110,7 @@ enum Format {
 impl Format {
     fn file(&self, rows: &[dto::AuditEntry]) -> Response {
         let (kind, name, body) = match self {
-            Format::Csv => ("text/csv; charset=utf-8", "audit.csv", csv(rows)),
+            Format::Csv => ("text/csv; charset=utf-8", "audit.csv", to_csv(rows)),
             Format::Json => (
                 "application/json",
                 "audit.json",
@@ -118,42 +126,42 @@ impl Format {
     }
 }
 
-fn csv(rows: &[dto::AuditEntry]) -> String {
-    let mut out = String::from(
+fn to_csv(rows: &[dto::AuditEntry]) -> String {
+    let mut output = String::from(
         "at,actor,action,object_kind,object_name,object_id,result,from,detail,project,id\r\n",
     );
-    for r in rows {
-        let opt = |text: &Option<String>| text.clone().unwrap_or_default();
-        let at = r.at.to_string();
-        let name = opt(&r.object_name);
-        let id = opt(&r.object_id);
-        let from = opt(&r.from);
-        let project = opt(&r.project);
+    for entry in rows {
+        let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
+        let at = entry.at.to_string();
+        let name = or_empty(&entry.object_name);
+        let id = or_empty(&entry.object_id);
+        let from = or_empty(&entry.from);
+        let project = or_empty(&entry.project);
         let cells = [
             &at,
-            &r.actor,
-            &r.action,
-            &r.object_kind,
+            &entry.actor,
+            &entry.action,
+            &entry.object_kind,
             &name,
             &id,
-            &r.result,
+            &entry.result,
             &from,
-            &r.detail,
+            &entry.detail,
             &project,
-            &r.id,
+            &entry.id,
         ];
-        out.push_str(&cells.map(|text| cell(text)).join(","));
-        out.push_str("\r\n");
+        output.push_str(&cells.map(|text| csv_cell(text)).join(","));
+        output.push_str("\r\n");
     }
-    out
+    output
 }
 
 /// Spreadsheets run cells that start like a formula. An apostrophe makes them text.
-fn cell(text: &str) -> String {
-    let formula =
+fn csv_cell(text: &str) -> String {
+    let is_formula =
         text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r', '\n']);
-    let guard = if formula { "'" } else { "" };
-    format!("\"{guard}{}\"", text.replace('"', "\"\""))
+    let prefix = if is_formula { "'" } else { "" };
+    format!("\"{prefix}{}\"", text.replace('"', "\"\""))
 }
 
 #[cfg(test)]
@@ -172,7 +180,7 @@ mod tests {
             (" =1", "\"' =1\""),
             ("\t=1", "\"'\t=1\""),
         ] {
-            assert_eq!(cell(text), expected);
+            assert_eq!(csv_cell(text), expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Builds of engines that Mainstay installs.
+//! The handlers for builds of engines that Mainstay installs.
 
 use crate::{
     auth::Caller,
@@ -31,7 +31,7 @@ use mainstay_model::{
 
 const MAX_DETAILS: usize = 100;
 
-pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
+pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
     let view = |BuildPlacement { build, hosts, unknown }| {
         dto::BuildOnHosts::new(
             build,
@@ -39,64 +39,81 @@ pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
             unknown.into_iter().map(|(host, _)| host.name).collect(),
         )
     };
-    Ok(part(&q, builds::list(&s.app).await?.into_iter().map(view).collect(), |build| &build.id)?
-        .into_response())
+    Ok(part(&query, builds::list(&shared.app).await?.into_iter().map(view).collect(), |build| {
+        &build.id
+    })?
+    .into_response())
 }
 
 pub(crate) async fn install(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::InstallEngines>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::InstallEngines>,
 ) -> Answer {
-    let planned = builds::plan_install(&s.app, &b.engines, &b.hosts).await?;
+    let planned = builds::plan_install(&shared.app, &body.engines, &body.hosts).await?;
     let specs: Vec<String> = planned.builds.iter().map(EngineBuild::spec).collect();
-    c.on("build", &specs.join(" "), &specs.join(" "));
-    if q.is_true("dry_run") {
+    caller.on("build", &specs.join(" "), &specs.join(" "));
+    if query.is_true("dry_run") {
         let hosts: String =
             planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
-        let would = DryRunPlan::of::<InstallEngine>(format!(
+        let dry_run = DryRunPlan::of::<InstallEngine>(format!(
             "these builds will be installed on the first host{hosts}"
         ));
-        let would = planned.builds.iter().fold(would, |would, build| would.also(describe(build)));
-        let would = would.warning(planned.builds.iter().filter_map(EngineBuild::warning).collect());
-        return would.without(if hosts.is_empty() { &["copy"] } else { &[] }).planned(&s).await;
+        let dry_run =
+            planned.builds.iter().fold(dry_run, |dry_run, build| dry_run.also(describe(build)));
+        let dry_run =
+            dry_run.warning(planned.builds.iter().filter_map(EngineBuild::warning).collect());
+        return dry_run
+            .without(if hosts.is_empty() { &["copy"] } else { &[] })
+            .planned(&shared)
+            .await;
     }
     let warnings: Vec<String> = planned.builds.iter().filter_map(EngineBuild::warning).collect();
     Ok(warned(
-        accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None)
-            .await?,
+        accepted(
+            &shared,
+            &builds::install(&shared.app, &caller.actor, &caller.project.id, planned).await?,
+            None,
+        )
+        .await?,
         warnings,
     ))
 }
 
 pub(crate) async fn update(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::UpdateEngines>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::UpdateEngines>,
 ) -> Answer {
-    let ids = build_updates::plan(&s.app, b.engine.as_deref()).await?;
-    c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
-    if q.is_true("dry_run") {
-        let mut would = DryRunPlan::of::<UpdateEngines>(
+    let ids = build_updates::plan(&shared.app, body.engine.as_deref()).await?;
+    caller.on("build", &ids.join(" "), body.engine.as_deref().unwrap_or("all"));
+    if query.is_true("dry_run") {
+        let mut dry_run = DryRunPlan::of::<UpdateEngines>(
             "the channel will be searched for newer builds; no cluster will be changed",
         );
         if ids.is_empty() {
-            would = would.also("no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages");
+            dry_run = dry_run.also("no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages");
         }
-        for search in build_updates::preview(&s.app, ids).await? {
-            would = if search.is_failed() {
-                would.warning(vec![search.describe()])
+        for search in build_updates::preview(&shared.app, ids).await? {
+            dry_run = if search.is_failed() {
+                dry_run.warning(vec![search.describe()])
             } else {
-                would.also(search.describe())
+                dry_run.also(search.describe())
             };
         }
-        return would.planned(&s).await;
+        return dry_run.planned(&shared).await;
     }
     accepted(
-        &s,
-        &build_updates::search(&s.app, &c.actor, &c.project.id, b.engine.as_deref()).await?,
+        &shared,
+        &build_updates::search(
+            &shared.app,
+            &caller.actor,
+            &caller.project.id,
+            body.engine.as_deref(),
+        )
+        .await?,
         None,
     )
     .await
@@ -121,37 +138,37 @@ fn describe(build: &EngineBuild) -> String {
     format!("{} (build {}{license}): {size}", build.label(), build.id)
 }
 
-async fn find(s: &ApiState, c: &Caller, id: &str) -> Answer<BuildPlacement> {
-    let placed = builds::resolve(&s.app, id).await?;
-    c.on("build", &placed.build.id, &placed.build.spec());
-    Ok(placed)
+async fn find(shared: &ApiState, caller: &Caller, id: &str) -> Answer<BuildPlacement> {
+    let placement = builds::resolve(&shared.app, id).await?;
+    caller.on("build", &placement.build.id, &placement.build.spec());
+    Ok(placement)
 }
 
 pub(crate) async fn verify(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let placed = find(&s, &c, &id).await?;
+    let placement = find(&shared, &caller, &id).await?;
     let mut items = vec![];
-    if placed.hosts.is_empty() && placed.unknown.is_empty() {
+    if placement.hosts.is_empty() && placement.unknown.is_empty() {
         let sentence = format!(
             "{} is not installed, or its directory was moved; run `mainstay engine install {}`",
-            placed.build.label(),
-            placed.build.spec()
+            placement.build.label(),
+            placement.build.spec()
         );
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).into());
     }
-    for (host, found) in builds::verify(&s.app, &placed).await {
-        let (state, details) = match found {
+    for (host, result) in builds::verify(&shared.app, &placement).await {
+        let (state, details) = match result {
             Ok(differences) if differences.is_empty() => (dto::BuildState::Intact, differences),
             Ok(differences) => {
                 (dto::BuildState::Changed, differences.into_iter().take(MAX_DETAILS).collect())
             }
-            Err(why) => (dto::BuildState::Unknown, vec![why]),
+            Err(reason) => (dto::BuildState::Unknown, vec![reason]),
         };
         items.push(dto::BuildCheck {
-            build: placed.build.spec(),
+            build: placement.build.spec(),
             host: host.name,
             state: state.into(),
             details,
@@ -161,49 +178,56 @@ pub(crate) async fn verify(
 }
 
 pub(crate) async fn remove(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let placed = find(&s, &c, &id).await?;
-    let warnings: Vec<String> = placed
+    let placement = find(&shared, &caller, &id).await?;
+    let warnings: Vec<String> = placement
         .unknown
         .iter()
-        .map(|(host, why)| format!("host {} will keep the build if it has it: {why}", host.name))
+        .map(|(host, reason)| {
+            format!("host {} will keep the build if it has it: {reason}", host.name)
+        })
         .collect();
-    if q.is_true("dry_run") {
-        builds::refuse_in_use(&s.app, &placed.build).await?;
+    if query.is_true("dry_run") {
+        builds::refuse_in_use(&shared.app, &placement.build).await?;
         let summary = format!(
             "{} (build {}) will be removed, which frees {} on each host",
-            placed.build.label(),
-            placed.build.id,
-            approximate_size(placed.build.disk_bytes)
+            placement.build.label(),
+            placement.build.id,
+            approximate_size(placement.build.disk_bytes)
         );
-        return DryRunPlan::of::<RemoveEngine>(summary).warning(warnings).planned(&s).await;
+        return DryRunPlan::of::<RemoveEngine>(summary).warning(warnings).planned(&shared).await;
     }
     Ok(warned(
-        accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?,
+        accepted(
+            &shared,
+            &builds::remove(&shared.app, &caller.actor, &caller.project.id, placement).await?,
+            None,
+        )
+        .await?,
         warnings,
     ))
 }
 
 pub(crate) async fn upload(
-    State(s): State<ApiState>,
+    State(shared): State<ApiState>,
     Path(id): Path<String>,
-    Body(b): Body<dto::DumpPart>,
+    Body(body): Body<dto::DumpPart>,
 ) -> Answer {
-    builds::store_upload(&s.app, &id, b.offset, b.data).await?;
+    builds::store_upload(&shared.app, &id, body.offset, body.data).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn import(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let items = builds::import_upload(&s.app, &id).await?;
+    let items = builds::import_upload(&shared.app, &id).await?;
     let specs = items.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
-    c.on("build", &specs, &specs);
+    caller.on("build", &specs, &specs);
     Ok(Json(dto::ImportedBuilds { items }).into_response())
 }

@@ -22,15 +22,16 @@ use mainstay_control::{
 use mainstay_model::Result;
 
 pub(crate) async fn start(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-    Body(b): Body<dto::StartCliLogin>,
+    Body(body): Body<dto::StartCliLogin>,
 ) -> Answer {
-    let (login, secret) = cli_logins::start(&s.app, &b.client, v.peer, counted(v.peer))?;
-    on(&v, &login);
+    let (login, secret) =
+        cli_logins::start(&shared.app, &body.client, visitor.peer, counted(visitor.peer))?;
+    set_audit_object(&visitor, &login);
     // The address has no code: a link from a stranger must not be enough for an approval.
-    let url = format!("{}/cli-login", s.hosts.base(&headers, s.secure));
+    let url = format!("{}/cli-login", shared.hosts.base(&headers, shared.secure));
     let code = cli_logins::shown_code(&login);
     let started = dto::CliLoginStarted {
         code,
@@ -41,9 +42,12 @@ pub(crate) async fn start(
     Ok((StatusCode::CREATED, Json(started)).into_response())
 }
 
-pub(crate) async fn poll(State(s): State<ApiState>, Body(b): Body<dto::PollCliLogin>) -> Answer {
-    let begun = cli_logins::poll(&s.app, &b.secret).await?;
-    let session = begun.map(|(user, session, secret)| dto::CliSession {
+pub(crate) async fn poll(
+    State(shared): State<ApiState>,
+    Body(body): Body<dto::PollCliLogin>,
+) -> Answer {
+    let approved = cli_logins::poll(&shared.app, &body.secret).await?;
+    let session = approved.map(|(user, session, secret)| dto::CliSession {
         token: secret.reveal().into(),
         user: user.name,
         expires_at: session.expires_at,
@@ -52,12 +56,13 @@ pub(crate) async fn poll(State(s): State<ApiState>, Body(b): Body<dto::PollCliLo
 }
 
 pub(crate) async fn look(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::CliLoginCode>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::CliLoginCode>,
 ) -> Answer {
-    v.person()?;
-    let login = counting(&s, &v, || cli_logins::find(&s.app, &b.code))?;
+    visitor.person()?;
+    let login =
+        with_attempt_limit(&shared, &visitor, || cli_logins::find(&shared.app, &body.code))?;
     let code = cli_logins::shown_code(&login);
     let view = dto::CliLogin {
         code,
@@ -69,46 +74,48 @@ pub(crate) async fn look(
 }
 
 pub(crate) async fn approve(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::CliLoginCode>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::CliLoginCode>,
 ) -> Answer {
-    decide(&s, &v, &b.code, true)
+    decide(&shared, &visitor, &body.code, true)
 }
 
 pub(crate) async fn deny(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::CliLoginCode>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::CliLoginCode>,
 ) -> Answer {
-    decide(&s, &v, &b.code, false)
+    decide(&shared, &visitor, &body.code, false)
 }
 
-fn decide(s: &ApiState, v: &Visitor, code: &str, approves: bool) -> Answer {
-    let person = v.person()?;
-    let login = counting(s, v, || cli_logins::decide(&s.app, person, code, approves))?;
-    on(v, &login);
+fn decide(shared: &ApiState, visitor: &Visitor, code: &str, approves: bool) -> Answer {
+    let person = visitor.person()?;
+    let login = with_attempt_limit(shared, visitor, || {
+        cli_logins::decide(&shared.app, person, code, approves)
+    })?;
+    set_audit_object(visitor, &login);
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Wrong codes count like wrong passwords.
-fn counting(
-    s: &ApiState,
-    v: &Visitor,
+fn with_attempt_limit(
+    shared: &ApiState,
+    visitor: &Visitor,
     find: impl FnOnce() -> Result<PendingLogin>,
 ) -> Answer<PendingLogin> {
-    let address = counted(v.peer);
-    if let Some(wait) = s.tries.note(address) {
+    let address = counted(visitor.peer);
+    if let Some(wait) = shared.tries.note(address) {
         return Err(auth::too_many(wait).into());
     }
     let login = find()?;
-    s.tries.forgive(&address);
+    shared.tries.forgive(&address);
     Ok(login)
 }
 
 /// The audit entry leaves out the code, with which a reader of the log could decide first.
-fn on(v: &Visitor, login: &PendingLogin) {
-    v.on(
+fn set_audit_object(visitor: &Visitor, login: &PendingLogin) {
+    visitor.on(
         "cli-login",
         &login.secret_hash[..12],
         &format!("{} from {}", login.client, login.client_ip),

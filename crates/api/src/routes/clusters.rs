@@ -1,4 +1,4 @@
-//! Clusters.
+//! The handlers for clusters.
 
 use crate::{
     auth::Caller,
@@ -58,30 +58,35 @@ use mainstay_model::{
     text::pluralize,
 };
 
-async fn shown(s: &ApiState, c: &Caller, cluster: &Cluster) -> Answer {
-    let view = clusters::show(&s.app, cluster).await?;
-    let hosts = on_cluster::host(s).await;
-    let remedies = crate::remedies::for_view(&s.app, &c.actor, &view).await;
-    let mut shown = dto::Cluster { remedies, ..views::cluster(view, &hosts) };
-    for alert in &mut shown.alerts {
+async fn respond_with(shared: &ApiState, caller: &Caller, cluster: &Cluster) -> Answer {
+    let view = clusters::show(&shared.app, cluster).await?;
+    let hosts = on_cluster::host(shared).await;
+    let remedies = crate::remedies::for_view(&shared.app, &caller.actor, &view).await;
+    let mut response = dto::Cluster { remedies, ..views::cluster(view, &hosts) };
+    for alert in &mut response.alerts {
         if alert.kind.known().is_some_and(crate::remedies::is_about_health) {
-            alert.remedies.clone_from(&shown.remedies);
+            alert.remedies.clone_from(&response.remedies);
         }
     }
-    Ok(with_etag(&on_cluster::tag(cluster), Json(redaction::redact_cluster(&c.actor, shown))))
+    Ok(with_etag(
+        &on_cluster::tag(cluster),
+        Json(redaction::redact_cluster(&caller.actor, response)),
+    ))
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    if let Some(scope) = &c.actor.copy_scope {
-        return copies::list_own(&s, &c, scope, &q).await;
+    if let Some(scope) = &caller.actor.copy_scope {
+        return copies::list_own(&shared, &caller, scope, &query).await;
     }
-    let found = clusters::list(&s.app, &c.project.id, q.is_true("deleted"), &q.paging()?).await?;
-    let host = on_cluster::host(&s).await;
-    Ok(page(found, |v| views::cluster(v, &host)).into_response())
+    let cluster_page =
+        clusters::list(&shared.app, &caller.project.id, query.is_true("deleted"), &query.paging()?)
+            .await?;
+    let host = on_cluster::host(&shared).await;
+    Ok(page(cluster_page, |view| views::cluster(view, &host)).into_response())
 }
 
 pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>> {
@@ -90,92 +95,97 @@ pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>>
 }
 
 pub(crate) async fn create(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::CreateCluster>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::CreateCluster>,
 ) -> Answer {
-    let (engine, version) = split_engine(&b.engine, b.version.as_deref())?;
+    let (engine, version) = split_engine(&body.engine, body.version.as_deref())?;
     let new = NewCluster {
-        name: b.name,
+        name: body.name,
         engine,
         version,
-        install: b.install,
-        mode: b.mode,
-        replicas: b.replicas,
-        shards: b.shards,
-        auto_failover: b.auto_failover,
-        plan: b.plan,
-        hosts: b.hosts,
-        machines: b.machines.map(|order| super::providers::order(&c, order)).transpose()?,
-        locale: b.locale,
-        settings: b.settings,
-        allow_list: entries(b.allow_list)?,
-        require_tls: b.require_tls,
+        install: body.install,
+        mode: body.mode,
+        replicas: body.replicas,
+        shards: body.shards,
+        auto_failover: body.auto_failover,
+        plan: body.plan,
+        hosts: body.hosts,
+        machines: body.machines.map(|order| super::providers::order(&caller, order)).transpose()?,
+        locale: body.locale,
+        settings: body.settings,
+        allow_list: entries(body.allow_list)?,
+        require_tls: body.require_tls,
         maintenance_window: super::maintenance_window::change(
-            b.maintenance_window.unwrap_or_default(),
+            body.maintenance_window.unwrap_or_default(),
         ),
-        schedule: schedules::wish(b.schedule.unwrap_or_default())?,
-        pitr: pitr::wish(b.point_in_time.unwrap_or_default()),
-        storages: b.storages,
+        schedule: schedules::wish(body.schedule.unwrap_or_default())?,
+        pitr: pitr::wish(body.point_in_time.unwrap_or_default()),
+        storages: body.storages,
     };
-    if q.is_true("dry_run") {
-        let (p, ordered) = create::plan_create(&s.app, &c.project, &new).await?;
-        let size = p.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
-        let replicas = pluralize(p.replicas, "replica");
-        let replicas = p
+    if query.is_true("dry_run") {
+        let (planned, ordered) = create::plan_create(&shared.app, &caller.project, &new).await?;
+        let size =
+            planned.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
+        let replicas = pluralize(planned.replicas, "replica");
+        let replicas = planned
             .shards
             .map(|shards| format!("{} with {replicas} each", pluralize(shards, "shard")))
             .unwrap_or(replicas);
-        let mode = p.mode.label(engines::needs_quorum(&s.app, &p.engine).await?);
+        let mode = planned.mode.label(engines::needs_quorum(&shared.app, &planned.engine).await?);
         let summary = format!(
             "{} {} cluster {}, mode {mode}, {replicas}{size}",
-            p.engine,
-            plain_version(&p.version),
-            p.name
+            planned.engine,
+            plain_version(&planned.version),
+            planned.name
         );
-        let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
-        let fitting = create::for_new(&s.app, &p, &new).await?;
-        let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;
-        let would = match ordered {
+        let backups = create::plan_backups(&shared.app, &caller.project, &planned, &new).await?;
+        let recommended = create::for_new(&shared.app, &planned, &new).await?;
+        let unit_warnings =
+            settings::assumed_units(&shared.app, &planned.engine, &new.settings).await?;
+        let dry_run = match ordered {
             Some(ordered) => DryRunPlan::of::<OnMachines<create_cluster::CreateCluster>>(summary)
                 .also(ordered.sentence),
-            None if s.app.agent.is_single_host() => {
+            None if shared.app.agent.is_single_host() => {
                 DryRunPlan::of::<create_cluster::CreateCluster>(summary)
             }
             None => DryRunPlan::of::<create_cluster::CreateCluster>(summary).also(format!(
                 "hosts of the nodes: {}",
-                create::hosts(&s.app, &c.project, &p, &new).await?.names.join(", ")
+                create::hosts(&shared.app, &caller.project, &planned, &new).await?.names.join(", ")
             )),
         };
-        let would = would.warning(p.warnings.clone()).warning(assumed);
-        let would = backups
+        let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
+        let dry_run = backups
             .into_iter()
             .chain(new.require_tls.then(|| "clients must use TLS".into()))
-            .fold(would, DryRunPlan::also);
+            .fold(dry_run, DryRunPlan::also);
         let window =
-            maintenance_window::for_new(&s.app, &p.engine, &new.maintenance_window).await?;
-        let would = window.iter().map(maintenance_window::in_words).fold(would, DryRunPlan::also);
-        let sentence = |r: mainstay_model::engine::RecommendedSetting| {
-            format!("{}={}: {}", r.name, r.value, r.reason)
+            maintenance_window::for_new(&shared.app, &planned.engine, &new.maintenance_window)
+                .await?;
+        let dry_run =
+            window.iter().map(maintenance_window::in_words).fold(dry_run, DryRunPlan::also);
+        let sentence = |setting: mainstay_model::engine::RecommendedSetting| {
+            format!("{}={}: {}", setting.name, setting.value, setting.reason)
         };
-        return fitting
+        return recommended
             .into_iter()
-            .fold(would, |would, r| would.also(sentence(r)))
-            .planned(&s)
+            .fold(dry_run, |dry_run, setting| dry_run.also(sentence(setting)))
+            .planned(&shared)
             .await;
     }
-    let typed = new.settings.clone();
-    let (cluster, operation) = create::create(&s.app, &c.actor, &c.project, new).await?;
-    c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
-    let answer = accepted(&s, &operation, Some(("cluster", cluster.id.as_str()))).await?;
-    let experimental = engines::get(&s.app, &cluster.engine)
+    let requested_settings = new.settings.clone();
+    let (cluster, operation) =
+        create::create(&shared.app, &caller.actor, &caller.project, new).await?;
+    caller.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+    let answer = accepted(&shared, &operation, Some(("cluster", cluster.id.as_str()))).await?;
+    let experimental = engines::get(&shared.app, &cluster.engine)
         .await
         .ok()
         .and_then(|entry| entry.experimental_note());
     Ok(warned(
         answer,
-        settings::assumed_units(&s.app, &cluster.engine, &typed)
+        settings::assumed_units(&shared.app, &cluster.engine, &requested_settings)
             .await
             .unwrap_or_default()
             .into_iter()
@@ -184,21 +194,21 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = on_cluster::find(&s, &c, &id).await?;
-    shown(&s, &c, &cluster).await
+    let cluster = on_cluster::find(&shared, &caller, &id).await?;
+    respond_with(&shared, &caller, &cluster).await
 }
 
 pub(crate) async fn show_activity(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = on_cluster::find(&s, &c, &id).await?;
-    if c.actor.copy_scope.is_some() {
+    let cluster = on_cluster::find(&shared, &caller, &id).await?;
+    if caller.actor.copy_scope.is_some() {
         // The events quote failures, which a limited token must not read.
         return Ok(Json(dto::ClusterEvents { events: vec![] }).into_response());
     }
@@ -215,100 +225,106 @@ pub(crate) async fn show_activity(
             times,
         }
     };
-    let events = activity::latest(&s.app, &cluster).await?.into_iter().map(event).collect();
+    let events = activity::latest(&shared.app, &cluster).await?.into_iter().map(event).collect();
     Ok(Json(dto::ClusterEvents { events }).into_response())
 }
 
 pub(crate) async fn patch(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
-    Body(b): Body<dto::PatchCluster>,
+    Body(body): Body<dto::PatchCluster>,
 ) -> Answer {
-    let mut cluster = on_cluster::find(&s, &c, &id).await?;
+    let mut cluster = on_cluster::find(&shared, &caller, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
-    if let Some(replication) = b.replication {
-        mainstay_control::services::nodes::replication::allow(&s.app, &cluster, replication)
+    if let Some(replication) = body.replication {
+        mainstay_control::services::nodes::replication::allow(&shared.app, &cluster, replication)
             .await?;
     }
     let lifetime =
-        b.expires.as_deref().map(mainstay_model::cluster_copy::parse_lifetime).transpose()?;
+        body.expires.as_deref().map(mainstay_model::cluster_copy::parse_lifetime).transpose()?;
     // These come first, as they may refuse.
-    if let Some(refresh) = &b.refresh {
-        cluster = test_copies::set_refresh(&s.app, &cluster, refresh).await?;
+    if let Some(refresh) = &body.refresh {
+        cluster = test_copies::set_refresh(&shared.app, &cluster, refresh).await?;
     }
-    if let Some(named) = &b.storages {
-        cluster = clusters::storages::set(&s.app, &cluster, named).await?;
+    if let Some(storage_names) = &body.storages {
+        cluster = clusters::storages::set(&shared.app, &cluster, storage_names).await?;
     }
     if let Some(seconds) = lifetime {
-        cluster = copy_expiry::set(&s.app, &cluster, seconds).await?;
+        cluster = copy_expiry::set(&shared.app, &cluster, seconds).await?;
     }
-    let changed = clusters::set_switch(&s.app, &cluster, |row| {
-        row.protected = b.protected.unwrap_or(row.protected);
-        row.auto_failover = b.auto_failover.unwrap_or(row.auto_failover);
-        row.setup.replication = b.replication.or(row.setup.replication);
+    let changed = clusters::set_switch(&shared.app, &cluster, |row| {
+        row.protected = body.protected.unwrap_or(row.protected);
+        row.auto_failover = body.auto_failover.unwrap_or(row.auto_failover);
+        row.setup.replication = body.replication.or(row.setup.replication);
     });
-    shown(&s, &c, &changed.await?).await
+    respond_with(&shared, &caller, &changed.await?).await
 }
 
 pub(crate) async fn delete(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::DeleteCluster>,
+    Body(body): Body<dto::DeleteCluster>,
 ) -> Answer {
-    if c.actor.copy_scope.is_some() {
-        return copies::delete_own(&s, &c, &id, &q, &headers, b).await;
+    if caller.actor.copy_scope.is_some() {
+        return copies::delete_own(&shared, &caller, &id, &query, &headers, body).await;
     }
-    if b.now && b.destroy {
+    if body.now && body.destroy {
         let list = ActionKind::ShowMachines.action();
-        let why = format!("a cluster in the recycle bin has no machines; see {list}");
-        return Err(Error::invalid("destroy", why).with_action(list).into());
+        let message = format!("a cluster in the recycle bin has no machines; see {list}");
+        return Err(Error::invalid("destroy", message).with_action(list).into());
     }
-    if b.now {
-        return retention::purge(&s, &c, &id, &q, &headers, b).await;
+    if body.now {
+        return retention::purge(&shared, &caller, &id, &query, &headers, body).await;
     }
-    let cluster = on_cluster::find(&s, &c, &id).await?;
+    let cluster = on_cluster::find(&shared, &caller, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
-    let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, .. } = b;
-    let machines = if b.destroy {
-        Some(destruction::with_cluster(&s.app, &c.actor, &cluster).await?)
+    let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, .. } = body;
+    let machines = if body.destroy {
+        Some(destruction::with_cluster(&shared.app, &caller.actor, &cluster).await?)
     } else {
         None
     };
-    let how = Deletion {
+    let deletion = Deletion {
         skip_final_backup,
         delete_backups,
         keep_backups,
         machines,
-        confirm: b.confirm.clone(),
+        confirm: body.confirm.clone(),
     };
-    if q.is_true("dry_run") {
-        clusters::may_delete(&s.app, &cluster, &how).await?;
-        return would_delete(&s, &cluster, &b, how.machines.as_ref()).await;
+    if query.is_true("dry_run") {
+        clusters::may_delete(&shared.app, &cluster, &deletion).await?;
+        return plan_deletion(&shared, &cluster, &body, deletion.machines.as_ref()).await;
     }
-    let lacks = deletion_warnings(&s, &cluster, &b, how.machines.as_ref()).await?;
+    let warnings = deletion_warnings(&shared, &cluster, &body, deletion.machines.as_ref()).await?;
     Ok(super::answers::warned(
-        accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?,
-        lacks,
+        accepted(
+            &shared,
+            &clusters::delete(&shared.app, &caller.actor, &cluster, deletion).await?,
+            None,
+        )
+        .await?,
+        warnings,
     ))
 }
 
 async fn deletion_warnings(
-    s: &ApiState,
+    shared: &ApiState,
     cluster: &Cluster,
-    b: &dto::DeleteCluster,
+    body: &dto::DeleteCluster,
     machines: Option<&Machines>,
 ) -> mainstay_model::Result<Vec<Message>> {
-    let note =
-        engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
-    let lacks =
+    let note = engines::backup_note(&shared.app, &cluster.engine)
+        .await?
+        .filter(|_| !body.skip_final_backup);
+    let backup_warning =
         note.map(|note| format!("the final backup will be made of the running cluster. {note}"));
-    let groups = impact::broken_groups(&s.app, cluster).await?;
-    let idle = match machines {
+    let groups = impact::broken_groups(&shared.app, cluster).await?;
+    let machine_warnings = match machines {
         Some(Machines { destroyed, kept }) if destroyed.is_empty() && kept.is_empty() => {
             vec![Message::from(format!(
                 "no machine will be destroyed, as no node of {} is on one that Mainstay rents",
@@ -316,58 +332,67 @@ async fn deletion_warnings(
             ))]
         }
         Some(machines) => machines.kept.iter().map(Message::from).collect(),
-        None => clusters::idle_machines(&s.app, cluster).await?,
+        None => clusters::idle_machines(&shared.app, cluster).await?,
     };
-    Ok(lacks.into_iter().chain(groups).map(Message::from).chain(idle).collect())
+    Ok(backup_warning
+        .into_iter()
+        .chain(groups)
+        .map(Message::from)
+        .chain(machine_warnings)
+        .collect())
 }
 
-async fn would_delete(
-    s: &ApiState,
+async fn plan_deletion(
+    shared: &ApiState,
     cluster: &Cluster,
-    b: &dto::DeleteCluster,
+    body: &dto::DeleteCluster,
     machines: Option<&Machines>,
 ) -> Answer {
-    let there = impact::restorable(&s.app, &cluster.id).await?;
-    let last = u64::from(!b.skip_final_backup);
-    let (left, removed) = if b.delete_backups { (last, there) } else { (there + last, 0) };
-    let mut idle = vec![];
-    idle.extend(b.skip_final_backup.then_some("final_backup"));
-    idle.extend((!b.delete_backups).then_some("remove_backups"));
-    let what = if cluster.setup.attached {
+    let restorable = impact::restorable(&shared.app, &cluster.id).await?;
+    let final_backups = u64::from(!body.skip_final_backup);
+    let (remaining, removed) = if body.delete_backups {
+        (final_backups, restorable)
+    } else {
+        (restorable + final_backups, 0)
+    };
+    let mut skipped_steps = vec![];
+    skipped_steps.extend(body.skip_final_backup.then_some("final_backup"));
+    skipped_steps.extend((!body.delete_backups).then_some("remove_backups"));
+    let outcome = if cluster.setup.attached {
         "will no longer be backed up; it will keep running"
     } else {
         "and all its nodes will be deleted"
     };
-    let summary = format!("cluster {} {what}", cluster.name);
+    let summary = format!("cluster {} {outcome}", cluster.name);
     let destroyed = machines.map(destruction::summary).unwrap_or_default();
-    let would = match destroyed.is_empty() {
+    let dry_run = match destroyed.is_empty() {
         true => DryRunPlan::of::<cluster::DeleteCluster>(summary),
         false => DryRunPlan::of::<WithMachines<cluster::DeleteCluster>>(summary),
     };
-    let would = destroyed.into_iter().fold(would, DryRunPlan::also).without(&idle);
+    let dry_run = destroyed.into_iter().fold(dry_run, DryRunPlan::also).without(&skipped_steps);
     if cluster.setup.attached {
-        return would
-            .warning(impact::broken_groups(&s.app, cluster).await?)
-            .number("backups_left", Some(left))
+        return dry_run
+            .warning(impact::broken_groups(&shared.app, cluster).await?)
+            .number("backups_left", Some(remaining))
             .number("backups_removed", Some(removed))
             .locking(cluster.id.as_str())
-            .planned(s)
+            .planned(shared)
             .await;
     }
-    would
-        .warning(deletion_warnings(s, cluster, b, machines).await?)
-        .also(what_is_made(b))
-        .also(what_stays(s, b, left, removed))
-        .number("connections_cut", impact::sessions(&s.app, &cluster.id, false).await)
-        .number("backups_left", Some(left))
+    dry_run
+        .warning(deletion_warnings(shared, cluster, body, machines).await?)
+        .also(describe_final_backup(body))
+        .also(describe_remaining_backups(shared, body, remaining, removed))
+        .number("connections_cut", impact::sessions(&shared.app, &cluster.id, false).await)
+        .number("backups_left", Some(remaining))
         .number("backups_removed", Some(removed))
         .locking(cluster.id.as_str())
-        .planned(s)
+        .planned(shared)
         .await
 }
 
-fn what_is_made(b: &dto::DeleteCluster) -> &'static str {
-    if b.skip_final_backup {
+fn describe_final_backup(body: &dto::DeleteCluster) -> &'static str {
+    if body.skip_final_backup {
         "no final backup will be made"
     } else {
         "clients will be disconnected, and a final backup will be made and verified; if that \
@@ -375,26 +400,31 @@ fn what_is_made(b: &dto::DeleteCluster) -> &'static str {
     }
 }
 
-fn what_stays(s: &ApiState, b: &dto::DeleteCluster, left: u64, removed: u64) -> Message {
-    let days = s.app.options.final_backup_days;
-    let gone = if removed > 0 {
+fn describe_remaining_backups(
+    shared: &ApiState,
+    body: &dto::DeleteCluster,
+    remaining: u64,
+    removed: u64,
+) -> Message {
+    let days = shared.app.options.final_backup_days;
+    let deleted_clause = if removed > 0 {
         format!("{} will be deleted; ", pluralize(removed, "backup"))
     } else {
         String::new()
     };
     let undelete = ActionKind::UndeleteCluster.action().short();
-    let sentence = match left {
-        0 => format!("{gone}no backup will be left to restore the cluster from"),
-        _ if b.skip_final_backup && b.keep_backups => {
+    let sentence = match remaining {
+        0 => format!("{deleted_clause}no backup will be left to restore the cluster from"),
+        _ if body.skip_final_backup && body.keep_backups => {
             format!(
                 "{} will be kept until a user deletes them; {undelete} restores the cluster",
-                pluralize(left, "backup")
+                pluralize(remaining, "backup")
             )
         }
         _ => {
             format!(
-                "{gone}{} will be kept for {days} days; until then {undelete} restores the cluster",
-                pluralize(left, "backup")
+                "{deleted_clause}{} will be kept for {days} days; until then {undelete} restores the cluster",
+                pluralize(remaining, "backup")
             )
         }
     };
@@ -414,80 +444,80 @@ pub(crate) async fn stop(on: OnCluster) -> Answer {
 }
 
 pub(crate) async fn start(on: OnCluster) -> Answer {
-    let act =
+    let submit =
         async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<start::StartCluster, _, _>(
         "all nodes will start",
         async |cluster| alive(cluster).and(managed(cluster)),
-        act,
+        submit,
     )
     .await
 }
 
-pub(crate) async fn start_empty(on: OnCluster, Body(b): Body<dto::Confirm>) -> Answer {
+pub(crate) async fn start_empty(on: OnCluster, Body(body): Body<dto::Confirm>) -> Answer {
     let app = &on.shared.app;
     let check = async |cluster: &Cluster| clusters::start_empty::check(app, cluster).await;
-    let act = async |cluster: &Cluster| {
-        clusters::start_empty::start(app, &on.caller.actor, cluster, b.confirm.as_deref()).await
+    let submit = async |cluster: &Cluster| {
+        clusters::start_empty::start(app, &on.caller.actor, cluster, body.confirm.as_deref()).await
     };
     on.run::<start_empty::StartEmpty, _, _>(
         "an empty database will be created; endpoints, logins and backups stay",
         check,
-        act,
+        submit,
     )
     .await
 }
 
 pub(crate) async fn restart(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| {
+    let submit = async |cluster: &Cluster| {
         clusters::restart(&on.shared.app, &on.caller.actor, cluster).await
     };
     on.run::<restart::RestartCluster, _, _>(
         "all nodes will restart, one after the other",
         async |cluster| running(cluster),
-        act,
+        submit,
     )
     .await
 }
 
 pub(crate) async fn reindex(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| {
+    let submit = async |cluster: &Cluster| {
         clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await
     };
     let summary = "indexes whose sort order has changed will be rebuilt; queries of a table will wait while one of its indexes is rebuilt";
-    on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), act).await
+    on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), submit).await
 }
 
 pub(crate) async fn rotate(on: OnCluster) -> Answer {
-    let act =
+    let submit =
         async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<rotate_password::Rotate, _, _>(
         "the password will be changed; the old one will no longer work",
         async |cluster| running(cluster),
-        act,
+        submit,
     )
     .await
 }
 
 pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| {
+    let submit = async |cluster: &Cluster| {
         clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await
     };
-    let may = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
+    let check = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
     on.run::<move_endpoint::MoveEndpoint, _, _>(
         "the address of the endpoint will change and open connections will be closed",
-        may,
-        act,
+        check,
+        submit,
     )
     .await
 }
 
-pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
+pub(crate) async fn resync(on: OnCluster, Body(body): Body<dto::Resync>) -> Answer {
     let app = &on.shared.app;
     let cluster = on.cluster().await?;
     running(&cluster)?;
     let topology = super::nodes::topology(&on.shared, &cluster).await?;
-    for node in &b.nodes {
+    for node in &body.nodes {
         super::nodes::replica(&topology, node)?;
     }
     if !on.is_dry_run() {
@@ -495,50 +525,50 @@ pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer 
             app,
             &on.caller.actor,
             &cluster,
-            &b.nodes,
-            b.confirm.as_deref(),
-            b.rewind,
+            &body.nodes,
+            body.confirm.as_deref(),
+            body.rewind,
         )
         .await?;
         return accepted(&on.shared, &operation, None).await;
     }
     let (resync::State { nodes: chosen, .. }, _) =
-        nodes::plan_rebuild(app, &cluster, &b.nodes, b.rewind).await?;
-    let mut would = DryRunPlan::of::<resync::Resync>(format!(
+        nodes::plan_rebuild(app, &cluster, &body.nodes, body.rewind).await?;
+    let mut dry_run = DryRunPlan::of::<resync::Resync>(format!(
         "the selected replicas of {} will be rebuilt",
         cluster.name
     ));
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
         let name = &node.name;
-        would = would.also(match b.rewind && node.is_fenced() {
+        dry_run = dry_run.also(match body.rewind && node.is_fenced() {
             true => format!("{name} will be rewound: only what differs is copied, and writes that only it has are kept aside; if that is not possible, all data is copied"),
             false => format!("the data of {name} will be deleted and copied again from the primary"),
         });
-        if node.is_fenced() && !b.rewind {
-            would = would.warning(vec![format!("{name} is fenced and may have writes that no other node has; only a rewind keeps them")]);
+        if node.is_fenced() && !body.rewind {
+            dry_run = dry_run.warning(vec![format!("{name} is fenced and may have writes that no other node has; only a rewind keeps them")]);
         }
     }
     // Only the rewind itself finds out how much differs.
-    let rewinds =
-        b.rewind && topology.nodes.iter().any(|node| chosen.contains(&node.id) && node.is_fenced());
+    let rewinds = body.rewind
+        && topology.nodes.iter().any(|node| chosen.contains(&node.id) && node.is_fenced());
     let bytes = if rewinds { None } else { impact::seed_bytes(app, &topology, chosen.len()).await };
-    let would = would
+    let dry_run = dry_run
         .warning(nodes::rebuild_warnings(app, &cluster, &chosen).await?)
         .number("bytes_to_copy", bytes);
-    let would = would.number("connections_cut", impact::clients(app, &topology, &chosen).await);
-    would.locking(cluster.id.as_str()).planned(&on.shared).await
+    let dry_run = dry_run.number("connections_cut", impact::clients(app, &topology, &chosen).await);
+    dry_run.locking(cluster.id.as_str()).planned(&on.shared).await
 }
 
 pub(crate) async fn credentials(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = on_cluster::find(&s, &c, &id).await?;
-    if c.actor.copy_scope.is_some() {
+    let cluster = on_cluster::find(&shared, &caller, &id).await?;
+    if caller.actor.copy_scope.is_some() {
         copies::check_masked(&cluster)?;
     }
-    Ok(Json(shown_credentials(clusters::credentials(&s.app, &cluster).await?)).into_response())
+    Ok(Json(shown_credentials(clusters::credentials(&shared.app, &cluster).await?)).into_response())
 }
 
 pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
@@ -575,7 +605,7 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
     }
 }
 
-pub(crate) async fn ca_certificate(State(s): State<ApiState>) -> Answer {
+pub(crate) async fn ca_certificate(State(shared): State<ApiState>) -> Answer {
     let missing = || {
         Error::new(
             ErrorKind::NotFound,
@@ -583,7 +613,7 @@ pub(crate) async fn ca_certificate(State(s): State<ApiState>) -> Answer {
             "this installation has no CA certificate; the log of `mainstay up` says why",
         )
     };
-    let pem = s.app.options.ca_certificate.clone().ok_or_else(missing)?;
+    let pem = shared.app.options.ca_certificate.clone().ok_or_else(missing)?;
     let headers = [
         (header::CONTENT_TYPE, "application/x-pem-file"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"ca.pem\""),

@@ -1,4 +1,4 @@
-//! Required TLS, and the log of connections.
+//! The handlers for required TLS, and the log of connections.
 
 use crate::{
     auth::Caller,
@@ -33,67 +33,67 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-/// A plan names so many clients.
+/// A dry run names at most this many clients.
 const NAMED_CLIENTS: usize = 20;
 
 pub(crate) async fn show_tls(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let view = tls::show(&s.app, &cluster).await?;
+    let cluster = find(&shared, &caller, &id).await?;
+    let view = tls::show(&shared.app, &cluster).await?;
     let left_out = view.left_out.into_iter().map(Message::from);
     let (warnings, warning_messages) = views::text_list(view.gaps.iter().cloned().chain(left_out));
-    let shown = dto::ClusterTls {
+    let response = dto::ClusterTls {
         require_tls: cluster.setup.require_tls,
         enforced: cluster.setup.require_tls && view.gaps.is_empty(),
         plain_text_clients: view.plain_text_clients,
         warnings,
         warning_messages,
     };
-    Ok(with_etag(&tag(&cluster), Json(shown)))
+    Ok(with_etag(&tag(&cluster), Json(response)))
 }
 
-pub(crate) async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer {
-    let s = &on.shared;
+pub(crate) async fn set_tls(on: OnCluster, Body(body): Body<dto::SetTls>) -> Answer {
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
     if !on.is_dry_run() {
         return accepted(
-            s,
-            &tls::set(&s.app, &on.caller.actor, &cluster, b.require_tls).await?,
+            shared,
+            &tls::set(&shared.app, &on.caller.actor, &cluster, body.require_tls).await?,
             None,
         )
         .await;
     }
-    tls::check(&s.app, &cluster, b.require_tls).await?;
-    let would = |summary: String| DryRunPlan::of::<SetTls>(summary).locking(cluster.id.as_str());
-    if !b.require_tls {
-        return would(format!(
+    tls::check(&shared.app, &cluster, body.require_tls).await?;
+    let dry_run = |summary: String| DryRunPlan::of::<SetTls>(summary).locking(cluster.id.as_str());
+    if !body.require_tls {
+        return dry_run(format!(
             "clients will be able to connect to {} with or without TLS",
             cluster.name
         ))
-        .planned(s)
+        .planned(shared)
         .await;
     }
-    let view = tls::show(&s.app, &cluster).await?;
+    let view = tls::show(&shared.app, &cluster).await?;
     let clients = view.plain_text_clients;
     let is_complete = view.left_out.is_empty();
-    let mut would = would(format!(
+    let mut dry_run = dry_run(format!(
         "every endpoint of {} will refuse clients without TLS; their open connections will be closed",
         cluster.name
     ));
     if is_complete && clients.is_empty() {
-        would = would.also(format!(
+        dry_run = dry_run.also(format!(
             "the log of connections has no client without TLS in the last {RECENT_DAYS} days"
         ));
     }
-    let cut = is_complete.then(|| clients.iter().map(|client| client.open).sum::<u64>());
-    would
-        .number("connections_cut", cut)
+    let closed_count = is_complete.then(|| clients.iter().map(|client| client.open).sum::<u64>());
+    dry_run
+        .number("connections_cut", closed_count)
         .warning(lockout_warnings(&clients))
         .warning(view.left_out)
-        .planned(s)
+        .planned(shared)
         .await
 }
 
@@ -121,20 +121,20 @@ fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<Message> {
 }
 
 pub(crate) async fn log(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let address = q.get("address").map(str::parse::<IpAddr>).transpose();
+    let cluster = find(&shared, &caller, &id).await?;
+    let address = query.get("address").map(str::parse::<IpAddr>).transpose();
     let filter = ConnectionFilter {
         address: address
             .map_err(|_| Error::invalid("address", "expected one IP address, such as 192.0.2.7"))?,
-        only_refused: q.is_true("refused"),
-        limit: q.number("lines")?.unwrap_or(100),
+        only_refused: query.is_true("refused"),
+        limit: query.number("lines")?.unwrap_or(100),
     };
-    let (entries, warnings) = connections::log(&s.app, &cluster, filter).await?;
+    let (entries, warnings) = connections::log(&shared.app, &cluster, filter).await?;
     Ok(Json(dto::ConnectionLog { entries: entries.into_iter().map(entry).collect(), warnings })
         .into_response())
 }

@@ -1,12 +1,12 @@
-//! The etcd that failover between hosts needs.
+//! The handlers for the etcd that failover between hosts needs.
 
 use crate::{auth::Caller, body::Json as Body, problem::Answer, shared::ApiState};
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::requests::hosts::coordination;
 
-pub(crate) async fn show(State(s): State<ApiState>) -> Answer {
-    let view = coordination::show(&s.app).await?;
+pub(crate) async fn show(State(shared): State<ApiState>) -> Answer {
+    let view = coordination::show(&shared.app).await?;
     let members =
         view.members.into_iter().map(|(host, answers)| dto::EtcdMember { host, answers }).collect();
     let lease_seconds = view.lease_ms as f64 / 1000.0;
@@ -21,17 +21,20 @@ pub(crate) async fn show(State(s): State<ApiState>) -> Answer {
 }
 
 pub(crate) async fn change(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::ChangeCoordination>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::ChangeCoordination>,
 ) -> Answer {
-    c.on("coordination", "etcd", "etcd");
-    coordination::set_lease(&s.app, b.lease_seconds).await?;
-    show(State(s)).await
+    caller.on("coordination", "etcd", "etcd");
+    coordination::set_lease(&shared.app, body.lease_seconds).await?;
+    show(State(shared)).await
 }
 
-pub(crate) async fn rebuild(State(s): State<ApiState>, Extension(c): Extension<Caller>) -> Answer {
-    c.on("coordination", "etcd", "etcd");
-    coordination::rebuild(&s.app).await?;
-    show(State(s)).await
+pub(crate) async fn rebuild(
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Answer {
+    caller.on("coordination", "etcd", "etcd");
+    coordination::rebuild(&shared.app).await?;
+    show(State(shared)).await
 }

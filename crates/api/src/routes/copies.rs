@@ -1,4 +1,4 @@
-//! Copies of clusters for tests.
+//! The handlers for copies of clusters for tests.
 
 use crate::{
     auth::Caller,
@@ -42,18 +42,18 @@ use mainstay_model::{
 };
 
 pub(crate) async fn copy(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::CopyCluster>,
+    query: Query,
+    Body(body): Body<dto::CopyCluster>,
 ) -> Answer {
-    let source = match &c.actor.copy_scope {
-        Some(scope) => copy_tokens::resolve_source(&s.app, scope, &id).await?,
-        None => find(&s, &c, &id).await?,
+    let source = match &caller.actor.copy_scope {
+        Some(scope) => copy_tokens::resolve_source(&shared.app, scope, &id).await?,
+        None => find(&shared, &caller, &id).await?,
     };
-    let new = new_copy(&c, b)?;
-    let existing = test_copies::find_repeated(&s.app, &source, &new).await?;
+    let new = new_copy(&caller, body)?;
+    let existing = test_copies::find_repeated(&shared.app, &source, &new).await?;
     let repeated = existing.map(|copy| {
         let expiry = if copy.expires_at().is_some() {
             "only its expiry is extended"
@@ -65,18 +65,21 @@ pub(crate) async fn copy(
             copy.name
         )
     });
-    if q.is_true("dry_run") {
-        let Some(sentence) = repeated else { return plan_copy(&s, &source, &new).await };
+    if query.is_true("dry_run") {
+        let Some(sentence) = repeated else { return plan_copy(&shared, &source, &new).await };
         let plan = crate::views::dry_run_plan("immediate", vec![sentence.into()], vec![]);
         return Ok(Json(plan).into_response());
     }
     let (target, operation) =
-        test_copies::create(&s.app, &copy_tokens::requester(&c.actor), &source, &new).await?;
-    let answer = accepted_for(&s, &c.actor, &operation, Some(("cluster", target.as_str()))).await?;
+        test_copies::create(&shared.app, &copy_tokens::requester(&caller.actor), &source, &new)
+            .await?;
+    let answer =
+        accepted_for(&shared, &caller.actor, &operation, Some(("cluster", target.as_str())))
+            .await?;
     Ok(warned(answer, repeated))
 }
 
-fn new_copy(c: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
+fn new_copy(caller: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
     let dto::CopyCluster {
         name,
         latest,
@@ -99,7 +102,7 @@ fn new_copy(c: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
         lifetime_seconds: lifetime.flatten(),
         token: None,
     };
-    match &c.actor.copy_scope {
+    match &caller.actor.copy_scope {
         Some(_) if lifetime == Some(None) => {
             Err(Error::forbidden("this token can only create copies that expire"))
         }
@@ -108,10 +111,10 @@ fn new_copy(c: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
     }
 }
 
-async fn plan_copy(s: &ApiState, source: &Cluster, new: &NewCopy) -> Answer {
-    let (planned, copy) = test_copies::plan(&s.app, source, new).await?;
+async fn plan_copy(shared: &ApiState, source: &Cluster, new: &NewCopy) -> Answer {
+    let (planned, copy) = test_copies::plan(&shared.app, source, new).await?;
     let created = format!("cluster {} will be created with the data of {}", new.name, source.name);
-    let mut would = match copy.latest {
+    let mut dry_run = match copy.latest {
         true if copy.verification.is_some() => DryRunPlan::of::<RestoreNew>(format!(
             "{created} from shared disk blocks, and will be verified in the background"
         )),
@@ -126,17 +129,17 @@ async fn plan_copy(s: &ApiState, source: &Cluster, new: &NewCopy) -> Answer {
     .without(&[MEET]);
     // The texts of the restore plan name tables and nodes of the source.
     if copy.token.is_none() {
-        would = planned
+        dry_run = planned
             .plan
             .notes
             .into_iter()
-            .fold(would, DryRunPlan::also)
+            .fold(dry_run, DryRunPlan::also)
             .warning(planned.plan.warnings);
     }
-    let masked = "the script will run before anybody can connect; other databases will be left out unless they are named, and other \
+    let masking_note = "the script will run before anybody can connect; other databases will be left out unless they are named, and other \
                   logins will be disabled";
     let sentences = [
-        copy.script.map(|_| masked.to_string()),
+        copy.script.map(|_| masking_note.to_string()),
         new.plan
             .as_ref()
             .map(|plan| format!("the copy will have the plan {plan}, and settings that fit it")),
@@ -144,35 +147,40 @@ async fn plan_copy(s: &ApiState, source: &Cluster, new: &NewCopy) -> Answer {
         copy.expires_at
             .map(|at| format!("the copy will be deleted at {at}, without a final backup")),
     ];
-    let would = sentences.into_iter().flatten().fold(would, DryRunPlan::also);
-    would.planned(s).await
+    let dry_run = sentences.into_iter().flatten().fold(dry_run, DryRunPlan::also);
+    dry_run.planned(shared).await
 }
 
 /// Lists the copies of a limited token.
-pub(super) async fn list_own(s: &ApiState, c: &Caller, scope: &CopyScope, q: &Query) -> Answer {
-    let all = copy_tokens::list_copies(&s.app, scope).await?;
-    let Json(page) = part(q, all, |cluster: &Cluster| cluster.id.as_str())?;
-    let hosts = on_cluster::host(s).await;
+pub(super) async fn list_own(
+    shared: &ApiState,
+    caller: &Caller,
+    scope: &CopyScope,
+    query: &Query,
+) -> Answer {
+    let copies = copy_tokens::list_copies(&shared.app, scope).await?;
+    let Json(page) = part(query, copies, |cluster: &Cluster| cluster.id.as_str())?;
+    let hosts = on_cluster::host(shared).await;
     let mut items = vec![];
     for cluster in page.items {
-        let view = Box::pin(clusters::as_last_seen(&s.app, cluster)).await?;
-        items.push(redaction::redact_cluster(&c.actor, views::cluster(view, &hosts)));
+        let view = Box::pin(clusters::as_last_seen(&shared.app, cluster)).await?;
+        items.push(redaction::redact_cluster(&caller.actor, views::cluster(view, &hosts)));
     }
     Ok(Json(dto::List { items, next: page.next }).into_response())
 }
 
 /// Deletes a copy of a limited token as its expiry would.
 pub(super) async fn delete_own(
-    s: &ApiState,
-    c: &Caller,
+    shared: &ApiState,
+    caller: &Caller,
     id: &str,
-    q: &Query,
+    query: &Query,
     headers: &HeaderMap,
-    b: dto::DeleteCluster,
+    body: dto::DeleteCluster,
 ) -> Answer {
-    let cluster = find(s, c, id).await?;
+    let cluster = find(shared, caller, id).await?;
     still(headers, &[&on_cluster::tag(&cluster)])?;
-    if b.now || b.destroy || b.delete_backups || b.keep_backups {
+    if body.now || body.destroy || body.delete_backups || body.keep_backups {
         return Err(Error::forbidden("this token cannot decide about backups or machines; delete the copy without these options").into());
     }
     if cluster.expires_at().is_none() {
@@ -182,18 +190,23 @@ pub(super) async fn delete_own(
         ))
         .into());
     }
-    if q.is_true("dry_run") {
-        let would = DryRunPlan::of::<DeleteCluster>(format!(
+    if query.is_true("dry_run") {
+        let dry_run = DryRunPlan::of::<DeleteCluster>(format!(
             "the copy {} will be deleted, without a final backup",
             cluster.name
         ));
-        return would.without(&["final_backup", "remove_backups"]).planned(s).await;
+        return dry_run.without(&["final_backup", "remove_backups"]).planned(shared).await;
     }
-    let how = Deletion { skip_final_backup: true, confirm: b.confirm, ..Deletion::default() };
-    let operation =
-        Box::pin(clusters::delete(&s.app, &copy_tokens::requester(&c.actor), &cluster, how))
-            .await?;
-    accepted_for(s, &c.actor, &operation, None).await
+    let deletion =
+        Deletion { skip_final_backup: true, confirm: body.confirm, ..Deletion::default() };
+    let operation = Box::pin(clusters::delete(
+        &shared.app,
+        &copy_tokens::requester(&caller.actor),
+        &cluster,
+        deletion,
+    ))
+    .await?;
+    accepted_for(shared, &caller.actor, &operation, None).await
 }
 
 /// A limited token gets no password before the script has run.
@@ -225,14 +238,14 @@ pub(crate) async fn refresh(on: OnCluster) -> Answer {
             cluster.name, source.name
         )
     };
-    let would = match cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest) {
+    let dry_run = match cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest) {
         true => DryRunPlan::of::<RefreshLatest>(summary("the present data")),
         false => DryRunPlan::of::<RestoreInPlace>(summary("that of the newest backup")),
     };
-    let would = would.also(
+    let dry_run = dry_run.also(
         "its address and login will stay; it will get the version of that data if that is newer",
     );
-    would
+    dry_run
         .without(RestoreInPlace::SKIPPED_IN_REFRESH)
         .locking(cluster.id.as_str())
         .planned(&on.shared)

@@ -1,4 +1,4 @@
-//! Databases and replication slots.
+//! The handlers for databases and replication slots.
 
 use crate::{
     auth::Caller,
@@ -26,32 +26,38 @@ use mainstay_model::{amount::approximate_size, error::sanitize};
 type Named = Path<(String, String)>;
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    Ok(part(&q, db_users::databases(&s.app, &find(&s, &c, &id).await?).await?, |database| {
-        &database.name
-    })?
+    Ok(part(
+        &query,
+        db_users::databases(&shared.app, &find(&shared, &caller, &id).await?).await?,
+        |database| &database.name,
+    )?
     .into_response())
 }
 
-pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
-    let s = &on.shared;
+pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDatabase>) -> Answer {
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
-    db_users::check_new_database(&s.app, &cluster, &b.name).await?;
+    db_users::check_new_database(&shared.app, &cluster, &body.name).await?;
     if on.is_dry_run() {
-        let would = DryRunPlan::of::<SetDatabase>(format!(
+        let dry_run = DryRunPlan::of::<SetDatabase>(format!(
             "database {} will be created in {}",
-            sanitize(&b.name),
+            sanitize(&body.name),
             cluster.name
         ));
-        return would.without(&["back_up", "delete"]).locking(cluster.id.as_str()).planned(s).await;
+        return dry_run
+            .without(&["back_up", "delete"])
+            .locking(cluster.id.as_str())
+            .planned(shared)
+            .await;
     }
     accepted(
-        s,
-        &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?,
+        shared,
+        &db_users::create_database(&shared.app, &on.caller.actor, &cluster, &body.name).await?,
         None,
     )
     .await
@@ -60,73 +66,83 @@ pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) ->
 pub(crate) async fn delete(
     on: OnCluster,
     Path((_, name)): Named,
-    Body(b): Body<dto::DeleteDatabase>,
+    Body(body): Body<dto::DeleteDatabase>,
 ) -> Answer {
-    let s = &on.shared;
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
-    let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
+    let (database, users) = db_users::removable_database(&shared.app, &cluster, &name).await?;
     if on.is_dry_run() {
         let size = database
             .size_bytes
             .map(|bytes| format!(" ({})", approximate_size(bytes)))
             .unwrap_or_default();
-        let would = DryRunPlan::of::<SetDatabase>(format!(
+        let dry_run = DryRunPlan::of::<SetDatabase>(format!(
             "database {}{size} of {} will be deleted; its connections will be closed",
             sanitize(&name),
             cluster.name
         ));
-        let would = match b.skip_backup {
-            true => would.without(&["back_up"]).warning(vec![
+        let dry_run = match body.skip_backup {
+            true => dry_run.without(&["back_up"]).warning(vec![
                 "no backup will be made: what was written since the last backup will be lost",
             ]),
-            false => would
+            false => dry_run
                 .also(format!(
                     "the cluster will be backed up first; that backup will be kept for {} days",
-                    s.app.options.final_backup_days
+                    shared.app.options.final_backup_days
                 ))
                 .warning(vec![
                     "what is written to the database during that backup may be missing from it",
                 ]),
         };
-        let would = would.warning(
+        let dry_run = dry_run.warning(
             users
                 .iter()
                 .map(|user| format!("user {} is limited to this database", sanitize(user)))
                 .collect(),
         );
-        let would = would.warning(
-            slots::lost_with_database(&s.app, &cluster.id, &name).await?.into_iter().collect(),
+        let dry_run = dry_run.warning(
+            slots::lost_with_database(&shared.app, &cluster.id, &name).await?.into_iter().collect(),
         );
-        return would.without(&["create"]).locking(cluster.id.as_str()).planned(s).await;
+        return dry_run.without(&["create"]).locking(cluster.id.as_str()).planned(shared).await;
     }
     let operation = db_users::delete_database(
-        &s.app,
+        &shared.app,
         &on.caller.actor,
         &cluster,
         &name,
-        b.skip_backup,
-        b.confirm.as_deref(),
+        body.skip_backup,
+        body.confirm.as_deref(),
     )
     .await?;
-    accepted(s, &operation, None).await
+    accepted(shared, &operation, None).await
 }
 
 pub(crate) async fn slots(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    Ok(part(&q, db_users::slots(&s.app, &find(&s, &c, &id).await?).await?, |slot| &slot.name)?
-        .into_response())
+    Ok(part(
+        &query,
+        db_users::slots(&shared.app, &find(&shared, &caller, &id).await?).await?,
+        |slot| &slot.name,
+    )?
+    .into_response())
 }
 
 pub(crate) async fn delete_slot(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, name)): Named,
-    Body(b): Body<dto::Confirm>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    db_users::remove_slot(&s.app, &find(&s, &c, &id).await?, &name, b.confirm.as_deref()).await?;
+    db_users::remove_slot(
+        &shared.app,
+        &find(&shared, &caller, &id).await?,
+        &name,
+        body.confirm.as_deref(),
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -1,4 +1,4 @@
-//! Database users.
+//! The handlers for database users.
 
 use crate::{
     auth::Caller,
@@ -25,14 +25,14 @@ use mainstay_model::{amount::format_duration, cluster::Cluster, db_user::DbUser,
 type Named = Path<(String, String)>;
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let users = db_users::list(&s.app, &find(&s, &c, &id).await?).await?;
+    let users = db_users::list(&shared.app, &find(&shared, &caller, &id).await?).await?;
     let users: Vec<dto::DbUser> = users.into_iter().map(view).collect();
-    Ok(part(&q, users, |user| &user.name)?.into_response())
+    Ok(part(&query, users, |user| &user.name)?.into_response())
 }
 
 fn view(user: DbUser) -> dto::DbUser {
@@ -51,53 +51,60 @@ fn view(user: DbUser) -> dto::DbUser {
 }
 
 pub(crate) async fn show_credentials(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, name)): Named,
 ) -> Answer {
-    let login = clusters::credentials_of(&s.app, &find(&s, &c, &id).await?, Some(&name)).await?;
+    let login =
+        clusters::credentials_of(&shared.app, &find(&shared, &caller, &id).await?, Some(&name))
+            .await?;
     Ok(Json(super::clusters::shown_credentials(login)).into_response())
 }
 
-pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDbUser>) -> Answer {
+pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
     let user = DbUser {
-        databases: b.databases,
-        keys: b.keys,
-        ..DbUser::new(b.name, b.access, on.shared.app.now())
+        databases: body.databases,
+        keys: body.keys,
+        ..DbUser::new(body.name, body.access, on.shared.app.now())
     };
     let state = db_users::plan_create(
         &on.shared.app,
         &cluster,
-        user.with_limits(b.connection_limit, b.statement_timeout_ms),
+        user.with_limits(body.connection_limit, body.statement_timeout_ms),
     )
     .await?;
-    answer(&on, &cluster, (state, vec![]), None).await
+    submit_or_plan(&on, &cluster, (state, vec![]), None).await
 }
 
 pub(crate) async fn set(
     on: OnCluster,
     Path((_, name)): Named,
-    Body(b): Body<dto::PatchDbUser>,
+    Body(body): Body<dto::PatchDbUser>,
 ) -> Answer {
     let cluster = on.cluster().await?;
     let patch = move |mut user: DbUser| {
-        user.access = b.access.unwrap_or(user.access);
-        user.databases = b.databases.unwrap_or(user.databases);
-        user.keys = b.keys.unwrap_or(user.keys);
-        user.with_limits(b.connection_limit, b.statement_timeout_ms)
+        user.access = body.access.unwrap_or(user.access);
+        user.databases = body.databases.unwrap_or(user.databases);
+        user.keys = body.keys.unwrap_or(user.keys);
+        user.with_limits(body.connection_limit, body.statement_timeout_ms)
     };
-    answer(&on, &cluster, db_users::plan_set(&on.shared.app, &cluster, &name, patch).await?, None)
-        .await
+    submit_or_plan(
+        &on,
+        &cluster,
+        db_users::plan_set(&on.shared.app, &cluster, &name, patch).await?,
+        None,
+    )
+    .await
 }
 
 /// The body may be `null`, as for every route without one.
 pub(crate) async fn rotate(
     on: OnCluster,
     Path((_, name)): Named,
-    Body(b): Body<Option<dto::RotateDbUser>>,
+    Body(body): Body<Option<dto::RotateDbUser>>,
 ) -> Answer {
-    let Some(seconds) = b.and_then(|b| b.overlap_seconds) else {
+    let Some(seconds) = body.and_then(|body| body.overlap_seconds) else {
         return change(&on, &name, Change::Rotate, None).await;
     };
     let cluster = on.cluster().await?;
@@ -110,7 +117,7 @@ pub(crate) async fn rotate(
             sanitize(next)
         )
     }));
-    answer(&on, &cluster, (state, notes), None).await
+    submit_or_plan(&on, &cluster, (state, notes), None).await
 }
 
 pub(crate) async fn end_overlap(on: OnCluster, Path((_, name)): Named) -> Answer {
@@ -128,14 +135,14 @@ pub(crate) async fn enable(on: OnCluster, Path((_, name)): Named) -> Answer {
 pub(crate) async fn delete(
     on: OnCluster,
     Path((_, name)): Named,
-    Body(b): Body<dto::Confirm>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    change(&on, &name, Change::Delete, b.confirm.as_deref()).await
+    change(&on, &name, Change::Delete, body.confirm.as_deref()).await
 }
 
 async fn change(on: &OnCluster, name: &str, change: Change, confirm: Option<&str>) -> Answer {
     let cluster = on.cluster().await?;
-    answer(
+    submit_or_plan(
         on,
         &cluster,
         db_users::plan_change(&on.shared.app, &cluster, name, change).await?,
@@ -144,7 +151,7 @@ async fn change(on: &OnCluster, name: &str, change: Change, confirm: Option<&str
     .await
 }
 
-async fn answer(
+async fn submit_or_plan(
     on: &OnCluster,
     cluster: &Cluster,
     (state, notes): (set_db_user::State, Vec<String>),
@@ -165,13 +172,13 @@ async fn answer(
                 .into(),
         );
     }
-    let would = DryRunPlan::of::<SetDbUser>(format!(
+    let dry_run = DryRunPlan::of::<SetDbUser>(format!(
         "user {} of {} {}",
         sanitize(&state.user.name),
         cluster.name,
-        outcome(&state)
+        describe_change(&state)
     ));
-    would
+    dry_run
         .without(&state.idle_steps())
         .warning(warnings)
         .locking(cluster.id.as_str())
@@ -180,7 +187,7 @@ async fn answer(
 }
 
 /// Describes the change to the user, as the end of a sentence.
-fn outcome(state: &set_db_user::State) -> String {
+fn describe_change(state: &set_db_user::State) -> String {
     let access = state.user.access.as_str();
     match (state.change, &state.overlap) {
         (Change::Create, _) => format!("will be created with {access} access"),

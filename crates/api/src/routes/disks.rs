@@ -1,4 +1,4 @@
-//! Disks that hold clusters or backup storages of the project.
+//! The handlers for disks that hold clusters or backup storages of the project.
 
 use crate::{
     auth::Caller,
@@ -21,13 +21,13 @@ use mainstay_control::{
     },
 };
 
-fn use_view(found: DiskUse) -> dto::DiskUse {
+fn use_view(disk_use: DiskUse) -> dto::DiskUse {
     dto::DiskUse {
-        cluster: found.cluster,
-        node: found.node,
-        kind: found.kind.into(),
-        bytes: found.bytes,
-        command: found.command,
+        cluster: disk_use.cluster,
+        node: disk_use.node,
+        kind: disk_use.kind.into(),
+        bytes: disk_use.bytes,
+        command: disk_use.command,
     }
 }
 
@@ -46,31 +46,39 @@ fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Di
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
     let mut items: Vec<dto::Disk> = vec![];
-    for (usage, tenant) in disks::of_project(&s.app, &c.project.id).await? {
-        let uses = disk_use::on_disk(&s.app, &usage.disk, &tenant).await?;
+    for (usage, tenant) in disks::of_project(&shared.app, &caller.project.id).await? {
+        let uses = disk_use::on_disk(&shared.app, &usage.disk, &tenant).await?;
         items.push(view(usage, tenant, uses));
     }
-    Ok(part(&q, items, |d| &d.path)?.into_response())
+    Ok(part(&query, items, |d| &d.path)?.into_response())
 }
 
-pub(crate) async fn release(State(s): State<ApiState>, Extension(c): Extension<Caller>) -> Answer {
-    c.on("disk", "reserve", "reserve");
-    Ok(Json(dto::ReleasedReserve { bytes: disks::release(&s.app, None).await? }).into_response())
+pub(crate) async fn release(
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Answer {
+    caller.on("disk", "reserve", "reserve");
+    Ok(Json(dto::ReleasedReserve { bytes: disks::release(&shared.app, None).await? })
+        .into_response())
 }
 
 pub(crate) async fn free(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::FreeDiskSpace>,
+    Body(body): Body<dto::FreeDiskSpace>,
 ) -> Answer {
-    let bytes =
-        disk_use::free(&s.app, &find(&s, &c, &id).await?, b.replaced_data, b.confirm.as_deref())
-            .await?;
+    let bytes = disk_use::free(
+        &shared.app,
+        &find(&shared, &caller, &id).await?,
+        body.replaced_data,
+        body.confirm.as_deref(),
+    )
+    .await?;
     Ok(Json(dto::FreedDiskSpace { bytes }).into_response())
 }

@@ -15,47 +15,52 @@ use mainstay_control::{
 use mainstay_model::{Message, Result, manual};
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let project = q.get("project").map(|_| &c.project.id);
-    let findings = doctor::examine(&s.app, &c.actor, project).await?;
+    let project = query.get("project").map(|_| &caller.project.id);
+    let findings = doctor::examine(&shared.app, &caller.actor, project).await?;
     let report = dto::DoctorReport {
         ready: findings.iter().all(|finding| finding.state == planner::State::Accepted),
-        includes_installation: c.actor.administrator,
-        findings: findings.into_iter().map(finding).collect(),
+        includes_installation: caller.actor.administrator,
+        findings: findings.into_iter().map(finding_view).collect(),
     };
     Ok(Json(report).into_response())
 }
 
 pub(crate) async fn accept(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::AcceptFinding>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::AcceptFinding>,
 ) -> Answer {
-    let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
-    doctor::accept(&s.app, &c.actor, &target, b.reason.as_deref()).await?;
+    let target = resolve_target(&shared, &caller, &body.code, body.name.as_deref()).await?;
+    doctor::accept(&shared.app, &caller.actor, &target, body.reason.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn reopen(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::ReopenFinding>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::ReopenFinding>,
 ) -> Answer {
-    let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
-    doctor::reopen(&s.app, &target).await?;
+    let target = resolve_target(&shared, &caller, &body.code, body.name.as_deref()).await?;
+    doctor::reopen(&shared.app, &target).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn target(s: &ApiState, c: &Caller, code: &str, name: Option<&str>) -> Result<Target> {
-    let target = doctor::resolve(&s.app, &c.actor, &c.project, code, name).await?;
-    c.on(target.check.test.object_kind(), &target.id, &target.name);
+async fn resolve_target(
+    shared: &ApiState,
+    caller: &Caller,
+    code: &str,
+    name: Option<&str>,
+) -> Result<Target> {
+    let target = doctor::resolve(&shared.app, &caller.actor, &caller.project, code, name).await?;
+    caller.on(target.check.test.object_kind(), &target.id, &target.name);
     Ok(target)
 }
 
-fn finding(source: DoctorFinding) -> dto::Finding {
+fn finding_view(source: DoctorFinding) -> dto::Finding {
     let state = match source.state {
         planner::State::Open => dto::FindingState::Open,
         planner::State::Unknown => dto::FindingState::Unknown,
@@ -68,12 +73,12 @@ fn finding(source: DoctorFinding) -> dto::Finding {
         remedy: source.check.remedy.into(),
         object_kind: source.check.test.object_kind().into(),
         count: source.count as u64,
-        objects: source.objects.into_iter().map(object).collect(),
+        objects: source.objects.into_iter().map(object_view).collect(),
         manual_path: Some(manual::finding_path(source.check.code)),
     }
 }
 
-fn object(source: Object) -> dto::FindingObject {
+fn object_view(source: Object) -> dto::FindingObject {
     let Message { text: detail, actions, times } =
         Message::new(source.gap.detail, source.gap.actions).with_times();
     dto::FindingObject {
@@ -83,10 +88,10 @@ fn object(source: Object) -> dto::FindingObject {
         actions,
         times,
         command: source.gap.command,
-        accepted: source.acceptance.map(|a| dto::FindingAcceptance {
-            by: a.by,
-            at: a.at,
-            reason: a.reason,
+        accepted: source.acceptance.map(|acceptance| dto::FindingAcceptance {
+            by: acceptance.by,
+            at: acceptance.at,
+            reason: acceptance.reason,
         }),
     }
 }

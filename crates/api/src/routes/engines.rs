@@ -1,4 +1,4 @@
-//! Database engines.
+//! The handlers for database engines.
 
 use crate::{body::Query, problem::Answer, routes::answers::part, shared::ApiState};
 use axum::{
@@ -13,11 +13,13 @@ fn view(engine: dto::Engine) -> dto::Engine {
     dto::Engine { versions: engine.plain_versions(), ..engine }
 }
 
-pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
-    Ok(part(&q, engines::list(&s.app).await?.into_iter().map(view).collect(), |e| &e.name)?
-        .into_response())
+pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
+    Ok(part(&query, engines::list(&shared.app).await?.into_iter().map(view).collect(), |e| {
+        &e.name
+    })?
+    .into_response())
 }
 
-pub(crate) async fn show(State(s): State<ApiState>, Path(name): Path<String>) -> Answer {
-    Ok(Json(view(engines::get(&s.app, &name).await?)).into_response())
+pub(crate) async fn show(State(shared): State<ApiState>, Path(name): Path<String>) -> Answer {
+    Ok(Json(view(engines::get(&shared.app, &name).await?)).into_response())
 }

@@ -1,4 +1,4 @@
-//! The event stream.
+//! The handlers for the event stream.
 
 use crate::{auth::Caller, feed::FeedEvent, problem::Answer, shared::ApiState};
 use axum::{
@@ -21,21 +21,21 @@ use tokio::{
 
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Maximum number of clients. A browser needs one, however many tabs are open.
-const LISTENERS: usize = 1_000;
+const MAX_LISTENERS: usize = 1_000;
 
 struct Listener {
-    s: ApiState,
+    shared: ApiState,
     ready: VecDeque<Event>,
     live: Receiver<FeedEvent>,
-    heart: Interval,
+    heartbeat: Interval,
 }
 
 pub(crate) async fn follow(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Answer {
-    if s.feed.listeners() >= LISTENERS {
+    if shared.feed.listeners() >= MAX_LISTENERS {
         return Err(Error::new(
             ErrorKind::Unavailable,
             ErrorCode::TooManyListeners,
@@ -43,58 +43,60 @@ pub(crate) async fn follow(
         )
         .into());
     }
-    let last = headers.get("last-event-id").map(|v| v.to_str().unwrap_or("?"));
-    let from = s.feed.subscribe(&c.project.id, last);
+    let last_event_id = headers.get("last-event-id").map(|value| value.to_str().unwrap_or("?"));
+    let subscription = shared.feed.subscribe(&caller.project.id, last_event_id);
     // Wait for the task first: objects that the client reads after the response must not change
     // unnoticed.
-    s.feed.followed().await;
-    let hello = json!({ "seq": from.at, "server_time": s.app.now() });
+    shared.feed.followed().await;
+    let hello = json!({ "seq": subscription.at, "server_time": shared.app.now() });
     let mut ready = VecDeque::from([Event::default()
-        .id(s.feed.id(from.at))
+        .id(shared.feed.id(subscription.at))
         .event("hello")
         .data(hello.to_string())]);
-    if from.is_reset {
-        ready.push_back(reset());
+    if subscription.is_reset {
+        ready.push_back(reset_event());
     }
-    ready.extend(from.missed.into_iter().map(|told| event(&s, &told)));
-    let mut heart = interval(HEARTBEAT);
-    heart.reset();
-    let shutdown = s.shutdown.clone();
-    let start = Listener { s, ready, live: from.live, heart };
-    let events = futures::stream::unfold(start, |mut l| async move {
-        next(&mut l).await.map(|event| (Ok::<_, Infallible>(event), l))
+    ready.extend(
+        subscription.missed.into_iter().map(|feed_event| to_sse_event(&shared, &feed_event)),
+    );
+    let mut heartbeat = interval(HEARTBEAT);
+    heartbeat.reset();
+    let shutdown = shared.shutdown.clone();
+    let start = Listener { shared, ready, live: subscription.live, heartbeat };
+    let events = futures::stream::unfold(start, |mut listener| async move {
+        next_event(&mut listener).await.map(|event| (Ok::<_, Infallible>(event), listener))
     });
     let stream = events.take_until(shutdown.cancelled_owned());
     // Tells proxies not to buffer the response.
     Ok(([("x-accel-buffering", "no")], Sse::new(stream)).into_response())
 }
 
-fn reset() -> Event {
+fn reset_event() -> Event {
     Event::default().event("reset").data("{}")
 }
 
-fn event(s: &ApiState, told: &FeedEvent) -> Event {
-    let event = Event::default().data(&*told.data);
-    match told.seq {
-        Some(seq) => event.id(s.feed.id(seq)),
+fn to_sse_event(shared: &ApiState, feed_event: &FeedEvent) -> Event {
+    let event = Event::default().data(&*feed_event.data);
+    match feed_event.seq {
+        Some(seq) => event.id(shared.feed.id(seq)),
         None => event,
     }
 }
 
-async fn next(l: &mut Listener) -> Option<Event> {
-    if let Some(event) = l.ready.pop_front() {
+async fn next_event(listener: &mut Listener) -> Option<Event> {
+    if let Some(event) = listener.ready.pop_front() {
         return Some(event);
     }
     tokio::select! {
-        told = l.live.recv() => match told {
-            Ok(told) => Some(event(&l.s, &told)),
+        feed_event = listener.live.recv() => match feed_event {
+            Ok(feed_event) => Some(to_sse_event(&listener.shared, &feed_event)),
             // The client was too slow and missed events.
             Err(RecvError::Lagged(_)) => {
-                l.live = l.live.resubscribe();
-                Some(reset())
+                listener.live = listener.live.resubscribe();
+                Some(reset_event())
             }
             Err(RecvError::Closed) => None,
         },
-        _ = l.heart.tick() => Some(Event::default().event("heartbeat").data(json!({ "server_time": l.s.app.now() }).to_string())),
+        _ = listener.heartbeat.tick() => Some(Event::default().event("heartbeat").data(json!({ "server_time": listener.shared.app.now() }).to_string())),
     }
 }

@@ -1,4 +1,4 @@
-//! Database extensions.
+//! The handlers for database extensions.
 
 use crate::{
     auth::Caller,
@@ -23,42 +23,45 @@ use mainstay_control::{
 use mainstay_model::{cluster::Cluster, error::sanitize};
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    Ok(part(&q, extensions::list(&s.app, &cluster, q.get("database")).await?, |e| &e.name)?
-        .into_response())
+    let cluster = find(&shared, &caller, &id).await?;
+    Ok(part(&query, extensions::list(&shared.app, &cluster, query.get("database")).await?, |e| {
+        &e.name
+    })?
+    .into_response())
 }
 
-pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
-    set(on, ExtensionChange { database: b.database.as_deref(), name: &b.name, wanted: true }).await
+pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateExtension>) -> Answer {
+    set(on, ExtensionChange { database: body.database.as_deref(), name: &body.name, wanted: true })
+        .await
 }
 
 pub(crate) async fn remove(
     on: OnCluster,
     Path((_, name)): Path<(String, String)>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    set(on, ExtensionChange { database: q.get("database"), name: &name, wanted: false }).await
+    set(on, ExtensionChange { database: query.get("database"), name: &name, wanted: false }).await
 }
 
 async fn set(on: OnCluster, change: ExtensionChange<'_>) -> Answer {
     let app = &on.shared.app;
     let actor = &on.caller.actor;
-    let place = change
+    let location = change
         .database
         .map(|database| format!(" in database {}", sanitize(database)))
         .unwrap_or_default();
     let summary = match change.wanted {
-        true => format!("extension {} will be created{place}", change.name),
+        true => format!("extension {} will be created{location}", change.name),
         false => {
-            format!("extension {} and its database objects will be removed{place}", change.name)
+            format!("extension {} and its database objects will be removed{location}", change.name)
         }
     };
     let check = async |cluster: &Cluster| extensions::check(app, cluster, change).await.map(drop);
-    let act = async |cluster: &Cluster| extensions::set(app, actor, cluster, change).await;
-    on.run::<SetExtension, _, _>(&summary, check, act).await
+    let submit = async |cluster: &Cluster| extensions::set(app, actor, cluster, change).await;
+    on.run::<SetExtension, _, _>(&summary, check, submit).await
 }

@@ -1,4 +1,4 @@
-//! Groups and their backups.
+//! The handlers for groups and their backups.
 
 use crate::{
     auth::Caller,
@@ -26,147 +26,166 @@ use mainstay_control::{
 use mainstay_model::{Error, Message, Result, group::Group, role::Role};
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let shown = groups::list(&s.app, &c.project.id).await?.into_iter().map(views::group).collect();
-    Ok(part(&q, shown, |g: &dto::Group| &g.id)?.into_response())
+    let group_views = groups::list(&shared.app, &caller.project.id)
+        .await?
+        .into_iter()
+        .map(views::group)
+        .collect();
+    Ok(part(&query, group_views, |g: &dto::Group| &g.id)?.into_response())
 }
 
 pub(crate) async fn create(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::CreateGroup>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::CreateGroup>,
 ) -> Answer {
-    let group = groups::create(&s.app, &c.project.id, &b.name, &b.members).await?;
-    c.on("group", group.group.id.as_str(), group.group.name.as_str());
+    let group = groups::create(&shared.app, &caller.project.id, &body.name, &body.members).await?;
+    caller.on("group", group.group.id.as_str(), group.group.name.as_str());
     let tag = etag(&group.group);
     Ok((StatusCode::CREATED, with_etag(&tag, Json(views::group(group)))).into_response())
 }
 
-pub(crate) async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Group> {
-    let group = groups::resolve(&s.app, &c.project.id, id).await?;
-    c.on("group", group.id.as_str(), group.name.as_str());
+pub(crate) async fn get(shared: &ApiState, caller: &Caller, id: &str) -> Result<Group> {
+    let group = groups::resolve(&shared.app, &caller.project.id, id).await?;
+    caller.on("group", group.id.as_str(), group.name.as_str());
     Ok(group)
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let group = groups::show(&s.app, &c.project.id, &id).await?;
+    let group = groups::show(&shared.app, &caller.project.id, &id).await?;
     let tag = etag(&group.group);
     Ok(with_etag(&tag, Json(views::group(group))))
 }
 
 pub(crate) async fn set(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
-    Body(b): Body<dto::PatchGroup>,
+    Body(body): Body<dto::PatchGroup>,
 ) -> Answer {
-    let group = get(&s, &c, &id).await?;
+    let group = get(&shared, &caller, &id).await?;
     still(&headers, &[&etag(&group)])?;
-    let view = match &b.members {
-        Some(members) => groups::set_members(&s.app, &group, members).await?,
-        None => groups::show(&s.app, &c.project.id, &id).await?,
+    let view = match &body.members {
+        Some(members) => groups::set_members(&shared.app, &group, members).await?,
+        None => groups::show(&shared.app, &caller.project.id, &id).await?,
     };
     let tag = etag(&view.group);
     Ok(with_etag(&tag, Json(views::group(view))))
 }
 
 pub(crate) async fn pin_it(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let found = find(&s, &c, &id).await?;
-    Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, true).await?)).into_response())
+    let group_backup = find_group_backup(&shared, &caller, &id).await?;
+    Ok(Json(views::group_backup(groups::set_pinned(&shared.app, &group_backup, true).await?))
+        .into_response())
 }
 
 pub(crate) async fn unpin(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let found = find(&s, &c, &id).await?;
-    Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, false).await?)).into_response())
+    let group_backup = find_group_backup(&shared, &caller, &id).await?;
+    Ok(Json(views::group_backup(groups::set_pinned(&shared.app, &group_backup, false).await?))
+        .into_response())
 }
 
 pub(crate) async fn delete(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Answer {
-    let group = get(&s, &c, &id).await?;
+    let group = get(&shared, &caller, &id).await?;
     still(&headers, &[&etag(&group)])?;
-    groups::delete(&s.app, &group).await?;
+    groups::delete(&shared.app, &group).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn backups(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let group = get(&s, &c, &id).await?;
-    let found = groups::backups(&s.app, &c.project.id, Some(&group.id), &q.paging()?).await?;
-    Ok(page(found, views::group_backup).into_response())
+    let group = get(&shared, &caller, &id).await?;
+    let backup_page =
+        groups::backups(&shared.app, &caller.project.id, Some(&group.id), &query.paging()?).await?;
+    Ok(page(backup_page, views::group_backup).into_response())
 }
 
 pub(crate) async fn back_up(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::CreateBackup>,
+    query: Query,
+    Body(body): Body<dto::CreateBackup>,
 ) -> Answer {
-    let group = get(&s, &c, &id).await?;
-    let new = backups::new_backup(b)?;
+    let group = get(&shared, &caller, &id).await?;
+    let new = backups::new_backup(body)?;
     if new.stop_nodes {
         return Err(Error::invalid("stop_nodes", NOT_IN_GROUPS).into());
     }
-    if q.is_true("dry_run") {
-        let members = groups::show(&s.app, &c.project.id, &id).await?.members;
+    if query.is_true("dry_run") {
+        let members = groups::show(&shared.app, &caller.project.id, &id).await?.members;
         let names: Vec<String> = members.iter().map(|m| m.name.to_string()).collect();
         let summary = format!(
             "the clusters {} will be backed up at one consistent point in time; writes will pause briefly",
             names.join(", ")
         );
-        return DryRunPlan::of::<BackUpGroup>(summary).locking(group.id.as_str()).planned(&s).await;
+        return DryRunPlan::of::<BackUpGroup>(summary)
+            .locking(group.id.as_str())
+            .planned(&shared)
+            .await;
     }
-    let (whole, operation) = groups::back_up(&s.app, &c.actor, &group, new).await?;
-    accepted(&s, &operation, Some(("group_backup", whole.id.as_str()))).await
+    let (group_backup, operation) =
+        groups::back_up(&shared.app, &caller.actor, &group, new).await?;
+    accepted(&shared, &operation, Some(("group_backup", group_backup.id.as_str()))).await
 }
 
-async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<GroupBackupView> {
-    let found = groups::resolve_backup(&s.app, &c.project.id, id).await?;
-    c.on("group_backup", found.whole.id.as_str(), found.whole.group_name.as_str());
-    Ok(found)
+async fn find_group_backup(
+    shared: &ApiState,
+    caller: &Caller,
+    id: &str,
+) -> Result<GroupBackupView> {
+    let group_backup = groups::resolve_backup(&shared.app, &caller.project.id, id).await?;
+    caller.on(
+        "group_backup",
+        group_backup.whole.id.as_str(),
+        group_backup.whole.group_name.as_str(),
+    );
+    Ok(group_backup)
 }
 
 pub(crate) async fn show_backup(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    Ok(Json(views::group_backup(find(&s, &c, &id).await?)).into_response())
+    Ok(Json(views::group_backup(find_group_backup(&shared, &caller, &id).await?)).into_response())
 }
 
 pub(crate) async fn restore(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::RestoreGroup>,
+    query: Query,
+    Body(body): Body<dto::RestoreGroup>,
 ) -> Answer {
-    let found = find(&s, &c, &id).await?;
-    let into = match (b.in_place, b.new_suffix) {
+    let group_backup = find_group_backup(&shared, &caller, &id).await?;
+    let target = match (body.in_place, body.new_suffix) {
         (true, None) => GroupRestoreTarget::Members,
         (false, Some(suffix)) => GroupRestoreTarget::New { suffix },
         _ => {
@@ -177,12 +196,13 @@ pub(crate) async fn restore(
             .into());
         }
     };
-    if into == GroupRestoreTarget::Members {
-        c.require(Role::Admin)?;
+    if target == GroupRestoreTarget::Members {
+        caller.require(Role::Admin)?;
     }
-    let plans = groups::plan_restore(&s.app, &c.project.id, &found, &into).await?;
-    if q.is_true("dry_run") {
-        let mut would = DryRunPlan::of::<RestoreGroup>(format!(
+    let plans =
+        groups::plan_restore(&shared.app, &caller.project.id, &group_backup, &target).await?;
+    if query.is_true("dry_run") {
+        let mut dry_run = DryRunPlan::of::<RestoreGroup>(format!(
             "{} clusters will be restored to one consistent point in time",
             plans.len()
         ));
@@ -196,16 +216,16 @@ pub(crate) async fn restore(
                     Message::new(text, warning.actions.clone())
                 })
                 .collect();
-            would = would
+            dry_run = dry_run
                 .also(format!("backup {} will be restored to {}", plan.backup, plan.target))
                 .warning(plan.loses)
                 .warning(warnings);
         }
-        return would.planned(&s).await;
+        return dry_run.planned(&shared).await;
     }
-    if into == GroupRestoreTarget::Members {
-        confirmed(b.confirm.as_deref(), "name", found.whole.group_name.as_str())?;
+    if target == GroupRestoreTarget::Members {
+        confirmed(body.confirm.as_deref(), "name", group_backup.whole.group_name.as_str())?;
     }
-    let operation = groups::restore(&s.app, &c.actor, &found, plans).await?;
-    accepted(&s, &operation, None).await
+    let operation = groups::restore(&shared.app, &caller.actor, &group_backup, plans).await?;
+    accepted(&shared, &operation, None).await
 }

@@ -44,51 +44,61 @@ pub(super) fn access(
 }
 
 pub(crate) async fn add(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::AddHost>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::AddHost>,
 ) -> Answer {
-    let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = b;
+    let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = body;
     let (host, operation) = match (ssh, machine) {
         (Some(ssh), None) => {
-            let unread = |_| {
+            let invalid_address = |_| {
                 Error::invalid("address", "the address must be an IP address, such as 192.0.2.7")
             };
-            let address = address.map(|text| text.trim().parse().map_err(unread)).transpose()?;
-            let planned =
-                add::plan(&s.app, NewHost { name, address, region, labels, no_etcd }, access(ssh)?)
-                    .await?;
-            if q.is_true("dry_run") {
+            let address =
+                address.map(|text| text.trim().parse().map_err(invalid_address)).transpose()?;
+            let planned = add::plan(
+                &shared.app,
+                NewHost { name, address, region, labels, no_etcd },
+                access(ssh)?,
+            )
+            .await?;
+            if query.is_true("dry_run") {
                 return dry_run_plan(&planned.state, &planned.summary)
                     .warning(planned.warnings)
-                    .planned(&s)
+                    .planned(&shared)
                     .await;
             }
-            (planned.state.clone(), add::add(&s.app, &c.actor, &c.project.id, planned).await?)
+            (
+                planned.state.clone(),
+                add::add(&shared.app, &caller.actor, &caller.project.id, planned).await?,
+            )
         }
         (None, Some(order)) if address.is_none() && region.is_none() => {
             let order = providers::order(
-                &c,
+                &caller,
                 dto::MachineOrder { no_etcd: no_etcd || order.no_etcd, ..order },
             )?;
             let mut ordered =
-                machines::plan(&s.app, &order, 1, Some(&name), &machines::SpreadRule::FromAll)
+                machines::plan(&shared.app, &order, 1, Some(&name), &machines::SpreadRule::FromAll)
                     .await?;
             let state = add_host::State {
                 labels: fleet::normalize_labels(labels)?,
                 ..ordered.hosts.remove(0)
             };
-            if q.is_true("dry_run") {
+            if query.is_true("dry_run") {
                 return dry_run_plan(
                     &state,
                     &[ordered.sentence, format!("it will join as host {}", state.name)],
                 )
                 .warning(ordered.warnings)
-                .planned(&s)
+                .planned(&shared)
                 .await;
             }
-            (state.clone(), add::submit(&s.app, &c.actor, &c.project.id, &state).await?)
+            (
+                state.clone(),
+                add::submit(&shared.app, &caller.actor, &caller.project.id, &state).await?,
+            )
         }
         _ => {
             return Err(Error::invalid(
@@ -98,29 +108,29 @@ pub(crate) async fn add(
             .into());
         }
     };
-    c.on("host", host.host.as_str(), &host.name);
-    accepted(&s, &operation, Some(("host", host.host.as_str()))).await
+    caller.on("host", host.host.as_str(), &host.name);
+    accepted(&shared, &operation, Some(("host", host.host.as_str()))).await
 }
 
 fn dry_run_plan<'a>(state: &add_host::State, summary: &[String]) -> DryRunPlan<'a> {
-    let idle = AddHost.skipped_steps(state);
+    let skipped_steps = AddHost.skipped_steps(state);
     summary[1..]
         .iter()
         .fold(DryRunPlan::of::<AddHost>(&summary[0]), DryRunPlan::also)
-        .without(&idle)
+        .without(&skipped_steps)
 }
 
 pub(crate) async fn upgrade(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::UpgradeHosts>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::UpgradeHosts>,
 ) -> Answer {
-    let planned = upgrade::plan(&s.app, &b.hosts).await?;
+    let planned = upgrade::plan(&shared.app, &body.hosts).await?;
     let names = planned.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
-    c.on("host", &names, &names);
-    if q.is_true("dry_run") {
-        let would = match names.is_empty() {
+    caller.on("host", &names, &names);
+    if query.is_true("dry_run") {
+        let dry_run = match names.is_empty() {
             true => DryRunPlan::of::<UpgradeHosts>(
                 "no host will be upgraded: all that have a login run the first host's version",
             )
@@ -129,19 +139,23 @@ pub(crate) async fn upgrade(
                 "Mainstay will be upgraded on {names}, one host at a time; databases will keep running"
             )),
         };
-        return would
+        return dry_run
             .number("hosts", Some(planned.hosts.len() as u64))
             .warning(planned.warnings)
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
     Ok(warned(
-        accepted(&s, &upgrade::upgrade(&s.app, &c.actor, &c.project.id, &planned).await?, None)
-            .await?,
+        accepted(
+            &shared,
+            &upgrade::upgrade(&shared.app, &caller.actor, &caller.project.id, &planned).await?,
+            None,
+        )
+        .await?,
         planned.warnings,
     ))
 }
 
-pub(crate) async fn key(State(s): State<ApiState>) -> Answer {
-    Ok(Json(dto::SshKey { public_key: ssh::public_key(&s.app).await?.line }).into_response())
+pub(crate) async fn key(State(shared): State<ApiState>) -> Answer {
+    Ok(Json(dto::SshKey { public_key: ssh::public_key(&shared.app).await?.line }).into_response())
 }

@@ -1,4 +1,4 @@
-//! Hosts.
+//! The handlers for hosts.
 
 use crate::{
     auth::Caller,
@@ -25,7 +25,7 @@ use mainstay_model::{
     provider::Machine,
 };
 
-fn view(found: HostView, actor: &Actor) -> dto::Host {
+fn view(host_view: HostView, actor: &Actor) -> dto::Host {
     let HostView {
         host,
         status,
@@ -35,7 +35,7 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         machine,
         has_network_endpoints,
         gateway,
-    } = found;
+    } = host_view;
     let capacity = seen.resources.map(|facts| dto::HostCapacity {
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
@@ -48,7 +48,7 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         disk_total_bytes: facts.disk_total_bytes,
         disk_free_bytes: facts.disk_free_bytes,
     });
-    let shown = nodes.iter().filter(|(cluster, _)| actor.can_see(&cluster.project)).map(
+    let visible_nodes = nodes.iter().filter(|(cluster, _)| actor.can_see(&cluster.project)).map(
         |(cluster, node)| dto::HostNode {
             name: node.name.clone(),
             cluster: cluster.id.to_string(),
@@ -56,8 +56,9 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
             role: cluster.role_of(&node.id).into(),
         },
     );
-    let protocol = seen.description.as_ref().map(|d| d.protocol);
-    let (version, engines) = seen.description.map(|d| (d.version, d.engines)).unzip();
+    let protocol = seen.description.as_ref().map(|description| description.protocol);
+    let (version, engines) =
+        seen.description.map(|description| (description.version, description.engines)).unzip();
     let (status_reason, status_reason_actions, status_reason_times) =
         views::optional_text(status_reason);
     dto::Host {
@@ -74,7 +75,7 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         address: host.address.map(|address| address.to_string()),
         listen_address: host.listen_address.map(|address| address.to_string()),
         ssh: host.ssh.filter(|_| actor.administrator).map(|login| login.to_string()),
-        machine: machine.map(|(machine, provider)| rented(machine, provider)),
+        machine: machine.map(|(machine, provider)| machine_view(machine, provider)),
         region: host.region,
         labels: host.labels,
         capacity,
@@ -88,14 +89,14 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         protocol,
         gateway,
         node_count: nodes.len() as u64,
-        nodes: shown.collect(),
+        nodes: visible_nodes.collect(),
         answered_at: seen.answered_at,
         certificate_until: host.member.map(|member| member.certificate_until),
         joined_at: host.joined_at,
     }
 }
 
-fn rented(machine: Machine, provider: String) -> dto::HostMachine {
+fn machine_view(machine: Machine, provider: String) -> dto::HostMachine {
     dto::HostMachine {
         id: machine.id.to_string(),
         provider,
@@ -104,105 +105,117 @@ fn rented(machine: Machine, provider: String) -> dto::HostMachine {
     }
 }
 
-fn still_paid(machine: &Machine) -> Message {
+fn cost_warning_for(machine: &Machine) -> Message {
     let destroy = ActionKind::DestroyMachine.target(&machine.name);
     let warning = format!("its machine costs {} until you run {destroy}", machine.format_cost());
     Message::new(warning, [destroy])
 }
 
-async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<Host> {
-    let host = hosts::resolve(&s.app, id).await?;
-    c.on("host", host.id.as_str(), &host.name);
+async fn find(shared: &ApiState, caller: &Caller, id: &str) -> Result<Host> {
+    let host = hosts::resolve(&shared.app, id).await?;
+    caller.on("host", host.id.as_str(), &host.name);
     Ok(host)
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
     let items: Vec<dto::Host> =
-        hosts::list(&s.app).await?.into_iter().map(|host| view(host, &c.actor)).collect();
-    Ok(part(&q, items, |host| &host.id)?.into_response())
+        hosts::list(&shared.app).await?.into_iter().map(|host| view(host, &caller.actor)).collect();
+    Ok(part(&query, items, |host| &host.id)?.into_response())
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    Ok(Json(view(hosts::show(&s.app, find(&s, &c, &id).await?).await?, &c.actor)).into_response())
+    Ok(Json(view(
+        hosts::show(&shared.app, find(&shared, &caller, &id).await?).await?,
+        &caller.actor,
+    ))
+    .into_response())
 }
 
 pub(crate) async fn token(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::CreateHostToken>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::CreateHostToken>,
 ) -> Answer {
-    c.on("host", "token", "token");
-    let made = join::invite(&s.app, &c.actor.name, b.region.as_deref(), b.labels).await?;
-    let token = made.token.reveal();
-    let server = made.address.to_string();
+    caller.on("host", "token", "token");
+    let invitation =
+        join::invite(&shared.app, &caller.actor.name, body.region.as_deref(), body.labels).await?;
+    let token = invitation.token.reveal();
+    let server = invitation.address.to_string();
     let command = format!("mainstay agent join --server {server} --token {token}");
     Ok((
         StatusCode::CREATED,
-        Json(dto::HostToken { token, server, command, expires_at: made.until }),
+        Json(dto::HostToken { token, server, command, expires_at: invitation.until }),
     )
         .into_response())
 }
 
 pub(crate) async fn update(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::ChangeHost>,
+    Body(body): Body<dto::ChangeHost>,
 ) -> Answer {
     let change = HostChange {
-        name: b.name,
-        region: b.region,
-        labels: b.labels,
-        drained: b.drained,
-        standby: b.standby,
+        name: body.name,
+        region: body.region,
+        labels: body.labels,
+        drained: body.drained,
+        standby: body.standby,
     };
-    let host = find(&s, &c, &id).await?;
-    if let Some(ssh) = b.ssh {
-        hosts::add::set_login(&s.app, &host, super::host_setup::access(ssh)?).await?;
+    let host = find(&shared, &caller, &id).await?;
+    if let Some(ssh) = body.ssh {
+        hosts::add::set_login(&shared.app, &host, super::host_setup::access(ssh)?).await?;
     }
-    let host = hosts::change(&s.app, &host, change).await?;
-    Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
+    let host = hosts::change(&shared.app, &host, change).await?;
+    Ok(Json(view(hosts::show(&shared.app, host).await?, &caller.actor)).into_response())
 }
 
 pub(crate) async fn drain(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?)
-        .into_response())
+    Ok(Json(
+        drain_view(
+            &shared,
+            hosts::drain(&shared.app, &caller.actor, &find(&shared, &caller, &id).await?).await?,
+        )
+        .await?,
+    )
+    .into_response())
 }
 
 pub(crate) async fn replace_gateway(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let host = find(&s, &c, &id).await?;
-    hosts::replace_gateway(&s.app, &host).await?;
-    Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
+    let host = find(&shared, &caller, &id).await?;
+    hosts::replace_gateway(&shared.app, &host).await?;
+    Ok(Json(view(hosts::show(&shared.app, host).await?, &caller.actor)).into_response())
 }
 
 pub(crate) async fn replace(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::ReplaceHost>,
+    query: Query,
+    Body(body): Body<dto::ReplaceHost>,
 ) -> Answer {
-    let old = find(&s, &c, &id).await?;
-    let new = hosts::resolve(&s.app, &b.with).await?;
-    if q.is_true("dry_run") {
-        let HostView { nodes, seen, .. } = remove::plan_replace(&s.app, &old, &new, b.gone).await?;
-        let one = |(cluster, node): &(Cluster, Node)| match seen.health_error {
+    let old = find(&shared, &caller, &id).await?;
+    let new = hosts::resolve(&shared.app, &body.with).await?;
+    if query.is_true("dry_run") {
+        let HostView { nodes, seen, .. } =
+            remove::plan_replace(&shared.app, &old, &new, body.gone).await?;
+        let describe_node = |(cluster, node): &(Cluster, Node)| match seen.health_error {
             None => format!("{} will move to host {}", node.name, new.name),
             Some(_) if cluster.is_sole_primary(&node.id) => {
                 format!("{}, the primary of {}, will lose its data", node.name, cluster.name)
@@ -215,17 +228,24 @@ pub(crate) async fn replace(
             "host {} will be removed, and its certificate will no longer be accepted",
             old.name
         );
-        let summary = nodes.iter().map(one).chain([removed]).map(Message::from).collect();
+        let summary = nodes.iter().map(describe_node).chain([removed]).map(Message::from).collect();
         return Ok(Json(views::dry_run_plan("immediate", summary, vec![])).into_response());
     }
-    let replaced =
-        remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
-    let dto::HostDrain { moves, refused, refused_messages } = moves(&s, replaced.begun).await?;
-    let kept = providers::machine_of(&s.app, &old.id)
+    let replaced = remove::replace(
+        &shared.app,
+        &caller.actor,
+        (&old, &new),
+        body.gone,
+        body.confirm.as_deref(),
+    )
+    .await?;
+    let dto::HostDrain { moves, refused, refused_messages } =
+        drain_view(&shared, replaced.begun).await?;
+    let cost_warning = providers::machine_of(&shared.app, &old.id)
         .await?
         .filter(|_| replaced.is_removed)
         .as_ref()
-        .map(still_paid);
+        .map(cost_warning_for);
     let replacement = dto::HostReplacement {
         moves,
         refused,
@@ -233,16 +253,19 @@ pub(crate) async fn replace(
         removed: replaced.is_removed,
         ssh_key_left: replaced.ssh_key_left,
     };
-    Ok(warned(Json(replacement).into_response(), kept))
+    Ok(warned(Json(replacement).into_response(), cost_warning))
 }
 
-async fn moves(s: &ApiState, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
+async fn drain_view(
+    shared: &ApiState,
+    results: Vec<(Cluster, Result<OperationId>)>,
+) -> Result<dto::HostDrain> {
     let mut moves = vec![];
     let mut refusals = vec![];
-    for (cluster, begun) in all {
-        match begun {
+    for (cluster, submitted) in results {
+        match submitted {
             Ok(operation) => {
-                let operation = views::operation(s.app.runner.get(&operation).await?);
+                let operation = views::operation(shared.app.runner.get(&operation).await?);
                 moves.push(dto::HostMove { project: cluster.project.to_string(), operation });
             }
             Err(e) => refusals.push(e.context(&cluster.name)),
@@ -253,19 +276,19 @@ async fn moves(s: &ApiState, all: Vec<(Cluster, Result<OperationId>)>) -> Result
 }
 
 pub(crate) async fn remove(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::RemoveHost>,
+    query: Query,
+    Body(body): Body<dto::RemoveHost>,
 ) -> Answer {
-    let host = find(&s, &c, &id).await?;
-    let mut warnings = remove::plan_remove(&s.app, &host, b.gone).await?;
-    let machine = providers::machine_of(&s.app, &host.id).await?;
-    let destroyed = machine.as_ref().filter(|_| b.destroy);
+    let host = find(&shared, &caller, &id).await?;
+    let mut warnings = remove::plan_remove(&shared.app, &host, body.gone).await?;
+    let machine = providers::machine_of(&shared.app, &host.id).await?;
+    let destroyed = machine.as_ref().filter(|_| body.destroy);
     match destroyed {
-        Some(machine) => machines::check_destroy(&s.app, machine).await?,
-        None if b.destroy => {
+        Some(machine) => machines::check_destroy(&shared.app, machine).await?,
+        None if body.destroy => {
             return Err(Error::invalid(
                 "destroy",
                 format!("host {} is not on a machine that Mainstay rents", host.name),
@@ -274,8 +297,8 @@ pub(crate) async fn remove(
         }
         None => {}
     }
-    let kept = machine.as_ref().filter(|_| !b.destroy).map(still_paid);
-    if q.is_true("dry_run") {
+    let cost_warning = machine.as_ref().filter(|_| !body.destroy).map(cost_warning_for);
+    if query.is_true("dry_run") {
         let mut summary = vec![format!(
             "host {} will be removed, and its certificate will no longer be accepted",
             host.name
@@ -289,7 +312,7 @@ pub(crate) async fn remove(
                 machine.format_cost()
             )
         }));
-        if b.destroy && host.standby {
+        if body.destroy && host.standby {
             warnings.push(
                 "it is a standby: backups that it stored in its own directories as the first host \
                  are destroyed too"
@@ -297,25 +320,34 @@ pub(crate) async fn remove(
             );
         }
         warnings.extend(
-            remove::ends_failover(&s.app, &host).await?.into_iter().map(Message::from).chain(kept),
+            remove::ends_failover(&shared.app, &host)
+                .await?
+                .into_iter()
+                .map(Message::from)
+                .chain(cost_warning),
         );
         let summary = summary.into_iter().map(Message::from).collect();
         return Ok(Json(views::dry_run_plan("immediate", summary, warnings)).into_response());
     }
     let remove::Removal { lost, ssh_key_left } =
-        remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?;
+        remove::remove(&shared.app, &host, body.gone, body.confirm.as_deref()).await?;
     let (lost, lost_messages) = views::text_list(lost);
     let mut removed = dto::HostRemoved {
         lost,
         lost_messages,
-        ssh_key_left: ssh_key_left.filter(|_| !b.destroy),
+        ssh_key_left: ssh_key_left.filter(|_| !body.destroy),
         operation: None,
     };
     if let Some(machine) = destroyed {
-        let operation =
-            machines::destroy(&s.app, &c.actor, &c.project.id, machine, Some(&machine.name))
-                .await?;
-        removed.operation = Some(views::operation(s.app.runner.get(&operation).await?));
+        let operation = machines::destroy(
+            &shared.app,
+            &caller.actor,
+            &caller.project.id,
+            machine,
+            Some(&machine.name),
+        )
+        .await?;
+        removed.operation = Some(views::operation(shared.app.runner.get(&operation).await?));
     }
-    Ok(warned(Json(removed).into_response(), kept))
+    Ok(warned(Json(removed).into_response(), cost_warning))
 }

@@ -26,9 +26,9 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-pub(crate) async fn view(s: &ApiState, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
+pub(crate) async fn view(shared: &ApiState, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
     let mut roles = Vec::new();
-    for project in projects::list(&s.app).await? {
+    for project in projects::list(&shared.app).await? {
         if let Some(role) = actor.role_in(&project.id) {
             roles.push(dto::ProjectRole {
                 project_id: project.id.to_string(),
@@ -41,24 +41,24 @@ pub(crate) async fn view(s: &ApiState, actor: &Actor, peer: IpAddr) -> Result<dt
     let token = actor.token.as_ref().map(ToString::to_string).unwrap_or_default();
     Ok(dto::Me {
         kind: if person.is_some() { "user" } else { "token" }.into(),
-        id: person.map_or(token, |p| p.user.id.to_string()),
+        id: person.map_or(token, |person| person.user.id.to_string()),
         name: person.map_or_else(
             || actor.name.trim_start_matches("token:").into(),
-            |p| p.user.name.clone(),
+            |person| person.user.name.clone(),
         ),
-        email: person.map(|p| p.user.email.clone()),
+        email: person.map(|person| person.user.email.clone()),
         administrator: actor.administrator,
         roles,
-        preferences: person.map(|p| p.user.preferences.clone()).unwrap_or_default(),
-        session: person.map(|p| session(&p.session, p)),
+        preferences: person.map(|person| person.user.preferences.clone()).unwrap_or_default(),
+        session: person.map(|person| session_view(&person.session, person)),
         address: peer.to_string(),
-        server_time: s.app.now(),
+        server_time: shared.app.now(),
         version: env!("CARGO_PKG_VERSION").into(),
     })
 }
 
 /// A user who has accepted a link, and has no rights before signing in with a second factor.
-pub(super) fn without_session(s: &ApiState, user: User, peer: IpAddr) -> dto::Me {
+pub(super) fn without_session(shared: &ApiState, user: User, peer: IpAddr) -> dto::Me {
     dto::Me {
         kind: "user".into(),
         id: user.id.to_string(),
@@ -69,48 +69,51 @@ pub(super) fn without_session(s: &ApiState, user: User, peer: IpAddr) -> dto::Me
         preferences: Default::default(),
         session: None,
         address: peer.to_string(),
-        server_time: s.app.now(),
+        server_time: shared.app.now(),
         version: env!("CARGO_PKG_VERSION").into(),
     }
 }
 
-fn session(of: &UserSession, person: &SignedInUser) -> dto::Session {
+fn session_view(user_session: &UserSession, person: &SignedInUser) -> dto::Session {
     dto::Session {
-        id: of.id.to_string(),
-        current: of.id == person.session.id,
-        address: of.from.clone(),
-        browser: of.user_agent.clone(),
-        created_at: of.created_at,
-        last_seen_at: of.last_seen_at,
-        expires_at: of.expires_at,
-        idle_until: of.last_seen_at.plus_seconds(IDLE_SECONDS),
+        id: user_session.id.to_string(),
+        current: user_session.id == person.session.id,
+        address: user_session.from.clone(),
+        browser: user_session.user_agent.clone(),
+        created_at: user_session.created_at,
+        last_seen_at: user_session.last_seen_at,
+        expires_at: user_session.expires_at,
+        idle_until: user_session.last_seen_at.plus_seconds(IDLE_SECONDS),
     }
 }
 
-pub(crate) async fn show(State(s): State<ApiState>, Extension(v): Extension<Visitor>) -> Answer {
-    Ok(Json(view(&s, v.known()?, v.peer).await?).into_response())
+pub(crate) async fn show(
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer {
+    Ok(Json(view(&shared, visitor.known()?, visitor.peer).await?).into_response())
 }
 
-pub(super) fn on(v: &Visitor, person: &SignedInUser) {
-    v.on("user", person.user_id().as_str(), &person.user.name);
+pub(super) fn on(visitor: &Visitor, person: &SignedInUser) {
+    visitor.on("user", person.user_id().as_str(), &person.user.name);
 }
 
 /// Password attempts are limited as for signing in.
 pub(super) async fn counting<T>(
-    s: &ApiState,
-    v: &Visitor,
+    shared: &ApiState,
+    visitor: &Visitor,
     work: impl Future<Output = Result<T>>,
 ) -> Answer<T> {
-    let address = counted(v.peer);
-    if let Some(wait) = s.tries.note(address) {
+    let address = counted(visitor.peer);
+    if let Some(wait) = shared.tries.note(address) {
         return Err(auth::too_many(wait).into());
     }
-    let done = work.await;
-    if !done.as_ref().is_err_and(|e| e.kind == ErrorKind::Unauthenticated) {
-        s.tries.forgive(&address);
+    let result = work.await;
+    if !result.as_ref().is_err_and(|e| e.kind == ErrorKind::Unauthenticated) {
+        shared.tries.forgive(&address);
     }
     // The user is signed in, so a wrong password or code is not a 401, which would end the session.
-    Ok(done.map_err(|e| match e.code {
+    Ok(result.map_err(|e| match e.code {
         ErrorCode::WrongPassword => Error::invalid("password", "wrong password"),
         ErrorCode::WrongCode | ErrorCode::CodeUsed => {
             Error::invalid("code", e.message).with_code(e.code)
@@ -120,32 +123,42 @@ pub(super) async fn counting<T>(
 }
 
 pub(crate) async fn patch(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::PatchMe>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::PatchMe>,
 ) -> Answer {
-    let person = v.person()?;
-    on(&v, person);
-    let new =
-        Profile { name: b.name, email: b.email, password: b.password, preferences: b.preferences };
-    let user = counting(&s, &v, people::set_profile(&s.app, person.user_id(), new)).await?;
-    let mut actor = v.known()?.clone();
+    let person = visitor.person()?;
+    on(&visitor, person);
+    let new = Profile {
+        name: body.name,
+        email: body.email,
+        password: body.password,
+        preferences: body.preferences,
+    };
+    let user = counting(&shared, &visitor, people::set_profile(&shared.app, person.user_id(), new))
+        .await?;
+    let mut actor = visitor.known()?.clone();
     if let Some(person) = &mut actor.signed_in {
         person.user = user;
     }
-    Ok(Json(view(&s, &actor, v.peer).await?).into_response())
+    Ok(Json(view(&shared, &actor, visitor.peer).await?).into_response())
 }
 
 pub(crate) async fn password(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::ChangePassword>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::ChangePassword>,
 ) -> Answer {
-    let person = v.person()?;
-    on(&v, person);
-    let set =
-        people::set_password(&s.app, person.user_id(), person.session_id(), &b.current, &b.new);
-    let ended = counting(&s, &v, set).await.map_err(|e| match e.0.field.as_deref() {
+    let person = visitor.person()?;
+    on(&visitor, person);
+    let set = people::set_password(
+        &shared.app,
+        person.user_id(),
+        person.session_id(),
+        &body.current,
+        &body.new,
+    );
+    let ended = counting(&shared, &visitor, set).await.map_err(|e| match e.0.field.as_deref() {
         Some("password") => e.0.with_field("current").into(),
         _ => e,
     })?;
@@ -153,34 +166,36 @@ pub(crate) async fn password(
 }
 
 pub(crate) async fn sessions(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    query: Query,
 ) -> Answer {
-    let person = v.person()?;
-    let all = people::sessions(&s.app, person.user_id()).await?;
-    let items = all.iter().map(|of| session(of, person)).collect();
-    Ok(part(&q, items, |s: &dto::Session| &s.id)?.into_response())
+    let person = visitor.person()?;
+    let user_sessions = people::sessions(&shared.app, person.user_id()).await?;
+    let items =
+        user_sessions.iter().map(|user_session| session_view(user_session, person)).collect();
+    Ok(part(&query, items, |item: &dto::Session| &item.id)?.into_response())
 }
 
 pub(crate) async fn end_others(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
 ) -> Answer {
-    let person = v.person()?;
-    on(&v, person);
-    let ended = people::end_others(&s.app, person.user_id(), Some(person.session_id())).await?;
+    let person = visitor.person()?;
+    on(&visitor, person);
+    let ended =
+        people::end_others(&shared.app, person.user_id(), Some(person.session_id())).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
 pub(crate) async fn end(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     Path(id): Path<String>,
 ) -> Answer {
-    let person = v.person()?;
-    on(&v, person);
+    let person = visitor.person()?;
+    on(&visitor, person);
     let id = SessionId::parse(&id).ok_or_else(|| Error::not_found("session", &id))?;
-    people::end(&s.app, person.user_id(), &id).await?;
+    people::end(&shared.app, person.user_id(), &id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -1,4 +1,4 @@
-//! Members and invitations of a project.
+//! The handlers for members and invitations of a project.
 
 use crate::{
     auth::Caller,
@@ -21,23 +21,23 @@ use mainstay_control::{
 use mainstay_model::{Error, Project, ProjectId, Result, user::OneTimeLink};
 use mainstay_store::members::Member;
 
-fn view(m: Member) -> dto::Member {
+fn view(member: Member) -> dto::Member {
     dto::Member {
-        id: m.user.id.to_string(),
-        name: m.user.name,
-        email: m.user.email,
-        role: m.role.into(),
-        direct_role: Some(m.role.into()),
+        id: member.user.id.to_string(),
+        name: member.user.name,
+        email: member.user.email,
+        role: member.role.into(),
+        direct_role: Some(member.role.into()),
         sso_role: None,
-        administrator: m.user.administrator,
-        disabled: m.user.disabled_at.is_some(),
-        added_at: m.added_at,
-        last_seen_at: m.user.last_seen_at,
+        administrator: member.user.administrator,
+        disabled: member.user.disabled_at.is_some(),
+        added_at: member.added_at,
+        last_seen_at: member.user.last_seen_at,
     }
 }
 
 /// The members who were added by hand, and then those who are members only through a group.
-async fn all(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
+async fn all_members(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
     let mut members: Vec<dto::Member> =
         people::members(app, project).await?.into_iter().map(view).collect();
     for mapped in sso_accounts::mapped_members(app, project).await? {
@@ -55,7 +55,7 @@ async fn all(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
 }
 
 pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto::Member> {
-    all(app, project)
+    all_members(app, project)
         .await?
         .into_iter()
         .find(|member| member.id == id)
@@ -63,98 +63,102 @@ pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto:
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let project = seen(&s, &c, &id).await?;
-    let items = all(&s.app, &project.id).await?;
-    Ok(part(&q, items, |m: &dto::Member| &m.id)?.into_response())
+    let project = seen(&shared, &caller, &id).await?;
+    let items = all_members(&shared.app, &project.id).await?;
+    Ok(part(&query, items, |m: &dto::Member| &m.id)?.into_response())
 }
 
 pub(crate) async fn add(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::AddMember>,
+    Body(body): Body<dto::AddMember>,
 ) -> Answer {
-    let project = seen(&s, &c, &id).await?;
-    let user = people::find(&s.app, &b.user).await.map_err(|e| e.with_field("user"))?;
-    let member = people::add(&s.app, &project, &user, b.role).await?;
-    Ok((StatusCode::CREATED, Json(one(&s.app, &project.id, member.user.id.as_str()).await?))
+    let project = seen(&shared, &caller, &id).await?;
+    let user = people::find(&shared.app, &body.user).await.map_err(|e| e.with_field("user"))?;
+    let member = people::add(&shared.app, &project, &user, body.role).await?;
+    Ok((StatusCode::CREATED, Json(one(&shared.app, &project.id, member.user.id.as_str()).await?))
         .into_response())
 }
 
 pub(crate) async fn set_role(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, user)): Path<(String, String)>,
-    Body(b): Body<dto::SetRole>,
+    Body(body): Body<dto::SetRole>,
 ) -> Answer {
-    let project = seen(&s, &c, &id).await?;
-    let member = people::set_role(&s.app, &project, &user, b.role).await?;
-    Ok(Json(one(&s.app, &project.id, member.user.id.as_str()).await?).into_response())
+    let project = seen(&shared, &caller, &id).await?;
+    let member = people::set_role(&shared.app, &project, &user, body.role).await?;
+    Ok(Json(one(&shared.app, &project.id, member.user.id.as_str()).await?).into_response())
 }
 
 pub(crate) async fn remove(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, user)): Path<(String, String)>,
 ) -> Answer {
-    let project = seen(&s, &c, &id).await?;
-    people::remove(&s.app, &project, &user).await?;
+    let project = seen(&shared, &caller, &id).await?;
+    people::remove(&shared.app, &project, &user).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-fn invitation(l: OneTimeLink) -> Option<dto::Invitation> {
-    let email = l.email?;
-    let role = l.role?;
+fn invitation_view(link: OneTimeLink) -> Option<dto::Invitation> {
+    let email = link.email?;
+    let role = link.role?;
     Some(dto::Invitation {
-        id: l.id.to_string(),
+        id: link.id.to_string(),
         email,
         role: role.into(),
-        made_by: l.made_by,
-        created_at: l.created_at,
-        expires_at: l.expires_at,
+        made_by: link.made_by,
+        created_at: link.created_at,
+        expires_at: link.expires_at,
     })
 }
 
 pub(crate) async fn invitations(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let project = seen(&s, &c, &id).await?;
-    let items =
-        people::invitations(&s.app, &project).await?.into_iter().filter_map(invitation).collect();
-    Ok(part(&q, items, |i: &dto::Invitation| &i.id)?.into_response())
+    let project = seen(&shared, &caller, &id).await?;
+    let items = people::invitations(&shared.app, &project)
+        .await?
+        .into_iter()
+        .filter_map(invitation_view)
+        .collect();
+    Ok(part(&query, items, |i: &dto::Invitation| &i.id)?.into_response())
 }
 
 pub(crate) async fn invite(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     Path(id): Path<String>,
-    Body(b): Body<dto::Invite>,
+    Body(body): Body<dto::Invite>,
 ) -> Answer {
-    let project: Project = seen(&s, &c, &id).await?;
+    let project: Project = seen(&shared, &caller, &id).await?;
     let (link, secret) =
-        people::invite(&s.app, &c.actor, &project, &b.email, b.role, b.expires).await?;
+        people::invite(&shared.app, &caller.actor, &project, &body.email, body.role, body.expires)
+            .await?;
     Ok((
         StatusCode::CREATED,
-        Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
+        Json(made(&shared, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
     )
         .into_response())
 }
 
 pub(crate) async fn withdraw(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, invitation)): Path<(String, String)>,
 ) -> Answer {
-    let project = seen(&s, &c, &id).await?;
-    people::withdraw(&s.app, &project, &invitation).await?;
+    let project = seen(&shared, &caller, &id).await?;
+    people::withdraw(&shared.app, &project, &invitation).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

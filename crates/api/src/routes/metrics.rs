@@ -1,4 +1,4 @@
-//! Resource usage over time.
+//! The handlers for resource usage over time.
 
 use crate::{
     auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::ApiState,
@@ -16,18 +16,18 @@ use mainstay_model::{Error, Time, node::NodeRole};
 use std::collections::BTreeMap;
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let now = s.app.now();
+    let cluster = find(&shared, &caller, &id).await?;
+    let now = shared.app.now();
     let seconds = |at: Time| at.micros().div_euclid(1_000_000);
-    let until = q.time("until", now)?.unwrap_or(now);
-    let range = match (q.time("since", now)?, q.get("range")) {
+    let until = query.time("until", now)?.unwrap_or(now);
+    let range = match (query.time("since", now)?, query.get("range")) {
         (Some(since), None) => Range::between(seconds(since), seconds(until), seconds(now))?,
-        (None, range) if q.get("until").is_none() => Range::parse(range.unwrap_or("1h"))?,
+        (None, range) if query.get("until").is_none() => Range::parse(range.unwrap_or("1h"))?,
         _ => {
             return Err(Error::invalid(
                 "since",
@@ -36,9 +36,9 @@ pub(crate) async fn show(
             .into());
         }
     };
-    let found = requests::monitoring::metrics::until(&s.app, &cluster, range, until).await?;
+    let chart = requests::monitoring::metrics::until(&shared.app, &cluster, range, until).await?;
     let marks = requests::monitoring::activity::marks(
-        &s.app,
+        &shared.app,
         &cluster,
         until.min(now).plus_seconds(-range.seconds)..=until,
     )
@@ -48,15 +48,15 @@ pub(crate) async fn show(
     let by_name = |series: BTreeMap<&str, Vec<Option<f64>>>| {
         series.into_iter().map(|(name, values)| (name.to_owned(), values)).collect()
     };
-    let node = |n: NodeChart| dto::NodeCurves {
-        id: n.node.to_string(),
-        name: n.name,
-        role: if n.is_primary { NodeRole::Primary } else { NodeRole::Replica }.into(),
-        series: by_name(n.series),
-        maxima: by_name(n.maxima),
-        days_to_full: n.days_to_full,
+    let node = |node_chart: NodeChart| dto::NodeCurves {
+        id: node_chart.node.to_string(),
+        name: node_chart.name,
+        role: if node_chart.is_primary { NodeRole::Primary } else { NodeRole::Replica }.into(),
+        series: by_name(node_chart.series),
+        maxima: by_name(node_chart.maxima),
+        days_to_full: node_chart.days_to_full,
     };
-    let nodes = found.nodes.into_iter().map(node).collect();
-    Ok(Json(dto::Curves { step_seconds: found.step_seconds, times: found.times, nodes, marks })
+    let nodes = chart.nodes.into_iter().map(node).collect();
+    Ok(Json(dto::Curves { step_seconds: chart.step_seconds, times: chart.times, nodes, marks })
         .into_response())
 }

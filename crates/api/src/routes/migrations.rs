@@ -26,8 +26,8 @@ use mainstay_model::{
     migration::{MigrationCheckResult, MigrationMethod, describe_blockers},
 };
 
-fn request(b: dto::MigrationRequest) -> MigrationRequest {
-    let source = |s: dto::MigrationSource| {
+fn to_request(body: dto::MigrationRequest) -> MigrationRequest {
+    let source = |source: dto::MigrationSource| {
         let dto::MigrationSource {
             scheme,
             host,
@@ -39,7 +39,7 @@ fn request(b: dto::MigrationRequest) -> MigrationRequest {
             ca,
             max_retained_bytes,
             options,
-        } = s;
+        } = source;
         NewSource {
             scheme,
             host,
@@ -54,11 +54,11 @@ fn request(b: dto::MigrationRequest) -> MigrationRequest {
         }
     };
     MigrationRequest {
-        cluster: b.cluster,
-        source: b.source.map(source),
-        trusts_source: b.trust_source,
-        method: b.method,
-        cuts_over: b.cut_over,
+        cluster: body.cluster,
+        source: body.source.map(source),
+        trusts_source: body.trust_source,
+        method: body.method,
+        cuts_over: body.cut_over,
     }
 }
 
@@ -78,76 +78,76 @@ fn view(checked: CheckedMigration) -> dto::MigrationPlan {
 }
 
 pub(crate) async fn check(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::MigrationRequest>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::MigrationRequest>,
 ) -> Answer {
-    let checked = migrations::check(&s.app, &c.project.id, &request(b)).await?;
-    c.on("cluster", checked.cluster.id.as_str(), checked.cluster.name.as_str());
+    let checked = migrations::check(&shared.app, &caller.project.id, &to_request(body)).await?;
+    caller.on("cluster", checked.cluster.id.as_str(), checked.cluster.name.as_str());
     Ok(Json(view(checked)).into_response())
 }
 
 pub(crate) async fn start(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::MigrationRequest>,
+    Body(body): Body<dto::MigrationRequest>,
 ) -> Answer {
-    let request = request(b);
-    if q.is_true("dry_run") {
-        let checked = migrations::check(&s.app, &c.project.id, &request).await?;
+    let request = to_request(body);
+    if query.is_true("dry_run") {
+        let checked = migrations::check(&shared.app, &caller.project.id, &request).await?;
         let unneeded: &[&str] = match checked.method {
             Some(MigrationMethod::Live) => &["copy", "drop_dump"],
             Some(MigrationMethod::Once) => &["follow", WAIT, "clean_source", "drop_dump"],
             None => &["follow", WAIT, "stop_writes", "compare", "clean_source"],
         };
         let drain: &[&str] = if checked.survey.drains_source { &[] } else { &[DRAIN] };
-        let found = checked
+        let warnings = checked
             .survey
             .checks
             .iter()
             .filter(|check| check.result != MigrationCheckResult::Ok)
             .map(|check| check.detail.clone());
-        let would = DryRunPlan::of::<Migrate>(format!(
+        let dry_run = DryRunPlan::of::<Migrate>(format!(
             "data will be migrated into {}",
             checked.cluster.name
         ))
         .without(&[unneeded, drain].concat());
-        return would
-            .warning(found.collect())
+        return dry_run
+            .warning(warnings.collect())
             .locking(checked.cluster.id.as_str())
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
     let missing = || {
-        let why = "send the hash of the checks as If-Match; POST /migrations/check returns it";
-        Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, why)
+        let message = "send the hash of the checks as If-Match; POST /migrations/check returns it";
+        Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, message)
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();
     let (cluster, operation) =
-        migrations::start(&s.app, &c.actor, &c.project.id, &request, hash).await?;
-    c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
-    accepted(&s, &operation, None).await
+        migrations::start(&shared.app, &caller.actor, &caller.project.id, &request, hash).await?;
+    caller.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+    accepted(&shared, &operation, None).await
 }
 
 pub(crate) async fn cut_over(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    accepted(&s, &migrations::cut_over(&s.app, &cluster).await?, None).await
+    let cluster = find(&shared, &caller, &id).await?;
+    accepted(&shared, &migrations::cut_over(&shared.app, &cluster).await?, None).await
 }
 
 pub(crate) async fn upload(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::DumpPart>,
+    Body(body): Body<dto::DumpPart>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    migrations::store_dump(&s.app, &cluster, b.offset, b.data).await?;
+    let cluster = find(&shared, &caller, &id).await?;
+    migrations::store_dump(&shared.app, &cluster, body.offset, body.data).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

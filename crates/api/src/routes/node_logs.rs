@@ -1,4 +1,4 @@
-//! The logs of a node's server.
+//! The handlers for the logs of a node's server.
 
 use crate::{
     auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::ApiState,
@@ -14,58 +14,64 @@ use mainstay_api_types::{self as dto, routes::parameters::LOG_FILTERS};
 use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Result, server_log::LogFilter};
 
-fn filter(s: &ApiState, c: &Caller, q: &Query) -> Result<LogFilter> {
+fn parse_filter(shared: &ApiState, caller: &Caller, query: &Query) -> Result<LogFilter> {
     Ok(LogFilter {
-        grep: q.get("grep").filter(|text| !text.is_empty()).map(Into::into),
-        since: q.time("since", s.app.now())?,
-        until: q.time("until", s.app.now())?,
-        severity: q.word("severity")?.unwrap_or_default(),
-        only_slow: q.is_true("slow"),
-        hides_queries: c.is_viewer(),
+        grep: query.get("grep").filter(|text| !text.is_empty()).map(Into::into),
+        since: query.time("since", shared.app.now())?,
+        until: query.time("until", shared.app.now())?,
+        severity: query.word("severity")?.unwrap_or_default(),
+        only_slow: query.is_true("slow"),
+        hides_queries: caller.is_viewer(),
     })
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, node)): Path<(String, String)>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let limit = q.number("lines")?.unwrap_or(100);
-    let (node, found) = inspect::logs(
-        &s.app,
+    let cluster = find(&shared, &caller, &id).await?;
+    let limit = query.number("lines")?.unwrap_or(100);
+    let (node, log_page) = inspect::logs(
+        &shared.app,
         &cluster,
         &node,
-        filter(&s, &c, &q)?,
+        parse_filter(&shared, &caller, &query)?,
         limit,
-        q.get("cursor").map(Into::into),
+        query.get("cursor").map(Into::into),
     )
     .await?;
     let mut lines: Vec<String> =
-        found.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
-    if LOG_FILTERS.iter().all(|(name, _)| q.get(name).is_none()) && q.get("cursor").is_none() {
+        log_page.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
+    if LOG_FILTERS.iter().all(|(name, _)| query.get(name).is_none())
+        && query.get("cursor").is_none()
+    {
         lines.drain(..lines.len().saturating_sub(limit as usize));
     }
     Ok(Json(dto::Logs {
         node,
         lines,
-        entries: found.entries,
-        matches: found.matches,
-        cursor: found.cursor,
+        entries: log_page.entries,
+        matches: log_page.matches,
+        cursor: log_page.cursor,
     })
     .into_response())
 }
 
 pub(crate) async fn download(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path((id, node)): Path<(String, String)>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let (node, chunks) =
-        inspect::download_logs(&s.app, &find(&s, &c, &id).await?, &node, filter(&s, &c, &q)?)
-            .await?;
+    let (node, chunks) = inspect::download_logs(
+        &shared.app,
+        &find(&shared, &caller, &id).await?,
+        &node,
+        parse_filter(&shared, &caller, &query)?,
+    )
+    .await?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".into()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{node}.log\"")),

@@ -1,4 +1,4 @@
-//! Notification channels.
+//! The handlers for notification channels.
 
 use crate::{
     auth::Caller,
@@ -26,35 +26,39 @@ use mainstay_store::{
     outbox::{Delivery, DeliveryStatus},
 };
 
-pub(crate) fn view(v: NotifierView) -> dto::Notifier {
+pub(crate) fn view(notifier: NotifierView) -> dto::Notifier {
     let (failing_since, error) =
-        v.row.failing.map_or((None, None), |f| (Some(f.since), Some(f.error)));
+        notifier.row.failing.map_or((None, None), |f| (Some(f.since), Some(f.error)));
     dto::Notifier {
-        id: v.row.id.to_string(),
-        name: v.row.name.to_string(),
-        kind: v.row.kind,
-        target: v.row.target,
-        events: v.row.events.names(),
-        enabled: v.row.enabled,
-        created_at: v.row.created_at,
-        last_delivered_at: v.row.delivered_at,
+        id: notifier.row.id.to_string(),
+        name: notifier.row.name.to_string(),
+        kind: notifier.row.kind,
+        target: notifier.row.target,
+        events: notifier.row.events.names(),
+        enabled: notifier.row.enabled,
+        created_at: notifier.row.created_at,
+        last_delivered_at: notifier.row.delivered_at,
         failing_since,
         error,
-        pending: v.counts.pending,
-        dead: v.counts.dead,
-        undelivered: v.undelivered.into_iter().map(undelivered).collect(),
+        pending: notifier.counts.pending,
+        dead: notifier.counts.dead,
+        undelivered: notifier.undelivered.into_iter().map(undelivered_view).collect(),
     }
 }
 
-fn undelivered(d: Delivery) -> dto::Undelivered {
+fn undelivered_view(delivery: Delivery) -> dto::Undelivered {
     dto::Undelivered {
-        delivery: d.notice.id.to_string(),
-        event: d.notice.kind.as_str().into(),
-        title: d.notice.title,
-        at: d.notice.at,
-        status: if d.status == DeliveryStatus::Dead { "dead".into() } else { "pending".into() },
-        tries: d.tries,
-        error: d.error,
+        delivery: delivery.notice.id.to_string(),
+        event: delivery.notice.kind.as_str().into(),
+        title: delivery.notice.title,
+        at: delivery.notice.at,
+        status: if delivery.status == DeliveryStatus::Dead {
+            "dead".into()
+        } else {
+            "pending".into()
+        },
+        tries: delivery.tries,
+        error: delivery.error,
     }
 }
 
@@ -64,52 +68,53 @@ fn tag(row: &NotifierRow) -> String {
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let all = notifiers::list(&s.app, &c.project.id).await?;
-    Ok(part(&q, all.into_iter().map(view).collect(), |n: &dto::Notifier| &n.id)?.into_response())
+    let channels = notifiers::list(&shared.app, &caller.project.id).await?;
+    Ok(part(&query, channels.into_iter().map(view).collect(), |n: &dto::Notifier| &n.id)?
+        .into_response())
 }
 
-fn channel(b: &dto::AddNotifier) -> Result<NotificationChannel> {
-    let needs = |field: &str| {
+fn parse_channel(body: &dto::AddNotifier) -> Result<NotificationChannel> {
+    let missing_field = |field: &str| {
         Error::invalid(
             field,
-            format!("a notification channel of kind {} requires {field}", sanitize(&b.kind)),
+            format!("a notification channel of kind {} requires {field}", sanitize(&body.kind)),
         )
     };
-    let foreign = |given: &[(&str, bool)]| match given.iter().find(|(_, given)| *given) {
+    let refuse_fields = |given: &[(&str, bool)]| match given.iter().find(|(_, given)| *given) {
         Some((field, _)) => Err(Error::invalid(
             field,
-            format!("a notification channel of kind {} has no {field}", sanitize(&b.kind)),
+            format!("a notification channel of kind {} has no {field}", sanitize(&body.kind)),
         )),
         None => Ok(()),
     };
-    let chat = ChatService::ALL.into_iter().find(|chat| chat.as_str() == b.kind);
-    match b.kind.as_str() {
+    let chat = ChatService::ALL.into_iter().find(|chat| chat.as_str() == body.kind);
+    match body.kind.as_str() {
         kind if kind == "webhook" || chat.is_some() => {
-            foreign(&[
-                ("smtp", b.smtp.is_some()),
-                ("from", b.from.is_some()),
-                ("to", !b.to.is_empty()),
-                ("username", b.username.is_some()),
-                ("password", b.password.is_some()),
+            refuse_fields(&[
+                ("smtp", body.smtp.is_some()),
+                ("from", body.from.is_some()),
+                ("to", !body.to.is_empty()),
+                ("username", body.username.is_some()),
+                ("password", body.password.is_some()),
             ])?;
             Ok(NotificationChannel::Webhook(WebhookChannel {
-                url: b.url.clone().ok_or_else(|| needs("url"))?,
-                ca: b.ca.clone(),
+                url: body.url.clone().ok_or_else(|| missing_field("url"))?,
+                ca: body.ca.clone(),
                 chat,
             }))
         }
         "email" => {
-            foreign(&[("url", b.url.is_some()), ("secret", b.secret.is_some())])?;
+            refuse_fields(&[("url", body.url.is_some()), ("secret", body.secret.is_some())])?;
             Ok(NotificationChannel::Email(EmailChannel {
-                smtp: b.smtp.clone().ok_or_else(|| needs("smtp"))?,
-                from: b.from.clone().ok_or_else(|| needs("from"))?,
-                to: b.to.clone(),
-                username: b.username.clone(),
-                ca: b.ca.clone(),
+                smtp: body.smtp.clone().ok_or_else(|| missing_field("smtp"))?,
+                from: body.from.clone().ok_or_else(|| missing_field("from"))?,
+                to: body.to.clone(),
+                username: body.username.clone(),
+                ca: body.ca.clone(),
             }))
         }
         other => Err(Error::invalid(
@@ -124,52 +129,52 @@ fn channel(b: &dto::AddNotifier) -> Result<NotificationChannel> {
 }
 
 pub(crate) async fn add(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::AddNotifier>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::AddNotifier>,
 ) -> Answer {
-    let events = b.events.as_deref().map(EventFilter::parse).transpose()?.unwrap_or_default();
+    let events = body.events.as_deref().map(EventFilter::parse).transpose()?.unwrap_or_default();
     let new = NewNotifier {
-        channel: channel(&b)?,
-        name: b.name,
-        secret: b.secret.or(b.password).map(Secret::new),
+        channel: parse_channel(&body)?,
+        name: body.name,
+        secret: body.secret.or(body.password).map(Secret::new),
         events,
     };
-    let row = notifiers::add(&s.app, &c.project.id, new).await?;
-    c.on("notifier", row.id.as_str(), row.name.as_str());
+    let row = notifiers::add(&shared.app, &caller.project.id, new).await?;
+    caller.on("notifier", row.id.as_str(), row.name.as_str());
     let tag = tag(&row);
-    let shown = view(notifiers::view(&s.app, row).await?);
-    Ok((StatusCode::CREATED, with_etag(&tag, Json(shown))).into_response())
+    let response = view(notifiers::view(&shared.app, row).await?);
+    Ok((StatusCode::CREATED, with_etag(&tag, Json(response))).into_response())
 }
 
-async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<NotifierRow> {
-    let row = notifiers::resolve(&s.app, &c.project.id, id).await?;
-    c.on("notifier", row.id.as_str(), row.name.as_str());
+async fn find_notifier(shared: &ApiState, caller: &Caller, id: &str) -> Result<NotifierRow> {
+    let row = notifiers::resolve(&shared.app, &caller.project.id, id).await?;
+    caller.on("notifier", row.id.as_str(), row.name.as_str());
     Ok(row)
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
-    Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
+    let row = find_notifier(&shared, &caller, &id).await?;
+    Ok(with_etag(&tag(&row), Json(view(notifiers::view(&shared.app, row).await?))))
 }
 
 pub(crate) async fn set(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
-    Body(b): Body<dto::PatchNotifier>,
+    Body(body): Body<dto::PatchNotifier>,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
+    let row = find_notifier(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    let (own, other) = if row.kind == "email" {
-        (b.password, ("secret", b.secret))
+    let (secret, other) = if row.kind == "email" {
+        (body.password, ("secret", body.secret))
     } else {
-        (b.secret, ("password", b.password))
+        (body.secret, ("password", body.password))
     };
     if other.1.is_some() {
         return Err(Error::invalid(
@@ -178,34 +183,38 @@ pub(crate) async fn set(
         )
         .into());
     }
-    let events = b.events.as_deref().map(EventFilter::parse).transpose()?;
-    let changes =
-        NotifierChange { events, enabled: b.enabled, url: b.url, secret: own.map(Secret::new) };
-    let row = notifiers::set(&s.app, &row, changes).await?;
-    Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
+    let events = body.events.as_deref().map(EventFilter::parse).transpose()?;
+    let changes = NotifierChange {
+        events,
+        enabled: body.enabled,
+        url: body.url,
+        secret: secret.map(Secret::new),
+    };
+    let row = notifiers::set(&shared.app, &row, changes).await?;
+    Ok(with_etag(&tag(&row), Json(view(notifiers::view(&shared.app, row).await?))))
 }
 
 pub(crate) async fn remove(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
+    let row = find_notifier(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    notifiers::remove(&s.app, &row).await?;
+    notifiers::remove(&shared.app, &row).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// A refused notification is a result of the test, not an error.
 pub(crate) async fn test(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
-    let (ok, said) = match notifiers::test(&s.app, &row).await {
-        Ok(said) => (true, said),
+    let row = find_notifier(&shared, &caller, &id).await?;
+    let (ok, reply) = match notifiers::test(&shared.app, &row).await {
+        Ok(reply) => (true, reply),
         Err(e)
             if matches!(
                 e.kind,
@@ -219,5 +228,5 @@ pub(crate) async fn test(
         }
         Err(e) => return Err(e.into()),
     };
-    Ok(Json(dto::NotifierTest { notifier: row.name.to_string(), ok, said }).into_response())
+    Ok(Json(dto::NotifierTest { notifier: row.name.to_string(), ok, said: reply }).into_response())
 }

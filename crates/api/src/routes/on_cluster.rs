@@ -19,26 +19,43 @@ use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host};
 use mainstay_operations::Operation;
 use serde::Deserialize;
 
-pub(crate) async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<Cluster> {
-    let cluster = match &c.actor.copy_scope {
-        Some(scope) => copy_tokens::resolve_copy(&s.app, scope, &c.project.id, id).await?,
-        None => clusters::resolve(&s.app, &c.project.id, id).await?,
+pub(crate) async fn find(shared: &ApiState, caller: &Caller, id: &str) -> Result<Cluster> {
+    let cluster = match &caller.actor.copy_scope {
+        Some(scope) => {
+            copy_tokens::resolve_copy(&shared.app, scope, &caller.project.id, id).await?
+        }
+        None => clusters::resolve(&shared.app, &caller.project.id, id).await?,
     };
-    c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+    caller.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     Ok(cluster)
 }
 
 /// ETag of a cluster: changes with everything that matters for a decision about it, but not with
 /// running operations.
-pub(crate) fn tag(c: &Cluster) -> String {
-    let shape =
-        (&c.id, &c.version, c.mode, c.desired_state, &c.primary, c.next_node, &c.setup.shards);
-    etag(&(shape, c.protected, c.auto_failover, &c.settings, &c.allow_list, c.setup.require_tls))
+pub(crate) fn tag(cluster: &Cluster) -> String {
+    let shape = (
+        &cluster.id,
+        &cluster.version,
+        cluster.mode,
+        cluster.desired_state,
+        &cluster.primary,
+        cluster.next_node,
+        &cluster.setup.shards,
+    );
+    etag(&(
+        shape,
+        cluster.protected,
+        cluster.auto_failover,
+        &cluster.settings,
+        &cluster.allow_list,
+        cluster.setup.require_tls,
+    ))
 }
 
-/// The hosts, to name those of nodes. Clusters are also shown if they cannot be read.
-pub(crate) async fn host(s: &ApiState) -> Vec<Host> {
-    mainstay_control::services::hosts::all(&s.app).await.unwrap_or_default()
+/// Returns all hosts, so that a view can name the host of each node. The list is empty if it cannot
+/// be read, as clusters are shown even then.
+pub(crate) async fn host(shared: &ApiState) -> Vec<Host> {
+    mainstay_control::services::hosts::all(&shared.app).await.unwrap_or_default()
 }
 
 /// Names and values of the numbers in a plan.
@@ -87,14 +104,14 @@ impl OnCluster {
         self.query.is_true("dry_run")
     }
 
-    /// An error if it has changed since the caller read it.
+    /// Returns the cluster in the path. Fails if it has changed since the caller read it.
     pub async fn cluster(&self) -> Answer<Cluster> {
         let cluster = find(&self.shared, &self.caller, &self.path.id).await?;
         still(&self.headers, &[&tag(&cluster)]).map(|()| cluster)
     }
 
     /// `check` also runs for a dry run, so that it fails like the request itself.
-    pub async fn run<O, C, A>(&self, summary: &str, check: C, act: A) -> Answer
+    pub async fn run<O, C, A>(&self, summary: &str, check: C, submit: A) -> Answer
     where
         O: Operation,
         C: AsyncFnOnce(&Cluster) -> Result<()>,
@@ -103,13 +120,13 @@ impl OnCluster {
         self.counted::<O, _, _>(
             summary,
             async |cluster: &Cluster| check(cluster).await.map(|()| Numbers::new()),
-            act,
+            submit,
         )
         .await
     }
 
-    /// The same with numbers for the plan, which `check` returns.
-    pub async fn counted<O, C, A>(&self, summary: &str, check: C, act: A) -> Answer
+    /// Like [`Self::run`], but `check` also returns the numbers that the dry run shows.
+    pub async fn counted<O, C, A>(&self, summary: &str, check: C, submit: A) -> Answer
     where
         O: Operation,
         C: AsyncFnOnce(&Cluster) -> Result<Numbers>,
@@ -118,14 +135,14 @@ impl OnCluster {
         let cluster = self.cluster().await?;
         let numbers = check(&cluster).await?;
         if self.is_dry_run() {
-            let would = DryRunPlan::of::<O>(format!("in cluster {}, {summary}", cluster.name))
+            let dry_run = DryRunPlan::of::<O>(format!("in cluster {}, {summary}", cluster.name))
                 .locking(cluster.id.as_str());
             return numbers
                 .into_iter()
-                .fold(would, |would, (name, value)| would.number(name, value))
+                .fold(dry_run, |dry_run, (name, value)| dry_run.number(name, value))
                 .planned(&self.shared)
                 .await;
         }
-        accepted(&self.shared, &act(&cluster).await?, None).await
+        accepted(&self.shared, &submit(&cluster).await?, None).await
     }
 }

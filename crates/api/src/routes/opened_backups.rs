@@ -23,11 +23,11 @@ use mainstay_control::requests::restores::{
 use mainstay_model::{Error, backup_contents::ExportFormat};
 
 pub(crate) async fn open(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::OpenBackup>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::OpenBackup>,
 ) -> Answer {
-    let dto::OpenBackup { backup, until, from_cluster, storage, table, database } = b;
+    let dto::OpenBackup { backup, until, from_cluster, storage, table, database } = body;
     if table.is_none() && database.is_some() {
         return Err(
             Error::invalid("database", "choose a table of this database, or give neither").into()
@@ -37,53 +37,56 @@ pub(crate) async fn open(
     let request =
         RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
     let (cluster, operation) =
-        open::open(&s.app, &c.actor, &c.project.id, &request, subset, OPEN_SECONDS).await?;
-    c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
-    let inexact = time_warning(&s.app, &cluster.engine, &request).await;
-    Ok(warned(accepted(&s, &operation, None).await?, inexact))
+        open::open(&shared.app, &caller.actor, &caller.project.id, &request, subset, OPEN_SECONDS)
+            .await?;
+    caller.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+    let precision_warning = time_warning(&shared.app, &cluster.engine, &request).await;
+    Ok(warned(accepted(&shared, &operation, None).await?, precision_warning))
 }
 
 pub(crate) async fn contents(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;
-    Ok(Json(opened.contents(&s.app).await?).into_response())
+    let opened = open::opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
+    Ok(Json(opened.contents(&shared.app).await?).into_response())
 }
 
 pub(crate) async fn query(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::QueryBackup>,
+    Body(body): Body<dto::QueryBackup>,
 ) -> Answer {
-    let opened = open::opened(&s.app, &c.project.id, &id, b.database.as_deref()).await?;
-    c.on("operation", &id, "open_backup");
-    Ok(Json(dto::QueryResult { text: opened.query(&s.app, b.query).await? }).into_response())
+    let opened =
+        open::opened(&shared.app, &caller.project.id, &id, body.database.as_deref()).await?;
+    caller.on("operation", &id, "open_backup");
+    Ok(Json(dto::QueryResult { text: opened.query(&shared.app, body.query).await? })
+        .into_response())
 }
 
 pub(crate) async fn file(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
-    let format = q.word("as")?.unwrap_or(ExportFormat::Csv);
-    let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;
-    c.on("operation", &id, "open_backup");
-    let chunks = opened.export(&s.app, name.into(), format).await?;
+    let name = query.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
+    let format = query.word("as")?.unwrap_or(ExportFormat::Csv);
+    let opened = open::opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
+    caller.on("operation", &id, "open_backup");
+    let chunks = opened.export(&shared.app, name.into(), format).await?;
     let extension = if format == ExportFormat::Csv { "csv" } else { "sql" };
     // The name of a table may have characters that a header or a file cannot have.
-    let plain: String = name
+    let file_name: String = name
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' })
         .collect();
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_string()),
-        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{plain}.{extension}\"")),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}.{extension}\"")),
     ];
     Ok((headers, Stream::from_stream(chunks)).into_response())
 }

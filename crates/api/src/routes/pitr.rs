@@ -1,4 +1,4 @@
-//! Point-in-time recovery (PITR).
+//! The handlers for point-in-time recovery (PITR).
 
 use crate::{
     auth::Caller,
@@ -19,21 +19,24 @@ use mainstay_api_types as dto;
 use mainstay_control::{ops::backups::set_pitr, requests::backups::pitr};
 use mainstay_model::cluster::Cluster;
 
-pub(crate) fn wish(b: dto::SetPointInTime) -> pitr::Wanted {
-    pitr::Wanted { on: b.on, storages: b.storages, keep_days: b.keep_days }
+pub(crate) fn wish(body: dto::SetPointInTime) -> pitr::Wanted {
+    pitr::Wanted { on: body.on, storages: body.storages, keep_days: body.keep_days }
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    Ok(with_etag(&tag(&cluster), Json(views::point_in_time(pitr::view(&s.app, &cluster).await?))))
+    let cluster = find(&shared, &caller, &id).await?;
+    Ok(with_etag(
+        &tag(&cluster),
+        Json(views::point_in_time(pitr::view(&shared.app, &cluster).await?)),
+    ))
 }
 
-pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetPointInTime>) -> Answer {
-    let summary = match b.on {
+pub(crate) async fn set(on: OnCluster, Body(body): Body<dto::SetPointInTime>) -> Answer {
+    let summary = match body.on {
         true => {
             "point-in-time recovery (PITR) will be enabled; the recovery window will start with the next backup"
         }
@@ -41,11 +44,11 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetPointInTime>) -> An
             "point-in-time recovery (PITR) will be disabled; from then on, only backups can be restored"
         }
     };
-    let wanted = wish(b);
+    let settings = wish(body);
     let check =
-        async |cluster: &Cluster| pitr::wanted(&on.shared.app, cluster, &wanted).await.map(drop);
-    let act = async |cluster: &Cluster| {
-        pitr::set(&on.shared.app, &on.caller.actor, cluster, &wanted).await
+        async |cluster: &Cluster| pitr::wanted(&on.shared.app, cluster, &settings).await.map(drop);
+    let submit = async |cluster: &Cluster| {
+        pitr::set(&on.shared.app, &on.caller.actor, cluster, &settings).await
     };
-    on.run::<set_pitr::SetPitr, _, _>(summary, check, act).await
+    on.run::<set_pitr::SetPitr, _, _>(summary, check, submit).await
 }

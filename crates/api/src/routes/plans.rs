@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use mainstay_control::services::clusters::plans;
 
-pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
-    let plans::OfferedPlans { plans, warning } = plans::offered(&s.app).await?;
-    Ok(warned(part(&q, plans, |p| &p.name)?.into_response(), warning))
+pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
+    let plans::OfferedPlans { plans, warning } = plans::offered(&shared.app).await?;
+    Ok(warned(part(&query, plans, |p| &p.name)?.into_response(), warning))
 }

@@ -1,4 +1,4 @@
-//! Providers and their machines.
+//! The handlers for providers and their machines.
 
 use crate::{
     auth::Caller,
@@ -26,10 +26,10 @@ use mainstay_model::{Error, Result, provider::ProviderAccount};
 
 /// Machines cost money, whichever route orders them.
 pub(super) fn order(
-    c: &Caller,
+    caller: &Caller,
     dto::MachineOrder { provider, region, plan, price_per_month, no_etcd }: dto::MachineOrder,
 ) -> Result<RentalRequest> {
-    match c.actor.administrator {
+    match caller.actor.administrator {
         true => Ok(RentalRequest { provider, region, plan, price_per_month, no_etcd }),
         false => Err(Error::forbidden(
             "only an administrator can rent machines; use existing hosts, or ask one",
@@ -37,8 +37,8 @@ pub(super) fn order(
     }
 }
 
-async fn view(s: &ApiState, account: ProviderAccount) -> Result<dto::Provider> {
-    let machine_count = accounts::machines(&s.app)
+async fn view(shared: &ApiState, account: ProviderAccount) -> Result<dto::Provider> {
+    let machine_count = accounts::machines(&shared.app)
         .await?
         .iter()
         .filter(|machine| machine.provider == account.id)
@@ -71,24 +71,24 @@ async fn view(s: &ApiState, account: ProviderAccount) -> Result<dto::Provider> {
     })
 }
 
-async fn find(s: &ApiState, c: &Caller, id: &str) -> Result<ProviderAccount> {
-    let account = accounts::resolve(&s.app, id).await?;
-    c.on("provider", account.id.as_str(), &account.name);
+async fn find(shared: &ApiState, caller: &Caller, id: &str) -> Result<ProviderAccount> {
+    let account = accounts::resolve(&shared.app, id).await?;
+    caller.on("provider", account.id.as_str(), &account.name);
     Ok(account)
 }
 
-pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
+pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
     let mut items = vec![];
-    for account in accounts::all(&s.app).await? {
-        items.push(view(&s, account).await?);
+    for account in accounts::all(&shared.app).await? {
+        items.push(view(&shared, account).await?);
     }
-    Ok(part(&q, items, |provider| &provider.id)?.into_response())
+    Ok(part(&query, items, |provider| &provider.id)?.into_response())
 }
 
 pub(crate) async fn add(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::AddProvider>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::AddProvider>,
 ) -> Answer {
     let dto::AddProvider {
         name,
@@ -100,8 +100,8 @@ pub(crate) async fn add(
         image,
         ssh_public_keys,
         max_machines,
-    } = b;
-    let wish = ProviderSettings {
+    } = body;
+    let settings = ProviderSettings {
         token,
         access_key,
         secret_key,
@@ -109,17 +109,21 @@ pub(crate) async fn add(
         ssh_keys: Some(ssh_public_keys),
         max_machines,
     };
-    let account = provider_accounts::add(&s.app, &name, &kind, endpoint.as_deref(), wish).await?;
-    c.on("provider", account.id.as_str(), &account.name);
+    let account =
+        provider_accounts::add(&shared.app, &name, &kind, endpoint.as_deref(), settings).await?;
+    caller.on("provider", account.id.as_str(), &account.name);
     let warning = "providers are experimental: they were tested against their published API descriptions, and not with real accounts";
-    Ok(warned((StatusCode::CREATED, Json(view(&s, account).await?)).into_response(), [warning]))
+    Ok(warned(
+        (StatusCode::CREATED, Json(view(&shared, account).await?)).into_response(),
+        [warning],
+    ))
 }
 
 pub(crate) async fn change(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::ChangeProvider>,
+    Body(body): Body<dto::ChangeProvider>,
 ) -> Answer {
     let dto::ChangeProvider {
         token,
@@ -128,41 +132,47 @@ pub(crate) async fn change(
         image,
         ssh_public_keys: ssh_keys,
         max_machines,
-    } = b;
-    let wish = ProviderSettings { token, access_key, secret_key, image, ssh_keys, max_machines };
+    } = body;
+    let settings =
+        ProviderSettings { token, access_key, secret_key, image, ssh_keys, max_machines };
     Ok(Json(
-        view(&s, provider_accounts::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?,
+        view(
+            &shared,
+            provider_accounts::change(&shared.app, find(&shared, &caller, &id).await?, settings)
+                .await?,
+        )
+        .await?,
     )
     .into_response())
 }
 
 pub(crate) async fn remove(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::RemoveProvider>,
+    Body(body): Body<dto::RemoveProvider>,
 ) -> Answer {
-    let left = provider_accounts::remove(
-        &s.app,
-        &find(&s, &c, &id).await?,
-        b.keep_machines,
-        b.confirm.as_deref(),
+    let warnings = provider_accounts::remove(
+        &shared.app,
+        &find(&shared, &caller, &id).await?,
+        body.keep_machines,
+        body.confirm.as_deref(),
     )
     .await?;
-    Ok(warned(StatusCode::NO_CONTENT.into_response(), left))
+    Ok(warned(StatusCode::NO_CONTENT.into_response(), warnings))
 }
 
 pub(crate) async fn check(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let call = |(name, found): (&str, Result<String>)| dto::ProviderCall {
+    let call = |(name, result): (&str, Result<String>)| dto::ProviderCall {
         name: name.into(),
-        ok: found.is_ok(),
-        sentence: found.unwrap_or_else(|e| e.message),
+        ok: result.is_ok(),
+        sentence: result.unwrap_or_else(|e| e.message),
     };
-    let calls: Vec<_> = provider_accounts::check(&s.app, &find(&s, &c, &id).await?)
+    let calls: Vec<_> = provider_accounts::check(&shared.app, &find(&shared, &caller, &id).await?)
         .await?
         .into_iter()
         .map(call)
@@ -171,32 +181,35 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn regions(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let mut all = accounts::open(&s.app, &find(&s, &c, &id).await?.id).await?.regions().await?;
-    all.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(part(&q, all, |region| &region.name)?.into_response())
+    let mut regions = accounts::open(&shared.app, &find(&shared, &caller, &id).await?.id)
+        .await?
+        .regions()
+        .await?;
+    regions.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(part(&query, regions, |region| &region.name)?.into_response())
 }
 
 pub(crate) async fn plans(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let (_, all) = provider_accounts::plans(
-        &s.app,
-        &find(&s, &c, &id).await?.id,
-        q.get("region").unwrap_or_default(),
+    let (_, plans) = provider_accounts::plans(
+        &shared.app,
+        &find(&shared, &caller, &id).await?.id,
+        query.get("region").unwrap_or_default(),
     )
     .await?;
-    Ok(part(&q, all, |plan| &plan.name)?.into_response())
+    Ok(part(&query, plans, |plan| &plan.name)?.into_response())
 }
 
-fn machine(
+fn machine_view(
     MachineView { row, found, provider, host, status, reason }: MachineView,
 ) -> Option<dto::Machine> {
     let address = found
@@ -239,41 +252,51 @@ fn machine(
 }
 
 pub(crate) async fn list_machines(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let accounts = match q.get("provider") {
-        Some(id) => vec![find(&s, &c, id).await?],
-        None => accounts::all(&s.app).await?,
+    let accounts = match query.get("provider") {
+        Some(id) => vec![find(&shared, &caller, id).await?],
+        None => accounts::all(&shared.app).await?,
     };
-    let (all, failures) = machines::list(&s.app, &accounts).await?;
-    let answer = part(&q, all.into_iter().filter_map(machine).collect(), |machine| &machine.id)?
+    let (machine_views, failures) = machines::list(&shared.app, &accounts).await?;
+    let answer =
+        part(&query, machine_views.into_iter().filter_map(machine_view).collect(), |machine| {
+            &machine.id
+        })?
         .into_response();
     Ok(warned(answer, failures.iter().map(|e| format!("the list may be incomplete: {e}"))))
 }
 
 pub(crate) async fn destroy(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::Confirm>,
+    query: Query,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let machine = machines::resolve(&s.app, &id).await?;
-    c.on("machine", machine.id.as_str(), &machine.name);
-    machines::plan_destroy(&s.app, &machine).await?;
-    if q.is_true("dry_run") {
+    let machine = machines::resolve(&shared.app, &id).await?;
+    caller.on("machine", machine.id.as_str(), &machine.name);
+    machines::plan_destroy(&shared.app, &machine).await?;
+    if query.is_true("dry_run") {
         let summary = format!(
             "machine {} and its disk will be destroyed, which saves {}",
             machine.name,
             machine.format_cost()
         );
-        return DryRunPlan::of::<DestroyMachine>(summary).planned(&s).await;
+        return DryRunPlan::of::<DestroyMachine>(summary).planned(&shared).await;
     }
     accepted(
-        &s,
-        &machines::destroy(&s.app, &c.actor, &c.project.id, &machine, b.confirm.as_deref()).await?,
+        &shared,
+        &machines::destroy(
+            &shared.app,
+            &caller.actor,
+            &caller.project.id,
+            &machine,
+            body.confirm.as_deref(),
+        )
+        .await?,
         None,
     )
     .await

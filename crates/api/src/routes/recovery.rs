@@ -30,20 +30,22 @@ use mainstay_model::{
     Error, Result, amount::approximate_size, cluster::ClusterMode, secret::parse_recovery_key,
 };
 
-async fn from(
-    s: &ApiState,
-    c: &Caller,
+async fn resolve_source(
+    shared: &ApiState,
+    caller: &Caller,
     storage: Option<String>,
     place: Option<dto::AddStorage>,
 ) -> Result<RecoverySource> {
     match (storage, place) {
         (Some(name), None) => {
-            let row = services::storages::resolve(&s.app, &c.project.id, &name)
+            let row = services::storages::resolve(&shared.app, &caller.project.id, &name)
                 .await
                 .map_err(|e| e.with_field("storage"))?;
             Ok(RecoverySource::Storage(Box::new(row)))
         }
-        (None, Some(b)) => Ok(RecoverySource::Place(Box::new(storages::chosen(s, c, b).await?))),
+        (None, Some(body)) => {
+            Ok(RecoverySource::Place(Box::new(storages::chosen(shared, caller, body).await?)))
+        }
         _ => Err(Error::invalid(
             "storage",
             "set either storage (a storage of the project) or place (another location)",
@@ -51,20 +53,28 @@ async fn from(
     }
 }
 
-async fn as_of(s: &ApiState, from: RecoverySource, time: Option<String>) -> Result<RecoverySource> {
+async fn source_as_of(
+    shared: &ApiState,
+    from: RecoverySource,
+    time: Option<String>,
+) -> Result<RecoverySource> {
     match time {
-        Some(time) => from.as_of(&s.app, deleted::past_time(&time, s.app.now())?).await,
+        Some(time) => from.as_of(&shared.app, deleted::past_time(&time, shared.app.now())?).await,
         None => Ok(from),
     }
 }
 
 pub(crate) async fn deletions(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::LookForDeletions>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::LookForDeletions>,
 ) -> Answer {
-    let found = recovery::incidents(&s.app, &from(&s, &c, b.storage, b.place).await?).await?;
-    let items = found
+    let incidents = recovery::incidents(
+        &shared.app,
+        &resolve_source(&shared, &caller, body.storage, body.place).await?,
+    )
+    .await?;
+    let items = incidents
         .into_iter()
         .map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail })
         .collect();
@@ -72,51 +82,61 @@ pub(crate) async fn deletions(
 }
 
 pub(crate) async fn look(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::LookForBackups>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::LookForBackups>,
 ) -> Answer {
-    let from = as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?;
-    let found = recovery::list(&s.app, &from, &parse_recovery_key(&b.key)?).await?;
-    Ok(Json(dto::FoundRepositories { items: found.into_iter().map(views::found).collect() })
+    let from = source_as_of(
+        &shared,
+        resolve_source(&shared, &caller, body.storage, body.place).await?,
+        body.as_of,
+    )
+    .await?;
+    let repositories = recovery::list(&shared.app, &from, &parse_recovery_key(&body.key)?).await?;
+    Ok(Json(dto::FoundRepositories { items: repositories.into_iter().map(views::found).collect() })
         .into_response())
 }
 
 pub(crate) async fn recover(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::Recover>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::Recover>,
 ) -> Answer {
     let request = Request {
-        use_installed: b.use_installed,
-        from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
-        key: parse_recovery_key(&b.key)?,
-        cluster: b.cluster,
-        backup: b.backup.filter(|backup| !mainstay_model::restore::is_latest(backup)),
-        replays_wal: b.replay_wal,
-        name: b.name,
+        use_installed: body.use_installed,
+        from: source_as_of(
+            &shared,
+            resolve_source(&shared, &caller, body.storage, body.place).await?,
+            body.as_of,
+        )
+        .await?,
+        key: parse_recovery_key(&body.key)?,
+        cluster: body.cluster,
+        backup: body.backup.filter(|backup| !mainstay_model::restore::is_latest(backup)),
+        replays_wal: body.replay_wal,
+        name: body.name,
     };
-    if q.is_true("dry_run") {
-        let found = recovery::list(&s.app, &request.from, &request.key).await?;
+    if query.is_true("dry_run") {
+        let repositories = recovery::list(&shared.app, &request.from, &request.key).await?;
         let (repository, backup) =
-            recovery::choose(&found, &request.cluster, request.backup.as_deref())?;
+            recovery::choose(&repositories, &request.cluster, request.backup.as_deref())?;
         let name = request.name.unwrap_or_else(|| repository.name.clone());
         let summary = format!(
             "backup {} of {}, made {}, will be restored to a new cluster {name}",
             backup.backup, repository.name, backup.created_at
         );
-        let also = format!(
+        let import_note = format!(
             "{} backups of that cluster will be added to the project",
-            repository.backups.iter().filter(|b| b.error.is_none()).count()
+            repository.backups.iter().filter(|backup| backup.error.is_none()).count()
         );
         if !request.use_installed {
-            services::hosts::found_builds::learn_from_backup(&s.app, &backup.facts).await?;
+            services::hosts::found_builds::learn_from_backup(&shared.app, &backup.facts).await?;
         }
         let engine = &backup.facts.engine;
         let version = backup.facts.pinned_version();
         let install = match services::hosts::engines::choose_for_data(
-            &s.app,
+            &shared.app,
             engine,
             &version,
             ClusterMode::Single,
@@ -135,60 +155,61 @@ pub(crate) async fn recover(
             )
         });
         return DryRunPlan::of::<RecoverCluster>(summary)
-            .also(also)
+            .also(import_note)
             .warning(Vec::from_iter(install))
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
-    let (restore, operation) = recovery::recover(&s.app, &c.actor, &c.project.id, request).await?;
-    c.on("cluster", restore.target.as_str(), &restore.target_name);
-    accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
+    let (restore, operation) =
+        recovery::recover(&shared.app, &caller.actor, &caller.project.id, request).await?;
+    caller.on("cluster", restore.target.as_str(), &restore.target_name);
+    accepted(&shared, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
-pub(crate) async fn copies(State(s): State<ApiState>) -> Answer {
-    let items = self_backup::list(&s.app).await?.into_iter().map(copy).collect();
-    let key_saved_at = services::backups::control_plane_key::saved_at(&s.app).await?;
+pub(crate) async fn copies(State(shared): State<ApiState>) -> Answer {
+    let items = self_backup::list(&shared.app).await?.into_iter().map(backup_view).collect();
+    let key_saved_at = services::backups::control_plane_key::saved_at(&shared.app).await?;
     Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
-pub(crate) async fn delete_earlier(State(s): State<ApiState>) -> Answer {
-    control_plane_kit::delete_earlier_backups(&s.app).await?;
-    copies(State(s)).await
+pub(crate) async fn delete_earlier(State(shared): State<ApiState>) -> Answer {
+    control_plane_kit::delete_earlier_backups(&shared.app).await?;
+    copies(State(shared)).await
 }
 
-pub(crate) async fn copy_now(State(s): State<ApiState>) -> Answer {
-    s.app.signals.control_plane_changed.notify_one();
-    copies(State(s)).await
+pub(crate) async fn copy_now(State(shared): State<ApiState>) -> Answer {
+    shared.app.signals.control_plane_changed.notify_one();
+    copies(State(shared)).await
 }
 
-pub(crate) async fn export_kit(State(s): State<ApiState>) -> Answer {
-    let (project, made) = control_plane_kit::make(&s.app).await?;
+pub(crate) async fn export_kit(State(shared): State<ApiState>) -> Answer {
+    let (project, made) = control_plane_kit::make(&shared.app).await?;
     Ok(Json(kit::control_plane_kit(&project, made)).into_response())
 }
 
 pub(crate) async fn confirm_kit(
-    State(s): State<ApiState>,
-    Body(b): Body<dto::ConfirmControlPlaneKit>,
+    State(shared): State<ApiState>,
+    Body(body): Body<dto::ConfirmControlPlaneKit>,
 ) -> Answer {
-    control_plane_kit::confirm_saved(&s.app, &parse_recovery_key(&b.key)?).await?;
-    copies(State(s)).await
+    control_plane_kit::confirm_saved(&shared.app, &parse_recovery_key(&body.key)?).await?;
+    copies(State(shared)).await
 }
 
 pub(crate) async fn rotate_key(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
 ) -> Answer {
-    accepted(&s, &control_plane_kit::rotate_key(&s.app, &c.actor).await?, None).await
+    accepted(&shared, &control_plane_kit::rotate_key(&shared.app, &caller.actor).await?, None).await
 }
 
-fn copy(c: self_backup::CopyView) -> dto::ControlPlaneBackup {
+fn backup_view(backup: self_backup::CopyView) -> dto::ControlPlaneBackup {
     dto::ControlPlaneBackup {
-        storage: c.storage_name,
-        late: c.late,
-        last_at: c.last.as_ref().map(|l| l.at),
-        snapshot: c.last.as_ref().map(|l| l.snapshot.clone()),
-        data_bytes: c.last.as_ref().map(|l| l.data_bytes),
-        tried_at: c.tried_at,
-        error: c.error,
+        storage: backup.storage_name,
+        late: backup.late,
+        last_at: backup.last.as_ref().map(|last| last.at),
+        snapshot: backup.last.as_ref().map(|last| last.snapshot.clone()),
+        data_bytes: backup.last.as_ref().map(|last| last.data_bytes),
+        tried_at: backup.tried_at,
+        error: backup.error,
     }
 }

@@ -1,4 +1,4 @@
-//! Rehearsals of the disaster recovery.
+//! The handlers for rehearsals of the disaster recovery.
 
 use crate::{body::Json as Body, problem::Answer, shared::ApiState};
 use axum::{
@@ -9,19 +9,19 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::restores::rehearsals;
 use mainstay_model::{Time, time_input};
 
-pub(crate) async fn list(State(s): State<ApiState>) -> Answer<Json<dto::Rehearsals>> {
-    Ok(Json(rehearsals::list(&s.app).await?))
+pub(crate) async fn list(State(shared): State<ApiState>) -> Answer<Json<dto::Rehearsals>> {
+    Ok(Json(rehearsals::list(&shared.app).await?))
 }
 
-pub(crate) async fn start(State(s): State<ApiState>) -> Answer<Json<dto::Rehearsals>> {
-    Ok(Json(rehearsals::request(&s.app).await?))
+pub(crate) async fn start(State(shared): State<ApiState>) -> Answer<Json<dto::Rehearsals>> {
+    Ok(Json(rehearsals::request(&shared.app).await?))
 }
 
 pub(crate) async fn report(
-    State(s): State<ApiState>,
+    State(shared): State<ApiState>,
     Path(id): Path<String>,
 ) -> Answer<Json<dto::RehearsalReport>> {
-    let report = rehearsals::get(&s.app, &id).await?;
+    let report = rehearsals::get(&shared.app, &id).await?;
     let day =
         report.started_at.format_utc().split(' ').next().map(String::from).unwrap_or_default();
     Ok(Json(dto::RehearsalReport {
@@ -31,16 +31,20 @@ pub(crate) async fn report(
 }
 
 pub(crate) async fn schedule(
-    State(s): State<ApiState>,
-    Body(b): Body<dto::SetRehearsalSchedule>,
+    State(shared): State<ApiState>,
+    Body(body): Body<dto::SetRehearsalSchedule>,
 ) -> Answer<Json<dto::Rehearsals>> {
-    let parsed = b
+    let parsed = body
         .first_at
-        .map(|text| time_input::parse(&text, s.app.now(), None))
+        .map(|text| time_input::parse(&text, shared.app.now(), None))
         .transpose()
         .map_err(|e| e.with_field("first_at"))?;
     Ok(Json(
-        rehearsals::schedule(&s.app, b.every_days, parsed.map(|at| Time::from(at.timestamp())))
-            .await?,
+        rehearsals::schedule(
+            &shared.app,
+            body.every_days,
+            parsed.map(|at| Time::from(at.timestamp())),
+        )
+        .await?,
     ))
 }

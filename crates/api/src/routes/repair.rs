@@ -1,4 +1,4 @@
-//! The remedies of a cluster.
+//! The handlers for the remedies of a cluster.
 
 use crate::{
     auth::Caller,
@@ -20,12 +20,12 @@ use mainstay_control::requests::clusters::{
 use mainstay_model::role::Role;
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let view = clusters::show(&s.app, &find(&s, &c, &id).await?).await?;
-    let remedies = remedies::find(&s.app, &view).await?;
+    let view = clusters::show(&shared.app, &find(&shared, &caller, &id).await?).await?;
+    let remedies = remedies::find(&shared.app, &view).await?;
     let (status_reason, status_reason_actions, status_reason_times) =
         crate::views::optional_text(view.status_reason);
     let repair = dto::Repair {
@@ -40,20 +40,25 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn perform(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::PerformRemedy>,
+    Body(body): Body<dto::PerformRemedy>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    c.require(role_for(b.action))?;
+    let cluster = find(&shared, &caller, &id).await?;
+    caller.require(role_for(body.action))?;
     let choice = RemedyChoice {
-        action: b.action,
-        target: b.target.as_deref(),
-        loss: b.loss,
-        loses_after: b.loses_after,
+        action: body.action,
+        target: body.target.as_deref(),
+        loss: body.loss,
+        loses_after: body.loses_after,
     };
-    accepted(&s, &remedies::perform(&s.app, &c.actor, &cluster, &choice).await?, None).await
+    accepted(
+        &shared,
+        &remedies::perform(&shared.app, &caller.actor, &cluster, &choice).await?,
+        None,
+    )
+    .await
 }
 
 /// The role that the action's own route requires.

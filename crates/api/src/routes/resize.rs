@@ -31,62 +31,68 @@ pub(crate) fn wish(
     SizeRequest { plan, cpus, memory_bytes, storage_bytes }
 }
 
-async fn planned(s: &ApiState, cluster: &Cluster, size: dto::NodeSize) -> Result<PlannedResize> {
-    resize::plan(&s.app, cluster, resize::choose(&s.app, cluster, &wish(size)).await?).await
+async fn plan_resize(
+    shared: &ApiState,
+    cluster: &Cluster,
+    size: dto::NodeSize,
+) -> Result<PlannedResize> {
+    resize::plan(&shared.app, cluster, resize::choose(&shared.app, cluster, &wish(size)).await?)
+        .await
 }
 
-fn would_resize(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'static> {
-    let would = DryRunPlan::of::<Resize>(format!(
+fn resize_dry_run(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'static> {
+    let dry_run = DryRunPlan::of::<Resize>(format!(
         "the nodes of {} will get {}",
         cluster.name,
         in_words(&planned.size)
     ))
     .warning(planned.warnings);
-    let would = if planned.changes.is_empty() {
-        would
+    let dry_run = if planned.changes.is_empty() {
+        dry_run
     } else {
-        would.also(format!("settings will follow the size: {}", planned.changes))
+        dry_run.also(format!("settings will follow the size: {}", planned.changes))
     };
     match planned.needs_restart {
-        true if planned.is_single => would.also("the only node will restart; clients will be disconnected until it is back"),
-        true => would.also("the nodes will restart one by one; where a replica can take over, clients will wait only for its promotion"),
-        false => would.also("no node will restart").without(&["restart"]),
+        true if planned.is_single => dry_run.also("the only node will restart; clients will be disconnected until it is back"),
+        true => dry_run.also("the nodes will restart one by one; where a replica can take over, clients will wait only for its promotion"),
+        false => dry_run.also("no node will restart").without(&["restart"]),
     }
 }
 
 pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
-    let s = &on.shared;
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
-    let planned = planned(s, &cluster, size).await?;
+    let planned = plan_resize(shared, &cluster, size).await?;
     if on.is_dry_run() {
         let is_planned =
             cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
         let replaced = Vec::from_iter(
             is_planned.then_some("this cancels the resize that waits for its maintenance window"),
         );
-        return would_resize(&cluster, planned)
+        return resize_dry_run(&cluster, planned)
             .warning(Vec::from_iter(replaced))
             .locking(cluster.id.as_str())
-            .planned(s)
+            .planned(shared)
             .await;
     }
-    accepted(s, &resize::resize(&s.app, &on.caller.actor, &cluster, planned).await?, None).await
+    accepted(shared, &resize::resize(&shared.app, &on.caller.actor, &cluster, planned).await?, None)
+        .await
 }
 
-/// Only an administrator plans a resize, or takes one away.
-fn may_change(c: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
+/// Planning or cancelling a resize requires the role admin.
+fn require_admin_for_resize(caller: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
     let has_resize =
         cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
-    if is_resize || has_resize { c.require(Role::Admin) } else { Ok(()) }
+    if is_resize || has_resize { caller.require(Role::Admin) } else { Ok(()) }
 }
 
-pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
-    let s = &on.shared;
+pub(crate) async fn plan(on: OnCluster, Body(body): Body<dto::PlanMaintenance>) -> Answer {
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
-    may_change(&on.caller, &cluster, b.size.is_some())?;
-    let window = read_window(&b.window, b.time_zone.as_deref())?;
-    let planned = match b.size {
-        Some(size) => Some(planned(s, &cluster, size).await?),
+    require_admin_for_resize(&on.caller, &cluster, body.size.is_some())?;
+    let window = read_window(&body.window, body.time_zone.as_deref())?;
+    let planned = match body.size {
+        Some(size) => Some(plan_resize(shared, &cluster, size).await?),
         None => None,
     };
     if on.is_dry_run() {
@@ -96,20 +102,20 @@ pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> 
                 cluster.name
             ))
         };
-        let would = planned.map_or_else(restart, |planned| would_resize(&cluster, planned));
+        let dry_run = planned.map_or_else(restart, |planned| resize_dry_run(&cluster, planned));
         let replaced = cluster
             .setup
             .maintenance
             .is_some()
             .then_some("this replaces the restart or resize that is planned now");
-        return would
+        return dry_run
             .also(format!("it will wait for {}, for {} minutes", window.begins, window.minutes))
             .warning(Vec::from_iter(replaced))
-            .planned(s)
+            .planned(shared)
             .await;
     }
     resize::plan_maintenance(
-        &s.app,
+        &shared.app,
         &on.caller.actor,
         &cluster,
         window,
@@ -120,12 +126,12 @@ pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> 
 }
 
 pub(crate) async fn cancel(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    may_change(&c, &cluster, false)?;
-    resize::cancel_maintenance(&s.app, &cluster).await?;
+    let cluster = find(&shared, &caller, &id).await?;
+    require_admin_for_resize(&caller, &cluster, false)?;
+    resize::cancel_maintenance(&shared.app, &cluster).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -1,4 +1,4 @@
-//! Restore tests of a cluster. They are started with a backup: [`super::backups`].
+//! The handlers for restore tests of a cluster. They are started with a backup: [`super::backups`].
 
 use crate::{
     auth::Caller,
@@ -16,26 +16,27 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::backups::restore_tests;
 use mainstay_model::restore_test::RestoreTestRecord;
 
-fn view(d: RestoreTestRecord) -> dto::DrillRun {
+fn view(record: RestoreTestRecord) -> dto::DrillRun {
     dto::DrillRun {
-        id: d.id.to_string(),
-        backup: d.backup.to_string(),
-        storage: d.storage.map(|(_, name)| name),
-        engine_version: mainstay_model::build::plain_version(&d.engine_version).into(),
-        at: d.at,
-        result: d.result.into(),
-        seconds: d.seconds,
-        reason: d.reason,
-        checks: d.checks,
+        id: record.id.to_string(),
+        backup: record.backup.to_string(),
+        storage: record.storage.map(|(_, name)| name),
+        engine_version: mainstay_model::build::plain_version(&record.engine_version).into(),
+        at: record.at,
+        result: record.result.into(),
+        seconds: record.seconds,
+        reason: record.reason,
+        checks: record.checks,
     }
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    Ok(page(restore_tests::list(&s.app, &cluster, &q.paging()?).await?, view).into_response())
+    let cluster = find(&shared, &caller, &id).await?;
+    Ok(page(restore_tests::list(&shared.app, &cluster, &query.paging()?).await?, view)
+        .into_response())
 }

@@ -42,7 +42,7 @@ use mainstay_model::{
 };
 use mainstay_store::restores::RestoreFilter;
 
-fn request(b: dto::RestoreRequest) -> RestoreRequest {
+fn to_request(body: dto::RestoreRequest) -> RestoreRequest {
     let dto::RestoreRequest {
         backup,
         until,
@@ -56,7 +56,7 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
         shards,
         delta,
         skip_safety_backup,
-    } = b;
+    } = body;
     RestoreRequest {
         backup,
         until,
@@ -77,32 +77,32 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
 }
 
 pub(crate) async fn plan(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::RestoreRequest>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::RestoreRequest>,
 ) -> Answer {
-    let planned = restores::plan(&s.app, &c.project.id, &request(b)).await?;
+    let planned = restores::plan(&shared.app, &caller.project.id, &to_request(body)).await?;
     Ok(Json(views::plan(planned)).into_response())
 }
 
 pub(crate) async fn run(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::RestoreRequest>,
+    Body(body): Body<dto::RestoreRequest>,
 ) -> Answer {
-    if let Some(to) = &b.to {
-        c.require(Role::Admin)?;
+    if let Some(to) = &body.to {
+        caller.require(Role::Admin)?;
         // A refusal then has the remedies of that cluster. The plan reports a name that is wrong.
-        super::on_cluster::find(&s, &c, to).await.ok();
+        super::on_cluster::find(&shared, &caller, to).await.ok();
     }
-    let request = request(b);
-    if q.is_true("dry_run") {
-        let plan = restores::plan(&s.app, &c.project.id, &request).await?.plan;
+    let request = to_request(body);
+    if query.is_true("dry_run") {
+        let plan = restores::plan(&shared.app, &caller.project.id, &request).await?.plan;
         let moment = plan.until.map(|t| format!(" as of {t}")).unwrap_or_default();
         let summary = format!("backup {} will be restored to {}{moment}", plan.backup, plan.target);
-        let would = match request.to {
+        let dry_run = match request.to {
             Some(_) if request.skip_safety_backup => {
                 DryRunPlan::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP])
             }
@@ -110,26 +110,27 @@ pub(crate) async fn run(
             Some(_) => DryRunPlan::of::<restore_in_place::RestoreInPlace>(summary),
             None => DryRunPlan::of::<restore_new::RestoreNew>(summary),
         };
-        let would = plan.notes.into_iter().fold(would.without(&[GATHER, MEET]), DryRunPlan::also);
-        return would.warning(plan.loses).warning(plan.warnings).planned(&s).await;
+        let dry_run =
+            plan.notes.into_iter().fold(dry_run.without(&[GATHER, MEET]), DryRunPlan::also);
+        return dry_run.warning(plan.loses).warning(plan.warnings).planned(&shared).await;
     }
     let missing = || {
-        let why = "send the hash of the plan as If-Match; POST /restores/plan returns it";
-        Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, why)
+        let message = "send the hash of the plan as If-Match; POST /restores/plan returns it";
+        Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, message)
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();
     let (restore, operation) =
-        restores::run(&s.app, &c.actor, &c.project.id, &request, hash).await?;
-    c.on("cluster", restore.target.as_str(), &restore.target_name);
-    accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
+        restores::run(&shared.app, &caller.actor, &caller.project.id, &request, hash).await?;
+    caller.on("cluster", restore.target.as_str(), &restore.target_name);
+    accepted(&shared, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
 pub(crate) async fn extract(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
-    Body(b): Body<dto::ExtractRequest>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+    Body(body): Body<dto::ExtractRequest>,
 ) -> Answer {
     let dto::ExtractRequest {
         backup,
@@ -142,7 +143,7 @@ pub(crate) async fn extract(
         rename,
         replace,
         confirm,
-    } = b;
+    } = body;
     let source = RestoreRequest {
         backup,
         until,
@@ -153,31 +154,35 @@ pub(crate) async fn extract(
         ..RestoreRequest::default()
     };
     let request = ExtractRequest { source, database, name, rename, replace };
-    if q.is_true("dry_run") {
-        return would_extract(
-            &s,
+    if query.is_true("dry_run") {
+        return plan_extraction(
+            &shared,
             &request.source,
-            restores::extract::plan(&s.app, &c.project.id, &request).await?,
+            restores::extract::plan(&shared.app, &caller.project.id, &request).await?,
         )
         .await;
     }
     let (target, operation) =
-        restores::extract::run(&s.app, &c.actor, &c.project.id, &request).await?;
-    c.on("cluster", target.id.as_str(), target.name.as_str());
-    let inexact = time_warning(&s.app, &target.engine, &request.source).await;
-    Ok(warned(accepted(&s, &operation, None).await?, inexact))
+        restores::extract::run(&shared.app, &caller.actor, &caller.project.id, &request).await?;
+    caller.on("cluster", target.id.as_str(), target.name.as_str());
+    let precision_warning = time_warning(&shared.app, &target.engine, &request.source).await;
+    Ok(warned(accepted(&shared, &operation, None).await?, precision_warning))
 }
 
-async fn would_extract(s: &ApiState, source: &RestoreRequest, planned: Extraction) -> Answer {
+async fn plan_extraction(
+    shared: &ApiState,
+    source: &RestoreRequest,
+    planned: Extraction,
+) -> Answer {
     let Extraction { target, state, recovery_point, rows, seconds } = planned;
-    let what =
+    let object_name =
         state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
-    let name = state.part.rename.as_deref().unwrap_or(what);
+    let name = state.part.rename.as_deref().unwrap_or(object_name);
     let summary = format!(
-        "cluster {} will get a copy of {what} from backup {}, as of {recovery_point}",
+        "cluster {} will get a copy of {object_name} from backup {}, as of {recovery_point}",
         target.name, state.backup
     );
-    let loses = state.part.replace.then(|| {
+    let loss_warning = state.part.replace.then(|| {
         format!(
             "if {name} exists in {}, it will be replaced, and its data will be lost",
             target.name
@@ -185,61 +190,62 @@ async fn would_extract(s: &ApiState, source: &RestoreRequest, planned: Extractio
     });
     let unknown = rows
         .is_none()
-        .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));
-    let inexact = time_warning(&s.app, &target.engine, source).await;
+        .then(|| format!("not checked: whether the backup has {object_name}, and whether it can be copied; that shows when the backup runs"));
+    let precision_warning = time_warning(&shared.app, &target.engine, source).await;
     DryRunPlan::of::<ops::restores::extract::Extract>(summary)
-        .warning(loses.into_iter().chain(unknown).chain(inexact).collect())
+        .warning(loss_warning.into_iter().chain(unknown).chain(precision_warning).collect())
         .number("rows", rows)
-        .number("seconds", seconds.map(|s| s.ceil() as u64))
+        .number("seconds", seconds.map(|seconds| seconds.ceil() as u64))
         .locking(target.id.as_str())
-        .planned(s)
+        .planned(shared)
         .await
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let target = match q.get("cluster") {
-        Some(name) => Some(find(&s, &c, name).await?.id),
+    let target = match query.get("cluster") {
+        Some(name) => Some(find(&shared, &caller, name).await?.id),
         None => None,
     };
     let filter =
-        RestoreFilter { project: Some(c.project.id.clone()), target, ..Default::default() };
-    Ok(page(restores::list(&s.app, &filter, &q.paging()?).await?, views::restore).into_response())
+        RestoreFilter { project: Some(caller.project.id.clone()), target, ..Default::default() };
+    Ok(page(restores::list(&shared.app, &filter, &query.paging()?).await?, views::restore)
+        .into_response())
 }
 
-async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<Restore> {
-    let restore = restores::resolve(&s.app, &c.project.id, id).await?;
-    c.on_part(&restore.target, "restore", restore.id.as_str(), &restore.target_name);
+async fn find_restore(shared: &ApiState, caller: &Caller, id: &str) -> Result<Restore> {
+    let restore = restores::resolve(&shared.app, &caller.project.id, id).await?;
+    caller.on_part(&restore.target, "restore", restore.id.as_str(), &restore.target_name);
     Ok(restore)
 }
 
-fn tag(r: &Restore) -> String {
-    etag(&(&r.id, r.status, &r.previous_label))
+fn tag(restore: &Restore) -> String {
+    etag(&(&restore.id, restore.status, &restore.previous_label))
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let restore = get(&s, &c, &id).await?;
+    let restore = find_restore(&shared, &caller, &id).await?;
     Ok(with_etag(&tag(&restore), Json(views::restore(restore))))
 }
 
 pub(crate) async fn undo(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::Confirm>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let restore = get(&s, &c, &id).await?;
+    let restore = find_restore(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&restore)])?;
-    if q.is_true("dry_run") {
+    if query.is_true("dry_run") {
         let (from, since) = if restore.status == RestoreStatus::Undone {
             ("before the undo", "the undo")
         } else {
@@ -247,25 +253,25 @@ pub(crate) async fn undo(
         };
         let summary =
             format!("cluster {} will return to the data it had {from}", restore.target_name);
-        let aside = format!(
+        let kept_note = format!(
             "data written since {since} will be kept for {} days; undo again to return to it",
-            s.app.options.replaced_data_days
+            shared.app.options.replaced_data_days
         );
-        if let Some(planned) = restores::plan_undo_by_backup(&s.app, &restore).await? {
-            let would = DryRunPlan::of::<DeltaRestore>(summary)
-                .also(aside)
+        if let Some(planned) = restores::plan_undo_by_backup(&shared.app, &restore).await? {
+            let dry_run = DryRunPlan::of::<DeltaRestore>(summary)
+                .also(kept_note)
                 .warning(planned.plan.loses)
                 .warning(planned.plan.warnings);
-            return would.locking(restore.target.as_str()).planned(&s).await;
+            return dry_run.locking(restore.target.as_str()).planned(&shared).await;
         }
-        restores::undoable(&s.app, &restore).await?;
-        let emptied = restores::emptied_by_undo(&s.app, &restore).await?;
-        let lost_slots = slots::lost_with_data(&s.app, &restore.target).await?;
-        let would = DryRunPlan::of::<undo_restore::UndoRestore>(summary)
-            .also(aside)
-            .warning(emptied.into_iter().chain(lost_slots).collect());
-        return would.locking(restore.target.as_str()).planned(&s).await;
+        restores::undoable(&shared.app, &restore).await?;
+        let emptied_warning = restores::emptied_by_undo(&shared.app, &restore).await?;
+        let lost_slots = slots::lost_with_data(&shared.app, &restore.target).await?;
+        let dry_run = DryRunPlan::of::<undo_restore::UndoRestore>(summary)
+            .also(kept_note)
+            .warning(emptied_warning.into_iter().chain(lost_slots).collect());
+        return dry_run.locking(restore.target.as_str()).planned(&shared).await;
     }
-    confirmed(b.confirm.as_deref(), "name", &restore.target_name)?;
-    accepted(&s, &restores::undo(&s.app, &c.actor, &restore).await?, None).await
+    confirmed(body.confirm.as_deref(), "name", &restore.target_name)?;
+    accepted(&shared, &restores::undo(&shared.app, &caller.actor, &restore).await?, None).await
 }

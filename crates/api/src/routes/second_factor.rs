@@ -19,8 +19,11 @@ use mainstay_control::requests::people::{
     second_factors::{self, Enrolment, Policy},
 };
 
-pub(crate) async fn show(State(s): State<ApiState>, Extension(v): Extension<Visitor>) -> Answer {
-    let status = second_factors::status(&s.app, v.person()?.user_id()).await?;
+pub(crate) async fn show(
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer {
+    let status = second_factors::status(&shared.app, visitor.person()?.user_id()).await?;
     let view = dto::SecondFactor {
         enabled: status.enabled,
         required: status.required,
@@ -31,85 +34,92 @@ pub(crate) async fn show(State(s): State<ApiState>, Extension(v): Extension<Visi
 }
 
 pub(crate) async fn set_up(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::ChangeSecondFactor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::ChangeSecondFactor>,
 ) -> Answer {
-    let person = v.person()?;
-    me::on(&v, person);
+    let person = visitor.person()?;
+    me::on(&visitor, person);
     let enrolment = me::counting(
-        &s,
-        &v,
-        second_factors::set_up(&s.app, &person.user, &b.password, b.code.as_deref()),
+        &shared,
+        &visitor,
+        second_factors::set_up(&shared.app, &person.user, &body.password, body.code.as_deref()),
     )
     .await?;
     Ok(setup_view(&enrolment))
 }
 
 pub(crate) async fn set_up_at_sign_in(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::SetUpAtSignIn>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::SetUpAtSignIn>,
 ) -> Answer {
-    if let Ok(user) = people::find(&s.app, &b.user).await {
-        v.on("user", user.id.as_str(), &user.name);
+    if let Ok(user) = people::find(&shared.app, &body.user).await {
+        visitor.on("user", user.id.as_str(), &user.name);
     }
     let enrolment = session::counting(
-        &s,
-        &v,
-        &b.user,
-        second_factors::set_up_at_sign_in(&s.app, &b.user, &b.password),
+        &shared,
+        &visitor,
+        &body.user,
+        second_factors::set_up_at_sign_in(&shared.app, &body.user, &body.password),
     )
     .await?;
     Ok(setup_view(&enrolment))
 }
 
 pub(crate) async fn confirm(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::ConfirmSecondFactor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::ConfirmSecondFactor>,
 ) -> Answer {
-    let person = v.person()?;
-    me::on(&v, person);
-    let ended = me::counting(&s, &v, second_factors::confirm(&s.app, person, &b.code)).await?;
+    let person = visitor.person()?;
+    me::on(&visitor, person);
+    let ended =
+        me::counting(&shared, &visitor, second_factors::confirm(&shared.app, person, &body.code))
+            .await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
 pub(crate) async fn disable(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::ChangeSecondFactor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::ChangeSecondFactor>,
 ) -> Answer {
-    let person = v.person()?;
-    me::on(&v, person);
+    let person = visitor.person()?;
+    me::on(&visitor, person);
     me::counting(
-        &s,
-        &v,
-        second_factors::disable(&s.app, person.user_id(), &b.password, b.code.as_deref()),
+        &shared,
+        &visitor,
+        second_factors::disable(
+            &shared.app,
+            person.user_id(),
+            &body.password,
+            body.code.as_deref(),
+        ),
     )
     .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn reset(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let user = users::found(&s, &c, &id).await?;
-    let ended = second_factors::reset(&s.app, &user.id).await?;
+    let user = users::found(&shared, &caller, &id).await?;
+    let ended = second_factors::reset(&shared.app, &user.id).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub(crate) async fn policy(State(s): State<ApiState>) -> Answer {
-    Ok(policy_view(second_factors::policy(&s.app).await?))
+pub(crate) async fn policy(State(shared): State<ApiState>) -> Answer {
+    Ok(policy_view(second_factors::policy(&shared.app).await?))
 }
 
 pub(crate) async fn set_policy(
-    State(s): State<ApiState>,
-    Body(b): Body<dto::SetSecondFactorPolicy>,
+    State(shared): State<ApiState>,
+    Body(body): Body<dto::SetSecondFactorPolicy>,
 ) -> Answer {
-    Ok(policy_view(second_factors::require(&s.app, b.required).await?))
+    Ok(policy_view(second_factors::require(&shared.app, body.required).await?))
 }
 
 fn setup_view(enrolment: &Enrolment) -> Response {

@@ -26,31 +26,31 @@ use std::net::IpAddr;
 /// Counted before the password is checked, so that concurrent attempts are limited like sequential
 /// ones.
 pub(super) async fn counting<T>(
-    s: &ApiState,
-    v: &Visitor,
+    shared: &ApiState,
+    visitor: &Visitor,
     name: &str,
     work: impl Future<Output = Result<T>>,
 ) -> Answer<T> {
-    let address = counted(v.peer);
+    let address = counted(visitor.peer);
     let name = lookup_key(name);
-    let known = people::known_addresses(&s.app, &name).await?;
-    if let Some(wait) = wait(&s.tries, &s.tries_for, address, &name, &known) {
+    let known = people::known_addresses(&shared.app, &name).await?;
+    if let Some(wait) = seconds_to_wait(&shared.tries, &shared.tries_for, address, &name, &known) {
         return Err(auth::too_many(wait).into());
     }
-    let done = work.await;
-    if !done
+    let result = work.await;
+    if !result
         .as_ref()
         .is_err_and(|e| e.kind == ErrorKind::Unauthenticated || e.kind == ErrorKind::NotFound)
     {
-        s.tries.forgive(&address);
-        s.tries_for.forgive(&name);
+        shared.tries.forgive(&address);
+        shared.tries_for.forgive(&name);
     }
-    Ok(done?)
+    Ok(result?)
 }
 
 /// Seconds until the next attempt is allowed. Attempts from other addresses do not lock out a user
 /// at an address that the user has signed in from before.
-fn wait(
+fn seconds_to_wait(
     tries: &Rate<IpAddr>,
     tries_for: &Rate<String>,
     address: IpAddr,
@@ -61,70 +61,87 @@ fn wait(
     tries.note(address).or_else(|| tries_for.note(name.into()).filter(|_| !is_known))
 }
 
-fn agent(headers: &HeaderMap) -> &str {
-    headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default()
+fn user_agent(headers: &HeaderMap) -> &str {
+    headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 pub(crate) async fn sign_in(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-    Body(b): Body<dto::SignIn>,
+    Body(body): Body<dto::SignIn>,
 ) -> Answer {
-    if let Ok(user) = people::find(&s.app, &b.user).await {
-        v.on("user", user.id.as_str(), &user.name);
+    if let Ok(user) = people::find(&shared.app, &body.user).await {
+        visitor.on("user", user.id.as_str(), &user.name);
     }
-    let begun =
-        people::sign_in(&s.app, &b.user, &b.password, b.code.as_deref(), v.peer, agent(&headers));
-    let (begun, proof) = counting(&s, &v, &b.user, begun).await?;
-    let mut response = entered(&s, &v, StatusCode::OK, begun).await?;
+    let sign_in_result = people::sign_in(
+        &shared.app,
+        &body.user,
+        &body.password,
+        body.code.as_deref(),
+        visitor.peer,
+        user_agent(&headers),
+    );
+    let (sign_in_result, proof) = counting(&shared, &visitor, &body.user, sign_in_result).await?;
+    let mut response = respond_signed_in(&shared, &visitor, StatusCode::OK, sign_in_result).await?;
     if let Some(proof) = proof {
         response.extensions_mut().insert(proof);
     }
     Ok(response)
 }
 
-async fn entered(
-    s: &ApiState,
-    v: &Visitor,
+async fn respond_signed_in(
+    shared: &ApiState,
+    visitor: &Visitor,
     status: StatusCode,
     (user, session, secret): (User, UserSession, Secret),
 ) -> Answer {
-    let _ = v.became.set(format!("user:{}", user.name));
-    v.on("user", user.id.as_str(), &user.name);
-    let seconds = (session.expires_at.micros() - s.app.now().micros()) / 1_000_000;
-    let actor = people::authenticate(&s.app, secret.reveal(), Some(v.peer)).await?;
-    let cookie = cookies::begun(&secret, seconds, s.secure);
-    Ok((status, [(header::SET_COOKIE, cookie)], Json(me::view(s, &actor, v.peer).await?))
+    let _ = visitor.became.set(format!("user:{}", user.name));
+    visitor.on("user", user.id.as_str(), &user.name);
+    let seconds = (session.expires_at.micros() - shared.app.now().micros()) / 1_000_000;
+    let actor = people::authenticate(&shared.app, secret.reveal(), Some(visitor.peer)).await?;
+    let cookie = cookies::begun(&secret, seconds, shared.secure);
+    Ok((
+        status,
+        [(header::SET_COOKIE, cookie)],
+        Json(me::view(shared, &actor, visitor.peer).await?),
+    )
         .into_response())
 }
 
 pub(crate) async fn sign_out(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
 ) -> Answer {
-    let person = v.person()?;
-    v.on("user", person.user_id().as_str(), &person.user.name);
-    people::end(&s.app, person.user_id(), person.session_id()).await?;
-    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookies::ended(s.secure))]).into_response())
+    let person = visitor.person()?;
+    visitor.on("user", person.user_id().as_str(), &person.user.name);
+    people::end(&shared.app, person.user_id(), person.session_id()).await?;
+    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookies::ended(shared.secure))])
+        .into_response())
 }
 
 pub(crate) async fn look(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::LookAtLink>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::LookAtLink>,
 ) -> Answer {
-    let looked = counting(&s, &v, &v.peer.to_string(), people::link_info(&s.app, &b.token)).await?;
-    let host = s
+    let link = counting(
+        &shared,
+        &visitor,
+        &visitor.peer.to_string(),
+        people::link_info(&shared.app, &body.token),
+    )
+    .await?;
+    let host = shared
         .app
         .first_host_description()
         .await
         .map_or_else(|_| "this machine".into(), |d| d.host_name);
-    let kind = looked.kind;
-    let project = looked.project;
-    let role = looked.role;
-    let email = looked.email;
-    let known = looked.known;
+    let kind = link.kind;
+    let project = link.project;
+    let role = link.role;
+    let email = link.email;
+    let known = link.known;
     Ok(Json(dto::LinkShown {
         kind: kind.into(),
         host,
@@ -137,28 +154,32 @@ pub(crate) async fn look(
 }
 
 pub(crate) async fn accept(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-    Body(b): Body<dto::AcceptLink>,
+    Body(body): Body<dto::AcceptLink>,
 ) -> Answer {
     let answer = Accept {
-        name: b.name.as_deref(),
-        email: b.email.as_deref(),
-        password: &b.password,
-        from: v.peer,
-        agent: agent(&headers),
+        name: body.name.as_deref(),
+        email: body.email.as_deref(),
+        password: &body.password,
+        from: visitor.peer,
+        agent: user_agent(&headers),
     };
-    let (user, begun) =
-        counting(&s, &v, &v.peer.to_string(), people::accept(&s.app, &b.token, answer)).await?;
-    let Some((session, secret)) = begun else {
-        let _ = v.became.set(format!("user:{}", user.name));
-        v.on("user", user.id.as_str(), &user.name);
-        return Ok(
-            (StatusCode::CREATED, Json(me::without_session(&s, user, v.peer))).into_response()
-        );
+    let (user, new_session) = counting(
+        &shared,
+        &visitor,
+        &visitor.peer.to_string(),
+        people::accept(&shared.app, &body.token, answer),
+    )
+    .await?;
+    let Some((session, secret)) = new_session else {
+        let _ = visitor.became.set(format!("user:{}", user.name));
+        visitor.on("user", user.id.as_str(), &user.name);
+        return Ok((StatusCode::CREATED, Json(me::without_session(&shared, user, visitor.peer)))
+            .into_response());
     };
-    entered(&s, &v, StatusCode::CREATED, (user, session, secret)).await
+    respond_signed_in(&shared, &visitor, StatusCode::CREATED, (user, session, secret)).await
 }
 
 #[cfg(test)]
@@ -171,7 +192,7 @@ mod tests {
         let tries_for = Rate::new(3);
         let [one, two, home, new]: [IpAddr; 4] =
             ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"].map(|text| text.parse().unwrap());
-        let wait = |address| wait(&tries, &tries_for, address, "ada", &[home]);
+        let wait = |address| seconds_to_wait(&tries, &tries_for, address, "ada", &[home]);
         assert_eq!([one, one, two].map(wait), [None; 3]);
         assert!([two, new].map(wait).iter().all(Option::is_some), "the name was guessed too often");
         assert_eq!([home, home].map(wait), [None; 2]);

@@ -28,48 +28,48 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-pub(crate) async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
+pub(crate) async fn set_pooling(on: OnCluster, Body(body): Body<dto::SetPooling>) -> Answer {
     let check = async |cluster: &Cluster| {
-        pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop)
+        pooling::check(&on.shared.app, cluster, body.mode, body.size).await.map(drop)
     };
-    let act = async |cluster: &Cluster| {
-        pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await
+    let submit = async |cluster: &Cluster| {
+        pooling::set(&on.shared.app, &on.caller.actor, cluster, body.mode, body.size).await
     };
-    let summary = match b.mode {
+    let summary = match body.mode {
         Some(_) => "a second port of the endpoint will accept pooled connections",
         None => "the pooled port and its connections will be closed",
     };
-    on.run::<set_pooling::SetPooling, _, _>(summary, check, act).await
+    on.run::<set_pooling::SetPooling, _, _>(summary, check, submit).await
 }
 
 pub(crate) async fn set_extra_endpoint(
     on: OnCluster,
-    Body(b): Body<dto::SetExtraEndpoint>,
+    Body(body): Body<dto::SetExtraEndpoint>,
 ) -> Answer {
     let check = async |cluster: &Cluster| {
-        extra_endpoint::check(&on.shared.app, cluster, b.enabled).await.map(drop)
+        extra_endpoint::check(&on.shared.app, cluster, body.enabled).await.map(drop)
     };
-    let act = async |cluster: &Cluster| {
-        extra_endpoint::set(&on.shared.app, &on.caller.actor, cluster, b.enabled).await
+    let submit = async |cluster: &Cluster| {
+        extra_endpoint::set(&on.shared.app, &on.caller.actor, cluster, body.enabled).await
     };
-    let summary = if b.enabled {
+    let summary = if body.enabled {
         "the extra endpoint will be opened to all clients that the allow-list admits"
     } else {
         "the extra endpoint and its connections will be closed"
     };
-    on.run::<set_extra_endpoint::SetExtraEndpoint, _, _>(summary, check, act).await
+    on.run::<set_extra_endpoint::SetExtraEndpoint, _, _>(summary, check, submit).await
 }
 
 pub(crate) async fn show_settings(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let view = settings::view(&s.app, &cluster).await?;
+    let cluster = find(&shared, &caller, &id).await?;
+    let view = settings::view(&shared.app, &cluster).await?;
     let (warnings, warning_messages) =
         crate::views::text_list(settings::notes(&cluster, &view.waiting));
-    let shown = dto::Settings {
+    let response = dto::Settings {
         settings: cluster.settings.clone(),
         parameters: view.parameters,
         in_force: view.in_force,
@@ -79,54 +79,58 @@ pub(crate) async fn show_settings(
         recommended: view.recommended,
         reasons: cluster.setup.reasons.clone(),
     };
-    Ok(with_etag(&tag(&cluster), Json(shown)))
+    Ok(with_etag(&tag(&cluster), Json(response)))
 }
 
-pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
-    let change = settings::SettingsChange { settings: b.settings, recommended: b.recommended };
+pub(crate) async fn patch_settings(on: OnCluster, Body(body): Body<dto::PatchSettings>) -> Answer {
+    let change =
+        settings::SettingsChange { settings: body.settings, recommended: body.recommended };
     let set = change
         .settings
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
         .collect();
-    let s = &on.shared;
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
-    let planned = settings::planned(&s.app, &cluster, &change).await?;
-    let assumed = settings::assumed_units(&s.app, &cluster.engine, &set).await?;
-    let warnings = settings::data_warnings(&s.app, &planned).await;
+    let planned = settings::planned(&shared.app, &cluster, &change).await?;
+    let unit_warnings = settings::assumed_units(&shared.app, &cluster.engine, &set).await?;
+    let warnings = settings::data_warnings(&shared.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
     names.extend(change.recommended.then_some("the values recommended for this machine"));
     if on.is_dry_run() {
         let mut summary = format!("{} will be changed", names.join(", "));
-        let waiting = settings::needing_restart(&s.app, &cluster, &planned).await?.join(", ");
+        let waiting = settings::needing_restart(&shared.app, &cluster, &planned).await?.join(", ");
         let restart = ActionKind::RestartCluster.on(&cluster.name).without_names();
         if !waiting.is_empty() {
             summary = format!("{summary}; the change of {waiting} takes effect after {restart}");
         }
-        let mut would = DryRunPlan::of::<configure::Configure>(Message::quoting(
+        let mut dry_run = DryRunPlan::of::<configure::Configure>(Message::quoting(
             format!("in cluster {}, {summary}", cluster.name),
             &[restart],
         ))
         .locking(cluster.id.as_str());
         if !warnings.is_empty() {
-            would = would
+            dry_run = dry_run
                 .number("primaries_without_room", Some(warnings.len() as u64))
                 .warning(warnings);
         }
-        return Ok(warned(would.planned(s).await?, assumed));
+        return Ok(warned(dry_run.planned(shared).await?, unit_warnings));
     }
-    let answer =
-        accepted(s, &settings::change(&s.app, &on.caller.actor, &cluster, &change).await?, None)
-            .await?;
-    Ok(warned(answer, assumed.into_iter().chain(warnings)))
+    let answer = accepted(
+        shared,
+        &settings::change(&shared.app, &on.caller.actor, &cluster, &change).await?,
+        None,
+    )
+    .await?;
+    Ok(warned(answer, unit_warnings.into_iter().chain(warnings)))
 }
 
 pub(crate) async fn show_allow_list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
+    let cluster = find(&shared, &caller, &id).await?;
     let open = allow_list::is_open(&cluster.allow_list);
     Ok(with_etag(&tag(&cluster), Json(dto::AllowList { allow_list: cluster.allow_list, open })))
 }
@@ -134,16 +138,16 @@ pub(crate) async fn show_allow_list(
 const LOCKED_OUT: &str =
     "your own IP address is not on this list: you can no longer connect to the cluster from here";
 
-pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answer {
-    if b.allow_list.len() > MAX_ENTRIES {
+pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllowList>) -> Answer {
+    if body.allow_list.len() > MAX_ENTRIES {
         return Err(Error::invalid(
             "allow_list",
-            format!("at most {MAX_ENTRIES} entries are allowed, not {}", b.allow_list.len()),
+            format!("at most {MAX_ENTRIES} entries are allowed, not {}", body.allow_list.len()),
         )
         .into());
     }
-    let list = entries(b.allow_list)?;
-    let act = async |cluster: &Cluster| {
+    let list = entries(body.allow_list)?;
+    let submit = async |cluster: &Cluster| {
         clusters::set_allow_list(&on.shared.app, &on.caller.actor, cluster, list.clone()).await
     };
     let summary = match list.len() {
@@ -151,7 +155,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowLis
         1 => "only this address or range will be able to connect; other open connections will be closed".into(),
         n => format!("only these {n} addresses or ranges will be able to connect; other open connections will be closed"),
     };
-    let mut own = on.caller.actor.client_ip;
+    let mut client_ip = on.caller.actor.client_ip;
     let check = async |cluster: &Cluster| {
         alive(cluster)?;
         // A caller on this machine reaches an endpoint for other machines from that endpoint's
@@ -162,7 +166,8 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowLis
             .parse::<IpAddr>()
             .ok()
             .filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
-        own = own.map(|own| endpoint.filter(|_| own.is_loopback()).unwrap_or(own));
+        client_ip = client_ip
+            .map(|client_ip| endpoint.filter(|_| client_ip.is_loopback()).unwrap_or(client_ip));
         match on.is_dry_run() {
             true => Ok::<_, Error>(vec![(
                 "connections_cut",
@@ -173,7 +178,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowLis
             false => Ok(vec![]),
         }
     };
-    let answer = on.counted::<set_allow_list::SetAllowList, _, _>(&summary, check, act).await?;
-    let locked_out = clusters::locks_out(&list, own).then_some(LOCKED_OUT);
+    let answer = on.counted::<set_allow_list::SetAllowList, _, _>(&summary, check, submit).await?;
+    let locked_out = clusters::locks_out(&list, client_ip).then_some(LOCKED_OUT);
     Ok(warned(answer, locked_out.into_iter().chain(allow_list::warnings(&list))))
 }

@@ -1,4 +1,4 @@
-//! The number of a cluster's shards.
+//! The handlers for the number of a cluster's shards.
 
 use crate::{
     body::Json as Body,
@@ -15,20 +15,26 @@ use mainstay_control::{
 };
 use mainstay_model::{cluster::Cluster, text::pluralize};
 
-pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
-    let s = &on.shared;
+pub(crate) async fn set(on: OnCluster, Body(body): Body<dto::SetShards>) -> Answer {
+    let shared = &on.shared;
     let cluster = on.cluster().await?;
-    let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
+    let planned = shard_count::plan(&shared.app, &cluster, body.shards).await?;
     if on.is_dry_run() {
-        return dry_run_plan(&cluster, b.shards, planned, s.app.agent.is_single_host())
+        return dry_run_plan(&cluster, body.shards, planned, shared.app.agent.is_single_host())
             .locking(cluster.id.as_str())
-            .planned(s)
+            .planned(shared)
             .await;
     }
     accepted(
-        s,
-        &shard_count::set(&s.app, &on.caller.actor, &cluster, planned, b.confirm.as_deref())
-            .await?,
+        shared,
+        &shard_count::set(
+            &shared.app,
+            &on.caller.actor,
+            &cluster,
+            planned,
+            body.confirm.as_deref(),
+        )
+        .await?,
         None,
     )
     .await
@@ -38,29 +44,31 @@ fn dry_run_plan(
     cluster: &Cluster,
     shards: u32,
     planned: PlannedReshard,
-    is_alone: bool,
+    is_single_host: bool,
 ) -> DryRunPlan<'static> {
     let name = &cluster.name;
     let shards = pluralize(shards, "shard");
     let slots = pluralize(planned.slots_to_move, "slot");
-    let mut would = match planned.converts {
+    let mut dry_run = match planned.converts {
         true => DryRunPlan::of::<ConvertToShards>(format!("cluster {name} will get {shards}, and will lose its read-only endpoint"))
             .also("its primary will restart, and all connections will be closed; clients without cluster support will then get errors"),
         false => DryRunPlan::of::<Reshard>(format!("cluster {name} will get {shards}; clients will keep working while {slots} move")),
     };
-    would = match planned.hosts.len() {
-        0 => would.without(&["reserve", "add_nodes", "ready"]),
-        new if is_alone => would.also(format!("it will get {}", pluralize(new, "new node"))),
-        _ => would.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
+    dry_run = match planned.hosts.len() {
+        0 => dry_run.without(&["reserve", "add_nodes", "ready"]),
+        new if is_single_host => {
+            dry_run.also(format!("it will get {}", pluralize(new, "new node")))
+        }
+        _ => dry_run.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
     };
-    would = match planned.removed.is_empty() {
-        true => would.without(&["retire", "forget"]),
-        false => would.also(format!(
+    dry_run = match planned.removed.is_empty() {
+        true => dry_run.without(&["retire", "forget"]),
+        false => dry_run.also(format!(
             "these nodes will be deleted when they have no keys left: {}",
             planned.removed.join(", ")
         )),
     };
-    would
+    dry_run
         .warning(planned.warnings)
         .number("slots_to_move", Some(planned.slots_to_move))
         .number("keys_to_move", planned.keys_to_move)

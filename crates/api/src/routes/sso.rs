@@ -28,16 +28,16 @@ use mainstay_model::{
     user::User,
 };
 
-pub(crate) async fn show(State(s): State<ApiState>, headers: HeaderMap) -> Answer {
+pub(crate) async fn show(State(shared): State<ApiState>, headers: HeaderMap) -> Answer {
     let mut view = dto::Sso {
-        redirect_uri: redirect_uri(&s, &headers),
+        redirect_uri: redirect_uri(&shared, &headers),
         provider: None,
         required: false,
         mappings: vec![],
     };
-    if let Some(settings) = sso_settings::get(&s.app).await? {
+    if let Some(settings) = sso_settings::get(&shared.app).await? {
         for mapping in settings.mappings {
-            view.mappings.push(mapping_view(&s, mapping).await?);
+            view.mappings.push(mapping_view(&shared, mapping).await?);
         }
         view.required = settings.required;
         view.provider = Some(dto::SsoProvider {
@@ -52,7 +52,7 @@ pub(crate) async fn show(State(s): State<ApiState>, headers: HeaderMap) -> Answe
     Ok(Json(view).into_response())
 }
 
-async fn mapping_view(s: &ApiState, mapping: GroupMapping) -> Result<dto::SsoMapping> {
+async fn mapping_view(shared: &ApiState, mapping: GroupMapping) -> Result<dto::SsoMapping> {
     let GroupGrant::Member { project, role } = mapping.grant else {
         return Ok(dto::SsoMapping {
             group: mapping.group,
@@ -61,7 +61,7 @@ async fn mapping_view(s: &ApiState, mapping: GroupMapping) -> Result<dto::SsoMap
             administrator: true,
         });
     };
-    let project = projects::resolve(&s.app, project.as_str()).await?;
+    let project = projects::resolve(&shared.app, project.as_str()).await?;
     Ok(dto::SsoMapping {
         group: mapping.group,
         project: Some(project.name.to_string()),
@@ -71,42 +71,48 @@ async fn mapping_view(s: &ApiState, mapping: GroupMapping) -> Result<dto::SsoMap
 }
 
 pub(crate) async fn set(
-    State(s): State<ApiState>,
+    State(shared): State<ApiState>,
     headers: HeaderMap,
-    Body(b): Body<dto::SetSso>,
+    Body(body): Body<dto::SetSso>,
 ) -> Answer {
-    let dto::SetSso { name, issuer, client_id, client_secret, scopes, groups_claim, ca } = b;
+    let dto::SetSso { name, issuer, client_id, client_secret, scopes, groups_claim, ca } = body;
     sso_settings::set_provider(
-        &s.app,
+        &shared.app,
         ProviderChange { name, issuer, client_id, client_secret, scopes, groups_claim, ca },
     )
     .await?;
-    show(State(s), headers).await
+    show(State(shared), headers).await
 }
 
-pub(crate) async fn remove(State(s): State<ApiState>, Body(b): Body<dto::Confirm>) -> Answer {
-    sso_settings::remove(&s.app, b.confirm.as_deref()).await?;
+pub(crate) async fn remove(
+    State(shared): State<ApiState>,
+    Body(body): Body<dto::Confirm>,
+) -> Answer {
+    sso_settings::remove(&shared.app, body.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn require(
-    State(s): State<ApiState>,
+    State(shared): State<ApiState>,
     headers: HeaderMap,
-    Body(b): Body<dto::RequireSso>,
+    Body(body): Body<dto::RequireSso>,
 ) -> Answer {
-    sso_settings::set_required(&s.app, b.required).await?;
-    show(State(s), headers).await
+    sso_settings::set_required(&shared.app, body.required).await?;
+    show(State(shared), headers).await
 }
 
 /// `None` for a mapping to administrator.
 async fn mapped_project(
-    s: &ApiState,
-    c: &Caller,
+    shared: &ApiState,
+    caller: &Caller,
     mapping: &dto::MapGroup,
 ) -> Result<Option<ProjectId>> {
     match (&mapping.project, mapping.administrator) {
         (Some(name), false) => Ok(Some(
-            auth::seen(&s.app, &c.actor, name).await.map_err(|e| e.with_field("project"))?.id,
+            auth::seen(&shared.app, &caller.actor, name)
+                .await
+                .map_err(|e| e.with_field("project"))?
+                .id,
         )),
         (None, true) if mapping.role.is_none() => Ok(None),
         _ => Err(Error::invalid("project", "give either a project and a role, or administrator")),
@@ -114,40 +120,40 @@ async fn mapped_project(
 }
 
 pub(crate) async fn map(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    Body(b): Body<dto::MapGroup>,
+    Body(body): Body<dto::MapGroup>,
 ) -> Answer {
-    let grant = match mapped_project(&s, &c, &b).await? {
+    let grant = match mapped_project(&shared, &caller, &body).await? {
         Some(project) => GroupGrant::Member {
             project,
-            role: b.role.ok_or_else(|| Error::invalid("role", "this field is required"))?,
+            role: body.role.ok_or_else(|| Error::invalid("role", "this field is required"))?,
         },
         None => GroupGrant::Administrator,
     };
-    sso_settings::map_group(&s.app, GroupMapping { group: b.group, grant }).await?;
-    show(State(s), headers).await
+    sso_settings::map_group(&shared.app, GroupMapping { group: body.group, grant }).await?;
+    show(State(shared), headers).await
 }
 
 pub(crate) async fn unmap(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    Body(b): Body<dto::MapGroup>,
+    Body(body): Body<dto::MapGroup>,
 ) -> Answer {
-    let project = mapped_project(&s, &c, &b).await?;
-    sso_settings::unmap_group(&s.app, &b.group, project.as_ref()).await?;
-    show(State(s), headers).await
+    let project = mapped_project(&shared, &caller, &body).await?;
+    sso_settings::unmap_group(&shared.app, &body.group, project.as_ref()).await?;
+    show(State(shared), headers).await
 }
 
-pub(crate) async fn start_test(State(s): State<ApiState>, headers: HeaderMap) -> Answer {
-    let trial = sso_trial::start(&s.app, &redirect_uri(&s, &headers)).await?;
+pub(crate) async fn start_test(State(shared): State<ApiState>, headers: HeaderMap) -> Answer {
+    let trial = sso_trial::start(&shared.app, &redirect_uri(&shared, &headers)).await?;
     Ok((StatusCode::CREATED, Json(test_view(trial))).into_response())
 }
 
-pub(crate) async fn show_test(State(s): State<ApiState>, Path(id): Path<String>) -> Answer {
-    Ok(Json(test_view(sso_trial::get(&s.app, &id).await?)).into_response())
+pub(crate) async fn show_test(State(shared): State<ApiState>, Path(id): Path<String>) -> Answer {
+    Ok(Json(test_view(sso_trial::get(&shared.app, &id).await?)).into_response())
 }
 
 fn test_view(trial: Trial) -> dto::SsoTest {
@@ -166,12 +172,12 @@ fn report_view(report: Report) -> dto::SsoTestReport {
     dto::SsoTestReport { user, claims, groups, administrator, roles, withdrawal_seconds, problems }
 }
 
-pub(crate) async fn accounts(State(s): State<ApiState>, q: Query) -> Answer {
-    let accounts = sso_accounts::list(&s.app).await?;
+pub(crate) async fn accounts(State(shared): State<ApiState>, query: Query) -> Answer {
+    let accounts = sso_accounts::list(&shared.app).await?;
     let view = |(user, account): (User, LinkedAccount)| dto::SsoAccount {
         access_until: account
             .confirmed_until()
-            .filter(|until| s.app.now() < *until && user.disabled_at.is_none()),
+            .filter(|until| shared.app.now() < *until && user.disabled_at.is_none()),
         id: user.id.to_string(),
         name: user.name,
         issuer: account.issuer,
@@ -181,5 +187,5 @@ pub(crate) async fn accounts(State(s): State<ApiState>, q: Query) -> Answer {
         problem: account.problem,
     };
     let items = accounts.into_iter().map(view).collect();
-    Ok(part(&q, items, |account: &dto::SsoAccount| &account.id)?.into_response())
+    Ok(part(&query, items, |account: &dto::SsoAccount| &account.id)?.into_response())
 }

@@ -28,107 +28,108 @@ use mainstay_control::requests::people::{
 use mainstay_model::Secret;
 use std::net::IpAddr;
 
-pub(crate) fn redirect_uri(s: &ApiState, headers: &HeaderMap) -> String {
-    format!("{}/sign-in/sso", s.hosts.base(headers, s.secure))
+pub(crate) fn redirect_uri(shared: &ApiState, headers: &HeaderMap) -> String {
+    format!("{}/sign-in/sso", shared.hosts.base(headers, shared.secure))
 }
 
-fn limit(rate: &Rate<IpAddr>, v: &Visitor) -> Answer<()> {
-    match rate.note(counted(v.peer)) {
+fn check_rate_limit(rate: &Rate<IpAddr>, visitor: &Visitor) -> Answer<()> {
+    match rate.note(counted(visitor.peer)) {
         Some(wait) => Err(auth::too_many(wait).into()),
         None => Ok(()),
     }
 }
 
-pub(crate) async fn offer(State(s): State<ApiState>) -> Answer {
-    let settings = sso_settings::get(&s.app).await?;
+pub(crate) async fn offer(State(shared): State<ApiState>) -> Answer {
+    let settings = sso_settings::get(&shared.app).await?;
     let required = settings.as_ref().is_some_and(|settings| settings.required);
     Ok(Json(dto::SsoOffer { name: settings.map(|settings| settings.name), required })
         .into_response())
 }
 
 pub(crate) async fn start(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-    Body(b): Body<dto::StartSso>,
+    Body(body): Body<dto::StartSso>,
 ) -> Answer {
-    limit(&s.sso_requests, &v)?;
-    let purpose = match &b.invitation {
-        Some(token) => sso_sign_in::join_purpose(&s.app, token).await?,
+    check_rate_limit(&shared.sso_requests, &visitor)?;
+    let purpose = match &body.invitation {
+        Some(token) => sso_sign_in::join_purpose(&shared.app, token).await?,
         None => Purpose::SignIn,
     };
-    send_to_provider(&s, &headers, b.next.as_deref().unwrap_or("/"), purpose).await
+    send_to_provider(&shared, &headers, body.next.as_deref().unwrap_or("/"), purpose).await
 }
 
 pub(crate) async fn show_link(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
 ) -> Answer {
-    let linked = sso_accounts::is_linked(&s.app, v.person()?.user_id()).await?;
+    let linked = sso_accounts::is_linked(&shared.app, visitor.person()?.user_id()).await?;
     Ok(Json(dto::SsoLink { linked }).into_response())
 }
 
 pub(crate) async fn link(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-    Body(b): Body<dto::LinkSso>,
+    Body(body): Body<dto::LinkSso>,
 ) -> Answer {
-    let person = v.person()?;
-    v.on("user", person.user_id().as_str(), &person.user.name);
-    let proof = sso_sign_in::link_purpose(&s.app, person, &b.password, b.code.as_deref());
-    let purpose = me::counting(&s, &v, proof).await?;
-    send_to_provider(&s, &headers, "/sso", purpose).await
+    let person = visitor.person()?;
+    visitor.on("user", person.user_id().as_str(), &person.user.name);
+    let proof =
+        sso_sign_in::link_purpose(&shared.app, person, &body.password, body.code.as_deref());
+    let purpose = me::counting(&shared, &visitor, proof).await?;
+    send_to_provider(&shared, &headers, "/sso", purpose).await
 }
 
 async fn send_to_provider(
-    s: &ApiState,
+    shared: &ApiState,
     headers: &HeaderMap,
     next: &str,
     purpose: Purpose,
 ) -> Answer {
     let (location, pending) =
-        sso_sign_in::start(&s.app, &redirect_uri(s, headers), next, purpose).await?;
-    let cookie = cookies::set_pending_sso(pending.reveal(), PENDING_SECONDS, s.secure);
+        sso_sign_in::start(&shared.app, &redirect_uri(shared, headers), next, purpose).await?;
+    let cookie = cookies::set_pending_sso(pending.reveal(), PENDING_SECONDS, shared.secure);
     Ok(([(header::SET_COOKIE, cookie)], Json(dto::SsoRedirect { location })).into_response())
 }
 
 pub(crate) async fn finish(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-    Body(b): Body<dto::FinishSso>,
+    Body(body): Body<dto::FinishSso>,
 ) -> Answer {
-    limit(&s.sso_requests, &v)?;
-    let pending = cookies::pending_sso(&headers, s.secure);
+    check_rate_limit(&shared.sso_requests, &visitor)?;
+    let pending = cookies::pending_sso(&headers, shared.secure);
     let callback = Callback {
         pending: pending.as_ref().map(Secret::reveal),
-        state: &b.state,
-        code: b.code.as_ref(),
-        error: b.error.as_deref(),
-        from: v.peer,
+        state: &body.state,
+        code: body.code.as_ref(),
+        error: body.error.as_deref(),
+        from: visitor.peer,
         agent: headers
             .get(header::USER_AGENT)
             .and_then(|agent| agent.to_str().ok())
             .unwrap_or_default(),
     };
-    let done = sso_sign_in::finish(&s.app, callback).await?;
-    let _ = v.became.set(format!("user:{}", done.user.name));
-    v.on("user", done.user.id.as_str(), &done.user.name);
-    let seconds = (done.session.expires_at.micros() - s.app.now().micros()) / 1_000_000;
+    let signed_in = sso_sign_in::finish(&shared.app, callback).await?;
+    let _ = visitor.became.set(format!("user:{}", signed_in.user.name));
+    visitor.on("user", signed_in.user.id.as_str(), &signed_in.user.name);
+    let seconds = (signed_in.session.expires_at.micros() - shared.app.now().micros()) / 1_000_000;
     let set_cookies = AppendHeaders([
-        (header::SET_COOKIE, cookies::begun(&done.secret, seconds, s.secure)),
-        (header::SET_COOKIE, cookies::set_pending_sso("", 0, s.secure)),
+        (header::SET_COOKIE, cookies::begun(&signed_in.secret, seconds, shared.secure)),
+        (header::SET_COOKIE, cookies::set_pending_sso("", 0, shared.secure)),
     ]);
-    Ok((set_cookies, Json(dto::SsoRedirect { location: done.next })).into_response())
+    Ok((set_cookies, Json(dto::SsoRedirect { location: signed_in.next })).into_response())
 }
 
 pub(crate) async fn finish_test(
-    State(s): State<ApiState>,
-    Extension(v): Extension<Visitor>,
-    Body(b): Body<dto::FinishSso>,
+    State(shared): State<ApiState>,
+    Extension(visitor): Extension<Visitor>,
+    Body(body): Body<dto::FinishSso>,
 ) -> Answer {
-    limit(&s.sso_requests, &v)?;
-    sso_trial::finish(&s.app, &b.state, b.code.as_ref(), b.error.as_deref()).await?;
+    check_rate_limit(&shared.sso_requests, &visitor)?;
+    sso_trial::finish(&shared.app, &body.state, body.code.as_ref(), body.error.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -25,36 +25,38 @@ use mainstay_control::{
 use mainstay_model::Message;
 
 pub(crate) async fn add(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::UseStorage>,
+    query: Query,
+    Body(body): Body<dto::UseStorage>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let storage = clusters::storages::resolve(&s.app, &cluster, &b.storage).await?;
-    if q.is_true("dry_run") {
-        let what = if cluster.pitr.is_some() { "backups and the WAL archive" } else { "backups" };
+    let cluster = find(&shared, &caller, &id).await?;
+    let storage = clusters::storages::resolve(&shared.app, &cluster, &body.storage).await?;
+    if query.is_true("dry_run") {
+        let contents =
+            if cluster.pitr.is_some() { "backups and the WAL archive" } else { "backups" };
         let summary = format!(
-            "the {what} of cluster {} will also go to storage {}, beginning now",
+            "the {contents} of cluster {} will also go to storage {}, beginning now",
             cluster.name, storage.name
         );
-        return DryRunPlan::of::<BackUp>(summary).planned(&s).await;
+        return DryRunPlan::of::<BackUp>(summary).planned(&shared).await;
     }
-    let (backup, operation) = clusters::storages::add(&s.app, &c.actor, &cluster, &storage).await?;
-    accepted(&s, &operation, Some(("backup", backup.as_str()))).await
+    let (backup, operation) =
+        clusters::storages::add(&shared.app, &caller.actor, &cluster, &storage).await?;
+    accepted(&shared, &operation, Some(("backup", backup.as_str()))).await
 }
 
 pub(crate) async fn retire(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::Confirm>,
+    query: Query,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let row = storages::resolve(&s.app, &c.project.id, &id).await?;
-    c.on("storage", row.id.as_str(), row.name.as_str());
-    if q.is_true("dry_run") {
+    let row = storages::resolve(&shared.app, &caller.project.id, &id).await?;
+    caller.on("storage", row.id.as_str(), row.name.as_str());
+    if query.is_true("dry_run") {
         let summary = vec![
             format!(
                 "Mainstay will forget storage {} and what it holds; nothing will be deleted there",
@@ -64,9 +66,10 @@ pub(crate) async fn retire(
             "clusters, schedules and WAL archives that use it will use the storage local instead"
                 .into(),
         ];
-        let warnings = retire::plan(&s.app, &row).await?.into_iter().map(Message::from).collect();
+        let warnings =
+            retire::plan(&shared.app, &row).await?.into_iter().map(Message::from).collect();
         return Ok(Json(crate::views::dry_run_plan("immediate", summary, warnings)).into_response());
     }
-    retire::run(&s.app, &row, b.confirm.as_deref()).await?;
+    retire::run(&shared.app, &row, body.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

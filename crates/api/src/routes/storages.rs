@@ -1,4 +1,4 @@
-//! Backup storages.
+//! The handlers for backup storages.
 
 use crate::{
     auth::Caller,
@@ -40,13 +40,16 @@ use mainstay_model::{
 use mainstay_store::storages::StorageRow;
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let rows = health::with_uploads(&s.app, services::storages::list(&s.app, &c.project.id).await?)
-        .await?;
-    Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?
+    let rows = health::with_uploads(
+        &shared.app,
+        services::storages::list(&shared.app, &caller.project.id).await?,
+    )
+    .await?;
+    Ok(part(&query, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?
         .into_response())
 }
 
@@ -55,8 +58,8 @@ const COMMON_FIELDS: &[&str] =
     &["name", "kind", "region", "offsite", "bandwidth", "parallel", "read_budget"];
 
 /// Converts the request. Fields of other kinds are refused, as they are mistakes.
-pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
-    let takes: &[&str] = match b.kind.as_str() {
+pub fn new_storage(body: dto::AddStorage) -> Result<NewStorage> {
+    let allowed_fields: &[&str] = match body.kind.as_str() {
         "local" => &["path"],
         "s3" => &[
             "endpoint",
@@ -82,26 +85,33 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
             ));
         }
     };
-    let given = serde_json::to_value(&b).map_err(Error::internal)?;
+    let given = serde_json::to_value(&body).map_err(Error::internal)?;
     let fields = given.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
-    if let Some(odd) = fields.filter(|f| !COMMON_FIELDS.contains(f)).find(|f| !takes.contains(f)) {
+    if let Some(unknown_field) = fields
+        .filter(|field| !COMMON_FIELDS.contains(field))
+        .find(|field| !allowed_fields.contains(field))
+    {
         return Err(Error::invalid(
-            odd,
-            format!("a storage of kind {} has no {odd}; it has {}", b.kind, takes.join(", ")),
+            unknown_field,
+            format!(
+                "a storage of kind {} has no {unknown_field}; it has {}",
+                body.kind,
+                allowed_fields.join(", ")
+            ),
         ));
     }
-    let region = region(b.region.clone())?;
-    let secret = secret(
-        s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?,
-        b.ssh_key.clone(),
-        b.password.clone(),
+    let region = region(body.region.clone())?;
+    let secret = stored_secret(
+        s3_secret(body.secret_key.as_ref(), body.session_token.as_ref())?,
+        body.ssh_key.clone(),
+        body.password.clone(),
     )?;
-    let place = place(&b)?;
-    let read_budget = b.read_budget.unwrap_or_else(|| {
-        storage_limits::default_read_budget(b.offsite.unwrap_or_else(|| is_remote(&place)))
+    let place = parse_location(&body)?;
+    let read_budget = body.read_budget.unwrap_or_else(|| {
+        storage_limits::default_read_budget(body.offsite.unwrap_or_else(|| is_remote(&place)))
     });
-    let limits = StorageLimits { bandwidth: b.bandwidth, parallel: b.parallel, read_budget };
-    Ok(NewStorage { place, name: b.name, region, secret, limits, offsite: b.offsite })
+    let limits = StorageLimits { bandwidth: body.bandwidth, parallel: body.parallel, read_budget };
+    Ok(NewStorage { place, name: body.name, region, secret, limits, offsite: body.offsite })
 }
 
 fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
@@ -117,7 +127,7 @@ fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secr
 }
 
 /// The credentials in the form in which they are stored.
-fn secret(
+fn stored_secret(
     secret_key: Option<Secret>,
     ssh_key: Option<Secret>,
     password: Option<Secret>,
@@ -140,53 +150,59 @@ fn secret(
     }
 }
 
-fn place(b: &dto::AddStorage) -> Result<StorageLocation> {
-    let need = |field: &str, value: &Option<String>, what: &str| {
+fn parse_location(body: &dto::AddStorage) -> Result<StorageLocation> {
+    let required = |field: &str, value: &Option<String>, description: &str| {
         value.clone().ok_or_else(|| {
-            Error::invalid(field, format!("a storage of kind {} requires {what}", b.kind))
+            Error::invalid(field, format!("a storage of kind {} requires {description}", body.kind))
         })
     };
-    Ok(match b.kind.as_str() {
+    Ok(match body.kind.as_str() {
         "s3" => StorageLocation::S3(S3Location {
-            endpoint: need("endpoint", &b.endpoint, "the URL of the server")?
+            endpoint: required("endpoint", &body.endpoint, "the URL of the server")?
                 .trim_end_matches('/')
                 .into(),
-            bucket: need("bucket", &b.bucket, "a bucket")?,
-            prefix: b.prefix.clone().unwrap_or_default(),
-            s3_region: b.s3_region.clone(),
-            path_style: path_style(b.path_style.as_deref())?,
-            access_key: need("access_key", &b.access_key, "an access key")?,
-            ca: b.ca.clone(),
+            bucket: required("bucket", &body.bucket, "a bucket")?,
+            prefix: body.prefix.clone().unwrap_or_default(),
+            s3_region: body.s3_region.clone(),
+            path_style: parse_path_style(body.path_style.as_deref())?,
+            access_key: required("access_key", &body.access_key, "an access key")?,
+            ca: body.ca.clone(),
             as_of: None,
         }),
         "sftp" => StorageLocation::Sftp(SftpLocation {
-            host: host_name::parse("host", need("host", &b.host, "a host")?.trim())?,
-            port: b.port.unwrap_or(22),
-            user: need("user", &b.user, "a user")?,
-            path: requests::storages::sftp_path(&need(
+            host: host_name::parse("host", required("host", &body.host, "a host")?.trim())?,
+            port: body.port.unwrap_or(22),
+            user: required("user", &body.user, "a user")?,
+            path: requests::storages::sftp_path(&required(
                 "path",
-                &b.path,
+                &body.path,
                 "a directory on the server",
             )?),
-            host_key: requests::storages::plain_host_key(&need(
+            host_key: requests::storages::plain_host_key(&required(
                 "host_key",
-                &b.host_key,
+                &body.host_key,
                 "the public key of the server",
             )?)?,
         }),
         "borg" => StorageLocation::Borg(BorgLocation {
-            repository: need("repository", &b.repository, "a repository")?,
-            host_key: b.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?,
+            repository: required("repository", &body.repository, "a repository")?,
+            host_key: body
+                .host_key
+                .as_deref()
+                .map(requests::storages::plain_host_key)
+                .transpose()?,
         }),
         // The default is a directory in the data directory.
-        "snapshot" => StorageLocation::Reflink { path: b.path.clone().unwrap_or_default().into() },
-        _ => {
-            StorageLocation::Local { path: need("path", &b.path, "an absolute directory")?.into() }
+        "snapshot" => {
+            StorageLocation::Reflink { path: body.path.clone().unwrap_or_default().into() }
         }
+        _ => StorageLocation::Local {
+            path: required("path", &body.path, "an absolute directory")?.into(),
+        },
     })
 }
 
-fn path_style(text: Option<&str>) -> Result<PathStyle> {
+fn parse_path_style(text: Option<&str>) -> Result<PathStyle> {
     match text {
         None | Some("auto") => Ok(PathStyle::Auto),
         Some("on") => Ok(PathStyle::On),
@@ -204,10 +220,11 @@ fn tag(row: &StorageRow) -> String {
 }
 
 fn region(region: Option<String>) -> Result<Option<String>> {
-    let fits =
-        |r: &String| (1..=64).contains(&r.chars().count()) && !r.chars().any(char::is_control);
+    let is_valid = |name: &String| {
+        (1..=64).contains(&name.chars().count()) && !name.chars().any(char::is_control)
+    };
     match region {
-        Some(r) if !fits(&r) => Err(Error::invalid(
+        Some(name) if !is_valid(&name) => Err(Error::invalid(
             "region",
             "a region must be 1 to 64 characters, no control characters",
         )),
@@ -215,38 +232,48 @@ fn region(region: Option<String>) -> Result<Option<String>> {
     }
 }
 
-/// Checks that the caller is allowed to add the storage.
-pub(crate) async fn chosen(s: &ApiState, c: &Caller, b: dto::AddStorage) -> Result<NewStorage> {
-    let new = new_storage(b)?;
-    requests::storages::admit(&s.app, &c.actor, &c.project.id, &new.place).await?;
+/// Converts the request, and checks that the caller is allowed to add the storage.
+pub(crate) async fn chosen(
+    shared: &ApiState,
+    caller: &Caller,
+    body: dto::AddStorage,
+) -> Result<NewStorage> {
+    let new = new_storage(body)?;
+    requests::storages::admit(&shared.app, &caller.actor, &caller.project.id, &new.place).await?;
     Ok(new)
 }
 
 pub(crate) async fn add(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::AddStorage>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::AddStorage>,
 ) -> Answer {
-    let (row, _) = requests::storages::add(&s.app, &c.project.id, chosen(&s, &c, b).await?).await?;
-    c.on("storage", row.id.as_str(), row.name.as_str());
+    let (row, _) = requests::storages::add(
+        &shared.app,
+        &caller.project.id,
+        chosen(&shared, &caller, body).await?,
+    )
+    .await?;
+    caller.on("storage", row.id.as_str(), row.name.as_str());
     Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(views::storage(&row)))).into_response())
 }
 
-async fn get(s: &ApiState, c: &Caller, id: &str) -> Result<StorageRow> {
-    let row = services::storages::resolve(&s.app, &c.project.id, id).await?;
-    c.on("storage", row.id.as_str(), row.name.as_str());
+async fn find_storage(shared: &ApiState, caller: &Caller, id: &str) -> Result<StorageRow> {
+    let row = services::storages::resolve(&shared.app, &caller.project.id, id).await?;
+    caller.on("storage", row.id.as_str(), row.name.as_str());
     Ok(row)
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let row = health::one_with_uploads(&s.app, get(&s, &c, &id).await?).await?;
+    let row =
+        health::one_with_uploads(&shared.app, find_storage(&shared, &caller, &id).await?).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
-    let day = services::storages::traffic::last_day(&s.app, &row.id).await?;
-    let month = services::storages::traffic::last_month(&s.app, &row.id).await?;
+    let day = services::storages::traffic::last_day(&shared.app, &row.id).await?;
+    let month = services::storages::traffic::last_month(&shared.app, &row.id).await?;
     let traffic = day.map(|(since, sum)| dto::StorageTraffic {
         since,
         sent_bytes: sum.sent,
@@ -257,7 +284,7 @@ pub(crate) async fn show(
         month_sent_bytes: month.sent,
         month_received_bytes: month.received,
     });
-    let reads = reads::report(&s.app, &row).await?.as_ref().map(storage_reads);
+    let reads = reads::report(&shared.app, &row).await?.as_ref().map(storage_reads);
     Ok(with_etag(&tag(&row), Json(dto::Storage { traffic, reads, ..views::storage(&row) })))
 }
 
@@ -284,152 +311,162 @@ fn storage_reads(report: &reads::ReadReport) -> dto::StorageReads {
 }
 
 pub(crate) async fn set(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
-    Body(b): Body<dto::PatchStorage>,
+    Body(body): Body<dto::PatchStorage>,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
+    let row = find_storage(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    let to_region = b.region.map(region).transpose()?;
-    if b.password.is_some() && row.kind != "sftp" {
+    let new_region = body.region.map(region).transpose()?;
+    if body.password.is_some() && row.kind != "sftp" {
         return Err(Error::invalid(
             "password",
             format!("a storage of kind {} has no password", row.kind),
         )
         .into());
     }
-    let host_key = b.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?;
-    if b.session_token.is_some() && row.kind != "s3" {
+    let host_key = body.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?;
+    if body.session_token.is_some() && row.kind != "s3" {
         return Err(Error::invalid(
             "session_token",
             format!("a storage of kind {} has no session token", row.kind),
         )
         .into());
     }
-    let secret_key = s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?;
+    let secret_key = s3_secret(body.secret_key.as_ref(), body.session_token.as_ref())?;
     let login = Login {
-        access_key: b.access_key,
-        secret: secret(secret_key, b.ssh_key, b.password)?,
-        ca: b.ca,
+        access_key: body.access_key,
+        secret: stored_secret(secret_key, body.ssh_key, body.password)?,
+        ca: body.ca,
         host_key,
     };
-    let is_login = login.access_key.is_some()
+    let changes_login = login.access_key.is_some()
         || login.secret.is_some()
         || login.ca.is_some()
         || login.host_key.is_some();
-    let mut row =
-        if is_login { requests::storages::set_login(&s.app, &row, login).await? } else { row };
-    if let Some(offsite) = b.offsite {
-        row = requests::storages::set_offsite(&s.app, &row, offsite).await?;
+    let mut row = if changes_login {
+        requests::storages::set_login(&shared.app, &row, login).await?
+    } else {
+        row
+    };
+    if let Some(offsite) = body.offsite {
+        row = requests::storages::set_offsite(&shared.app, &row, offsite).await?;
     }
-    if let Some(region) = to_region {
-        row = requests::storages::set_region(&s.app, &row, region).await?;
+    if let Some(region) = new_region {
+        row = requests::storages::set_region(&shared.app, &row, region).await?;
     }
     let change = |now: StorageLimits| StorageLimits {
-        bandwidth: b.bandwidth.unwrap_or(now.bandwidth),
-        parallel: b.parallel.unwrap_or(now.parallel),
-        read_budget: b.read_budget.unwrap_or(now.read_budget),
+        bandwidth: body.bandwidth.unwrap_or(now.bandwidth),
+        parallel: body.parallel.unwrap_or(now.parallel),
+        read_budget: body.read_budget.unwrap_or(now.read_budget),
     };
-    let row = requests::storages::set_limits(&s.app, &row, change).await?;
-    let row = health::one_with_uploads(&s.app, row).await?;
+    let row = requests::storages::set_limits(&shared.app, &row, change).await?;
+    let row = health::one_with_uploads(&shared.app, row).await?;
     Ok(with_etag(&tag(&row), Json(views::storage(&row))))
 }
 
 pub(crate) async fn rekey(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
+    let row = find_storage(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    if q.is_true("dry_run") {
-        let plan = requests::storages::rekey_plan(&s.app, &row).await?;
+    if query.is_true("dry_run") {
+        let plan = requests::storages::rekey_plan(&shared.app, &row).await?;
         return DryRunPlan::of::<RekeyStorage>(plan.does)
             .warning(plan.warnings)
             .locking(row.id.as_str())
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
-    accepted(&s, &requests::storages::rekey(&s.app, &c.actor, &row).await?, None).await
+    accepted(&shared, &requests::storages::rekey(&shared.app, &caller.actor, &row).await?, None)
+        .await
 }
 
 pub(crate) async fn repair(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
-    if q.is_true("dry_run") {
-        let does = format!(
+    let row = find_storage(&shared, &caller, &id).await?;
+    if query.is_true("dry_run") {
+        let summary = format!(
             "all backups and WAL archives in storage {} will be read, and damaged ones repaired where possible",
             row.name
         );
         let cost = "all data in the storage will be downloaded, which the provider may charge for"
             .to_string();
-        return DryRunPlan::of::<RepairStorage>(does)
+        return DryRunPlan::of::<RepairStorage>(summary)
             .warning(Vec::from_iter((row.kind == "s3").then_some(cost)))
             .locking(row.id.as_str())
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
-    accepted(&s, &requests::storages::repair(&s.app, &c.actor, &row).await?, None).await
+    accepted(&shared, &requests::storages::repair(&shared.app, &caller.actor, &row).await?, None)
+        .await
 }
 
 pub(crate) async fn undelete(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
-    Body(b): Body<dto::UndeleteStorage>,
+    query: Query,
+    Body(body): Body<dto::UndeleteStorage>,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
-    if q.is_true("dry_run") {
-        let time = deleted::undelete_time(&s.app, &row, b.as_of.as_deref()).await?;
-        let does = format!(
+    let row = find_storage(&shared, &caller, &id).await?;
+    if query.is_true("dry_run") {
+        let time = deleted::undelete_time(&shared.app, &row, body.as_of.as_deref()).await?;
+        let summary = format!(
             "the objects that storage {} had at {time} will become current again; newer objects will stay",
             row.name
         );
         let warning =
             "recovery keys that were removed since then will open the backups again".to_string();
-        return DryRunPlan::of::<UndeleteStorage>(does)
+        return DryRunPlan::of::<UndeleteStorage>(summary)
             .warning(vec![warning])
             .locking(row.id.as_str())
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
-    accepted(&s, &deleted::undelete(&s.app, &c.actor, &row, b.as_of.as_deref()).await?, None).await
+    accepted(
+        &shared,
+        &deleted::undelete(&shared.app, &caller.actor, &row, body.as_of.as_deref()).await?,
+        None,
+    )
+    .await
 }
 
 pub(crate) async fn remove(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
+    let row = find_storage(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    requests::storages::remove(&s.app, &row).await?;
+    requests::storages::remove(&shared.app, &row).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn check(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let row = get(&s, &c, &id).await?;
-    let report = requests::storages::check_with_contents(&s.app, &row).await?;
-    let shown = dto::StorageCheck {
+    let row = find_storage(&shared, &caller, &id).await?;
+    let report = requests::storages::check_with_contents(&shared.app, &row).await?;
+    let response = dto::StorageCheck {
         storage: row.name.to_string(),
         ok: !report.rows.iter().any(Check::failed),
         rows: report.rows,
         free_bytes: report.free_bytes,
         total_bytes: report.total_bytes,
     };
-    Ok(Json(shown).into_response())
+    Ok(Json(response).into_response())
 }

@@ -6,12 +6,12 @@ use mainstay_api_types as dto;
 use mainstay_control::{requests::hosts::claims, services::hosts};
 
 pub(crate) async fn run(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::Confirm>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let first = hosts::first(&s.app).await?;
-    c.on("host", first.id.as_str(), &first.name);
-    claims::take_over(&s.app, &first, b.confirm.as_deref()).await?;
+    let first = hosts::first(&shared.app).await?;
+    caller.on("host", first.id.as_str(), &first.name);
+    claims::take_over(&shared.app, &first, body.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -25,16 +25,16 @@ const MAX_MESSAGE_BYTES: usize = 4 * MAX_STATEMENT_BYTES;
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
 pub(crate) async fn open(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Extension(v): Extension<Visitor>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Extension(visitor): Extension<Visitor>,
     Path((id, node)): Path<(String, String)>,
-    q: Query,
+    query: Query,
     upgrade: Upgrade,
 ) -> Answer<Response> {
-    let cluster = find(&s, &c, &id).await?;
-    nodes::find(&topology(&s, &cluster).await?, &node)?;
-    terminals::check(&s.app, &cluster, &node).await?;
+    let cluster = find(&shared, &caller, &id).await?;
+    nodes::find(&topology(&shared, &cluster).await?, &node)?;
+    terminals::check(&shared.app, &cluster, &node).await?;
     let not_a_websocket = |_| {
         Error::malformed(
             "this route requires a WebSocket connection; use `mainstay cluster connect`",
@@ -42,23 +42,30 @@ pub(crate) async fn open(
         .with_code(ErrorCode::NotAWebsocket)
     };
     let upgrade = upgrade.map_err(not_a_websocket)?;
-    if let Some(wait) = s.openings.note(c.actor.name.clone()) {
+    if let Some(wait) = shared.openings.note(caller.actor.name.clone()) {
         return Err(too_many_openings(wait).into());
     }
     let options =
-        terminals::TerminalOptions { asks: q.is_true("confirm"), full: q.is_true("full") };
-    let terminal =
-        terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), options).await?;
+        terminals::TerminalOptions { asks: query.is_true("confirm"), full: query.is_true("full") };
+    let terminal = terminals::open(
+        &shared.app,
+        &caller.actor,
+        &cluster,
+        &node,
+        query.get("database"),
+        options,
+    )
+    .await?;
     let session = TerminalSession {
-        app: s.app.clone(),
-        shutdown: s.shutdown.clone(),
-        caller: c,
+        app: shared.app.clone(),
+        shutdown: shared.shutdown.clone(),
+        caller,
         cluster,
-        peer: v.peer,
+        peer: visitor.peer,
         full: options.full,
         terminal,
     };
-    let tracker = s.app.terminals.connections.clone();
+    let tracker = shared.app.terminals.connections.clone();
     let upgrade = upgrade
         .protocols([PROTOCOL])
         .max_message_size(MAX_MESSAGE_BYTES)

@@ -1,4 +1,4 @@
-//! API tokens.
+//! The handlers for API tokens.
 
 use crate::{
     auth::{self, Caller},
@@ -32,43 +32,47 @@ use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 
 /// An owner sees and revokes the tokens of the own project, an administrator all tokens.
-fn sees(c: &Caller, row: &TokenRow) -> bool {
-    c.actor.administrator || (!row.is_administrator && row.project.as_ref() == Some(&c.project.id))
+fn can_see(caller: &Caller, row: &TokenRow) -> bool {
+    caller.actor.administrator
+        || (!row.is_administrator && row.project.as_ref() == Some(&caller.project.id))
 }
 
 pub(crate) async fn list(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    q: Query,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    query: Query,
 ) -> Answer {
-    let rows = tokens::list(&s.app).await?;
-    let projects = projects::list(&s.app).await?;
-    let items =
-        rows.into_iter().filter(|r| sees(&c, r)).map(|row| views::token(row, &projects)).collect();
-    Ok(part(&q, items, |t: &dto::Token| &t.id)?.into_response())
+    let rows = tokens::list(&shared.app).await?;
+    let projects = projects::list(&shared.app).await?;
+    let items = rows
+        .into_iter()
+        .filter(|token| can_see(&caller, token))
+        .map(|row| views::token(row, &projects))
+        .collect();
+    Ok(part(&query, items, |t: &dto::Token| &t.id)?.into_response())
 }
 
 pub(crate) async fn create(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
-    Body(b): Body<dto::CreateToken>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Body(body): Body<dto::CreateToken>,
 ) -> Answer {
-    let project = match &b.project {
-        Some(name) => {
-            auth::seen(&s.app, &c.actor, name).await.map_err(|e| e.with_field("project"))?
-        }
-        None => c.project.clone(),
+    let project = match &body.project {
+        Some(name) => auth::seen(&shared.app, &caller.actor, name)
+            .await
+            .map_err(|e| e.with_field("project"))?,
+        None => caller.project.clone(),
     };
     // The role in the project of the request does not apply to another project.
-    if !c.actor.role_in(&project.id).is_some_and(|role| role.covers(Role::Owner)) {
+    if !caller.actor.role_in(&project.id).is_some_and(|role| role.covers(Role::Owner)) {
         return Err(Error::forbidden(format!(
             "this requires the role owner in project {}",
             project.name
         ))
         .into());
     }
-    let made_by = sso::token_creator(&s.app, &c.actor).await?;
-    let (role, scope) = match (b.role, b.copies) {
+    let made_by = sso::token_creator(&shared.app, &caller.actor).await?;
+    let (role, scope) = match (body.role, body.copies) {
         (Some(role), None) => (role, None),
         (
             None,
@@ -83,7 +87,7 @@ pub(crate) async fn create(
                 max_copies,
             }),
         ) => {
-            let source = clusters::resolve(&s.app, &project.id, &cluster).await?;
+            let source = clusters::resolve(&shared.app, &project.id, &cluster).await?;
             let limits = NewScope {
                 script,
                 allow_no_changes,
@@ -93,7 +97,10 @@ pub(crate) async fn create(
                 max_expires,
                 max_copies,
             };
-            (Role::Admin, Some(copy_tokens::new_scope(&s.app, &b.name, &source, limits).await?))
+            (
+                Role::Admin,
+                Some(copy_tokens::new_scope(&shared.app, &body.name, &source, limits).await?),
+            )
         }
         _ => {
             return Err(Error::invalid(
@@ -104,18 +111,18 @@ pub(crate) async fn create(
         }
     };
     let copies_left_behind = match &scope {
-        Some(scope) => copy_tokens::copies_left_behind(&s.app, scope).await?,
+        Some(scope) => copy_tokens::copies_left_behind(&shared.app, scope).await?,
         None => vec![],
     };
     let new = NewToken {
-        name: b.name,
+        name: body.name,
         role,
         project: Some(project.id),
-        expires_days: b.expires,
+        expires_days: body.expires,
         made_by,
     };
-    let (row, secret) = tokens::create_with_scope(&s.app, new, scope).await?;
-    c.on("token", row.id.as_str(), &row.name);
+    let (row, secret) = tokens::create_with_scope(&shared.app, new, scope).await?;
+    caller.on("token", row.id.as_str(), &row.name);
     let created = dto::TokenCreated {
         id: row.id.to_string(),
         token: secret.reveal().into(),
@@ -125,23 +132,23 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn revoke(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     // The text is not repeated: it may be a token instead of an ID.
     let missing = || {
         let list = ActionKind::ShowTokens.action().short();
-        let why = format!("there is no API token with this ID; {list} shows all tokens");
-        Error::new(ErrorKind::NotFound, ErrorCode::NotFound, why).with_action(list)
+        let message = format!("there is no API token with this ID; {list} shows all tokens");
+        Error::new(ErrorKind::NotFound, ErrorCode::NotFound, message).with_action(list)
     };
     let id = TokenId::parse(&id).ok_or_else(missing)?;
-    let row = tokens::list(&s.app)
+    let row = tokens::list(&shared.app)
         .await?
         .into_iter()
-        .find(|r| r.id == id && sees(&c, r))
+        .find(|token| token.id == id && can_see(&caller, token))
         .ok_or_else(missing)?;
-    c.on("token", row.id.as_str(), &row.name);
+    caller.on("token", row.id.as_str(), &row.name);
     if row.is_administrator {
         return Err(Error::conflict(
             ErrorCode::LastAdmin,
@@ -149,6 +156,6 @@ pub(crate) async fn revoke(
         )
         .into());
     }
-    tokens::revoke(&s.app, &id).await?;
+    tokens::revoke(&shared.app, &id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

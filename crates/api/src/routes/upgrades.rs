@@ -1,4 +1,4 @@
-//! Upgrades of clusters to another version of their engine.
+//! The handlers for upgrades of clusters to another version of their engine.
 
 use crate::{
     auth::Caller,
@@ -38,42 +38,42 @@ use mainstay_model::{
 };
 
 pub(crate) async fn upgrade(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::UpgradeCluster>,
+    Body(body): Body<dto::UpgradeCluster>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
+    let cluster = find(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
-    let planned = upgrades::plan(&s.app, &cluster, b.to.as_deref()).await?;
-    let window = b
+    let planned = upgrades::plan(&shared.app, &cluster, body.to.as_deref()).await?;
+    let window = body
         .window
         .as_deref()
-        .map(|window| read_window(window, b.time_zone.as_deref()))
+        .map(|window| read_window(window, body.time_zone.as_deref()))
         .transpose()?;
-    if q.is_true("dry_run") {
-        return would_upgrade(&s, &cluster, planned, b.rehearse_only, window).await;
+    if query.is_true("dry_run") {
+        return plan_upgrade(&shared, &cluster, planned, body.rehearse_only, window).await;
     }
     let is_copy = matches!(planned.how, UpgradeMethod::Copy { .. });
-    if !b.rehearse_only && (is_copy || planned.is_one_way()) {
-        confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
+    if !body.rehearse_only && (is_copy || planned.is_one_way()) {
+        confirmed(body.confirm.as_deref(), "name", cluster.name.as_str())?;
     }
-    let operation = match b.rehearse_only || window.is_some() {
+    let operation = match body.rehearse_only || window.is_some() {
         true => {
             upgrades::rehearse(
-                &s.app,
-                &c.actor,
+                &shared.app,
+                &caller.actor,
                 &cluster,
                 &planned,
-                window.filter(|_| !b.rehearse_only),
+                window.filter(|_| !body.rehearse_only),
             )
             .await?
         }
-        false => upgrades::upgrade(&s.app, &c.actor, &cluster, planned, true).await?,
+        false => upgrades::upgrade(&shared.app, &caller.actor, &cluster, planned, true).await?,
     };
-    accepted(&s, &operation, None).await
+    accepted(&shared, &operation, None).await
 }
 
 pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
@@ -82,8 +82,8 @@ pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<Recur
     RecurringWindow::parse(window, &zone)
 }
 
-async fn would_upgrade(
-    s: &ApiState,
+async fn plan_upgrade(
+    shared: &ApiState,
     cluster: &Cluster,
     planned: CheckedUpgrade,
     rehearse_only: bool,
@@ -93,7 +93,7 @@ async fn would_upgrade(
     let from = &cluster.version;
     let to = &planned.to.version;
     // After a rehearsal, the upgrade waits until the cluster is free.
-    let is_refused = matches!(planned.how, UpgradeMethod::Restart);
+    let needs_lock = matches!(planned.how, UpgradeMethod::Restart);
     let summary = if from == to {
         format!("the upgrade of cluster {name} to {to} will continue")
     } else {
@@ -101,9 +101,9 @@ async fn would_upgrade(
     };
     let (effects, risks) = minor_effects(cluster, &planned);
     let undo = ActionKind::UndoUpgrade.on(name).short();
-    let days = s.app.options.replaced_data_days;
-    let kept = format!("the old data will be kept for {days} days; return to it with {undo}");
-    let would = match planned.how {
+    let days = shared.app.options.replaced_data_days;
+    let undo_note = format!("the old data will be kept for {days} days; return to it with {undo}");
+    let dry_run = match planned.how {
         UpgradeMethod::Restart if rehearse_only || window.is_some() => {
             return Err(upgrades::nothing_to_rehearse(&planned.to).into());
         }
@@ -127,18 +127,18 @@ async fn would_upgrade(
                 "clients will wait while a copy of the data is upgraded; the rehearsal measures \
                  how long",
             )
-            .also(Message::new(kept, [undo])),
+            .also(Message::new(undo_note, [undo])),
     };
-    let would = match window.filter(|_| !rehearse_only) {
-        Some(window) => would.also(format!(
+    let dry_run = match window.filter(|_| !rehearse_only) {
+        Some(window) => dry_run.also(format!(
             "after the rehearsal, the upgrade will wait for {}, for {} minutes",
             window.begins, window.minutes
         )),
-        None => would,
+        None => dry_run,
     };
-    let would = if is_refused { would.locking(cluster.id.as_str()) } else { would };
-    let would = effects.into_iter().fold(would, |would, effect| would.also(effect));
-    would.warning([risks, planned.warnings].concat()).planned(s).await
+    let dry_run = if needs_lock { dry_run.locking(cluster.id.as_str()) } else { dry_run };
+    let dry_run = effects.into_iter().fold(dry_run, |dry_run, effect| dry_run.also(effect));
+    dry_run.warning([risks, planned.warnings].concat()).planned(shared).await
 }
 
 /// Describes the effects and the risks of an upgrade to another minor version.
@@ -173,17 +173,17 @@ fn minor_effects(cluster: &Cluster, planned: &CheckedUpgrade) -> (Vec<Message>, 
 }
 
 pub(crate) async fn finalize(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::Confirm>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
+    let cluster = find(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
-    let change = minor_upgrades::plan_finalize(&s.app, &cluster).await?;
-    if q.is_true("dry_run") {
+    let change = minor_upgrades::plan_finalize(&shared.app, &cluster).await?;
+    if query.is_true("dry_run") {
         let version = plain_version(&cluster.version);
         let summary = format!("the upgrade of cluster {} to {version} will be final", cluster.name);
         let risk = "this cannot be undone: older minor versions will not run on the cluster's data";
@@ -191,34 +191,35 @@ pub(crate) async fn finalize(
             .also(change)
             .warning(vec![risk])
             .locking(cluster.id.as_str())
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
-    confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
-    accepted(&s, &minor_upgrades::finalize(&s.app, &c.actor, &cluster).await?, None).await
+    confirmed(body.confirm.as_deref(), "name", cluster.name.as_str())?;
+    accepted(&shared, &minor_upgrades::finalize(&shared.app, &caller.actor, &cluster).await?, None)
+        .await
 }
 
 pub(crate) async fn cancel(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    upgrades::cancel(&s.app, &find(&s, &c, &id).await?).await?;
+    upgrades::cancel(&shared.app, &find(&shared, &caller, &id).await?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(crate) async fn undo(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    q: Query,
+    query: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::Confirm>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
+    let cluster = find(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
-    if let Some(version) = minor_upgrades::plan_undo(&s.app, &cluster).await? {
-        if q.is_true("dry_run") {
+    if let Some(version) = minor_upgrades::plan_undo(&shared.app, &cluster).await? {
+        if query.is_true("dry_run") {
             let old = plain_version(&version);
             let summary = format!("cluster {} will return to version {old}", cluster.name);
             let risk = format!(
@@ -228,15 +229,15 @@ pub(crate) async fn undo(
                 .also("the nodes will restart one by one and keep all data")
                 .warning(vec![risk])
                 .locking(cluster.id.as_str())
-                .planned(&s)
+                .planned(&shared)
                 .await;
         }
-        confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
-        let operation = minor_upgrades::undo(&s.app, &c.actor, &cluster, version).await?;
-        return accepted(&s, &operation, None).await;
+        confirmed(body.confirm.as_deref(), "name", cluster.name.as_str())?;
+        let operation = minor_upgrades::undo(&shared.app, &caller.actor, &cluster, version).await?;
+        return accepted(&shared, &operation, None).await;
     }
-    let old = upgrades::undoable(&s.app, &cluster).await?;
-    if q.is_true("dry_run") {
+    let old = upgrades::undoable(&shared.app, &cluster).await?;
+    if query.is_true("dry_run") {
         let since = old.since;
         let summary = format!(
             "cluster {} will return to version {} with its data from {since}",
@@ -244,15 +245,15 @@ pub(crate) async fn undo(
         );
         let lost = format!(
             "the cluster will lose all data written since {since}; that data will be kept for {} days, and another undo returns to it",
-            s.app.options.replaced_data_days
+            shared.app.options.replaced_data_days
         );
-        let lost_slots = slots::lost_with_data(&s.app, &cluster.id).await?;
+        let lost_slots = slots::lost_with_data(&shared.app, &cluster.id).await?;
         return DryRunPlan::of::<UndoUpgrade>(summary)
             .warning([lost].into_iter().chain(lost_slots).collect())
             .locking(cluster.id.as_str())
-            .planned(&s)
+            .planned(&shared)
             .await;
     }
-    confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
-    accepted(&s, &upgrades::undo(&s.app, &c.actor, &cluster).await?, None).await
+    confirmed(body.confirm.as_deref(), "name", cluster.name.as_str())?;
+    accepted(&shared, &upgrades::undo(&shared.app, &caller.actor, &cluster).await?, None).await
 }

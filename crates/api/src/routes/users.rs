@@ -17,9 +17,9 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::people::{self, UserChange, second_factors, sso_accounts};
 use mainstay_model::{Error, ErrorCode, Project, Result, Role, Secret, Time, user::User};
 
-async fn view(s: &ApiState, user: User) -> Result<dto::User> {
-    let (administrator, roles) = sso_accounts::all_rights(&s.app, &user).await?;
-    let second_factor = second_factors::status(&s.app, &user.id).await?.enabled;
+async fn view(shared: &ApiState, user: User) -> Result<dto::User> {
+    let (administrator, roles) = sso_accounts::all_rights(&shared.app, &user).await?;
+    let second_factor = second_factors::status(&shared.app, &user.id).await?.enabled;
     let role = |(project, role): (Project, Role)| dto::ProjectRole {
         project_id: project.id.to_string(),
         project: project.name.to_string(),
@@ -38,94 +38,95 @@ async fn view(s: &ApiState, user: User) -> Result<dto::User> {
     })
 }
 
-pub(crate) async fn list(State(s): State<ApiState>, q: Query) -> Answer {
+pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
     let mut items = Vec::new();
-    for user in people::list(&s.app).await? {
-        items.push(view(&s, user).await?);
+    for user in people::list(&shared.app).await? {
+        items.push(view(&shared, user).await?);
     }
-    Ok(part(&q, items, |u: &dto::User| &u.id)?.into_response())
+    Ok(part(&query, items, |u: &dto::User| &u.id)?.into_response())
 }
 
-pub(super) async fn found(s: &ApiState, c: &Caller, id: &str) -> Result<User> {
-    let user = people::find(&s.app, id).await?;
-    c.on("user", user.id.as_str(), &user.name);
+pub(super) async fn found(shared: &ApiState, caller: &Caller, id: &str) -> Result<User> {
+    let user = people::find(&shared.app, id).await?;
+    caller.on("user", user.id.as_str(), &user.name);
     Ok(user)
 }
 
 pub(crate) async fn show(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
-    let user = found(&s, &c, &id).await?;
-    Ok(Json(view(&s, user).await?).into_response())
+    let user = found(&shared, &caller, &id).await?;
+    Ok(Json(view(&shared, user).await?).into_response())
 }
 
 pub(crate) async fn patch(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::PatchUser>,
+    Body(body): Body<dto::PatchUser>,
 ) -> Answer {
-    let user = found(&s, &c, &id).await?;
-    let change = UserChange { administrator: b.administrator, disabled: b.disabled };
-    let user = people::change(&s.app, &user.id, change).await?;
-    Ok(Json(view(&s, user).await?).into_response())
+    let user = found(&shared, &caller, &id).await?;
+    let change = UserChange { administrator: body.administrator, disabled: body.disabled };
+    let user = people::change(&shared.app, &user.id, change).await?;
+    Ok(Json(view(&shared, user).await?).into_response())
 }
 
 pub(crate) async fn delete(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Body(b): Body<dto::Confirm>,
+    Body(body): Body<dto::Confirm>,
 ) -> Answer {
-    let user = found(&s, &c, &id).await?;
-    if b.confirm.as_deref() != Some(&user.name) {
-        let why = format!("type the name \"{}\" to confirm", user.name);
+    let user = found(&shared, &caller, &id).await?;
+    if body.confirm.as_deref() != Some(&user.name) {
+        let message = format!("type the name \"{}\" to confirm", user.name);
         return Err(Fault(
-            Error::invalid("confirm", why).with_code(ErrorCode::ConfirmationMismatch),
+            Error::invalid("confirm", message).with_code(ErrorCode::ConfirmationMismatch),
         ));
     }
-    people::delete(&s.app, &user.id).await?;
+    people::delete(&shared.app, &user.id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// The secret is in the fragment, which browsers do not send and proxies do not log.
 pub(crate) fn made(
-    s: &ApiState,
+    shared: &ApiState,
     headers: &HeaderMap,
     id: Option<&str>,
     secret: &Secret,
     expires_at: Option<Time>,
 ) -> dto::LinkMade {
     let path = format!("/welcome#token={}", secret.reveal());
-    let url = format!("{}{path}", s.hosts.base(headers, s.secure));
+    let url = format!("{}{path}", shared.hosts.base(headers, shared.secure));
     dto::LinkMade { id: id.map(Into::into), path, url, expires_at }
 }
 
 pub(crate) async fn password_link(
-    State(s): State<ApiState>,
-    Extension(c): Extension<Caller>,
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     Path(id): Path<String>,
 ) -> Answer {
-    let user = found(&s, &c, &id).await?;
-    let (link, secret) = people::password_link(&s.app, &c.actor, &user).await?;
+    let user = found(&shared, &caller, &id).await?;
+    let (link, secret) = people::password_link(&shared.app, &caller.actor, &user).await?;
     Ok((
         StatusCode::CREATED,
-        Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
+        Json(made(&shared, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
     )
         .into_response())
 }
 
-pub(crate) async fn first_link(State(s): State<ApiState>, headers: HeaderMap) -> Answer {
-    let taken = || {
+pub(crate) async fn first_link(State(shared): State<ApiState>, headers: HeaderMap) -> Answer {
+    let users_exist = || {
         Error::conflict(
             ErrorCode::UsersExist,
             "there are users already; ask an administrator for an invitation or a link to set a new password",
         )
     };
-    let secret = people::ensure_first_link(&s.app).await?.ok_or_else(taken)?;
-    let until = s.app.now().plus_seconds(people::FIRST_SECONDS);
-    Ok((StatusCode::CREATED, Json(made(&s, &headers, None, &secret, Some(until)))).into_response())
+    let secret = people::ensure_first_link(&shared.app).await?.ok_or_else(users_exist)?;
+    let until = shared.app.now().plus_seconds(people::FIRST_SECONDS);
+    Ok((StatusCode::CREATED, Json(made(&shared, &headers, None, &secret, Some(until))))
+        .into_response())
 }

@@ -161,11 +161,12 @@ fn pooling(
     view: &ClusterView,
     endpoint: impl Fn(&SocketAddress) -> dto::Endpoint,
 ) -> Option<dto::Pooling> {
-    let p = view.cluster.setup.pooling.as_ref().filter(|_| view.cluster.deleted_at.is_none())?;
-    let endpoint = endpoint(&view.shared_address.apply_to(&p.route.listen));
+    let config =
+        view.cluster.setup.pooling.as_ref().filter(|_| view.cluster.deleted_at.is_none())?;
+    let endpoint = endpoint(&view.shared_address.apply_to(&config.route.listen));
     Some(dto::Pooling {
-        mode: p.mode.into(),
-        size: p.size,
+        mode: config.mode.into(),
+        size: config.size,
         endpoint,
         problem: view.pooler_problem.clone(),
     })
@@ -279,8 +280,8 @@ fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {
     }
 }
 
-pub fn gap(s: Span) -> dto::Gap {
-    dto::Gap { from: s.from, to: s.to }
+pub fn gap(span: Span) -> dto::Gap {
+    dto::Gap { from: span.from, to: span.to }
 }
 
 pub fn point_in_time(view: pitr::View) -> dto::PointInTime {
@@ -357,11 +358,11 @@ fn warnings(view: &ClusterView, hosts: &[Host]) -> Vec<Message> {
     if view.cluster.deleted_at.is_some() {
         return messages;
     }
-    let on: Vec<&str> = view.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
+    let host_names: Vec<&str> = view.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
-    messages.extend(shared_hosts(&on).map(Message::from).filter(|_| {
-        !on.contains(&UNKNOWN)
-            && (!view.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))
+    messages.extend(shared_hosts(&host_names).map(Message::from).filter(|_| {
+        !host_names.contains(&UNKNOWN)
+            && (!view.cluster.is_sharded() || host_names.iter().all(|host| *host == host_names[0]))
     }));
     if view.cluster.is_open_to_all() {
         let allow = ActionKind::ChangeAllowList.on(&view.cluster.name).short();
