@@ -128,14 +128,14 @@ impl Operation for BackUp {
         .named("backup")
         .progress("Backing up {}", "Backed up {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::ChooseSource => {
-                check_clock(cx, s).await?;
-                copy_verification::require_verified(cx, &s.cluster).await?;
-                choose_source(cx, s).await
+                check_clock(cx, state).await?;
+                copy_verification::require_verified(cx, &state.cluster).await?;
+                choose_source(cx, state).await
             }
-            Effect::Capture => capture(cx, s).await,
+            Effect::Capture => capture(cx, state).await,
         }
     }
 
@@ -144,18 +144,18 @@ impl Operation for BackUp {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(cx, tx, s).await
+        record(cx, tx, state).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Capture: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        undo_capture(cx, s).await
+        undo_capture(cx, state).await
     }
 
     async fn finished(
@@ -163,18 +163,18 @@ impl Operation for BackUp {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        cx.app.retention_due.mark(&s.cluster);
-        let Some(why) = end.failure() else { return Ok(()) };
-        let mut backup = store::backups::get(tx, &s.backup).await?;
+        cx.app.retention_due.mark(&state.cluster);
+        let Some(failure) = end.failure() else { return Ok(()) };
+        let mut backup = store::backups::get(tx, &state.backup).await?;
         backup.status = BackupStatus::Failed;
-        backup.error = Some(why.clone());
+        backup.error = Some(failure.clone());
         backup.finished_at = Some(cx.app.now());
         for copy in &mut backup.copies {
             copy.status = BackupStatus::Failed;
             copy.snapshot = None;
-            copy.error.get_or_insert(why.clone());
+            copy.error.get_or_insert(failure.clone());
             copy.error_actions.extend(end.failure_actions());
         }
         backup.error_actions = end.failure_actions();
@@ -182,33 +182,34 @@ impl Operation for BackUp {
         release_schedule(cx, tx, &backup).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::BackupOutput { backup: s.backup.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::BackupOutput { backup: state.backup.clone() }
     }
 }
 
-pub(super) async fn check_clock(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let last_good = cx.app.last_good_backup(&s.cluster).await?;
+pub(super) async fn check_clock(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let last_good = cx.app.last_good_backup(&state.cluster).await?;
     preflight::clock_is_sane(cx.app.now(), last_good.as_ref())
 }
 
-async fn choose_source(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    if s.cold.is_some() {
+async fn choose_source(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    if state.cold.is_some() {
         return Ok(());
     }
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     if topology.cluster.is_sharded() {
         return shard_steps::wait_until_readable(cx, &topology)
             .await
-            .map(|()| s.source = topology.cluster.primary.clone());
+            .map(|()| state.source = topology.cluster.primary.clone());
     }
     let observation = source_node::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
-    s.source = Some(primary.id.clone());
-    let may_replace =
-        !observation.is_serving() && s.from == ReadPreference::Replica && s.barrier.is_none();
+    state.source = Some(primary.id.clone());
+    let may_replace = !observation.is_serving()
+        && state.from == ReadPreference::Replica
+        && state.barrier.is_none();
     if let Some(replica) = source_node::best_replica(&cx.app, &topology).filter(|_| may_replace) {
-        s.source = Some(replica);
+        state.source = Some(replica);
         return Ok(());
     }
     if observation.missing {
@@ -221,7 +222,7 @@ async fn choose_source(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     let Some(position) = observation
         .position
         .clone()
-        .filter(|_| s.from == ReadPreference::Replica && !s.from_primary)
+        .filter(|_| state.from == ReadPreference::Replica && !state.from_primary)
     else {
         return Ok(());
     };
@@ -230,7 +231,7 @@ async fn choose_source(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     });
     for replica in candidates {
         if reaches_position(cx, &topology, replica, &position).await {
-            s.source = Some(replica.id.clone());
+            state.source = Some(replica.id.clone());
             return Ok(());
         }
     }
@@ -254,45 +255,50 @@ async fn reaches_position(
     .is_ok()
 }
 
-pub(super) async fn capture(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    s.results.retain(|(_, r)| r.is_ok());
-    let missing = |c: &&StoredCopy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
+pub(super) async fn capture(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    state.results.retain(|(_, r)| r.is_ok());
+    let missing = |c: &&StoredCopy| !state.results.iter().any(|(storage, _)| *storage == c.storage);
     let missing: Vec<StorageId> =
         backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
     let is_scheduled = backup.schedule.is_some();
-    let turn =
-        write_queue::take(cx, is_scheduled, s.barrier.as_ref().map(|p| p.id.as_str()), &missing)
-            .await?;
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
+    let turn = write_queue::take(
+        cx,
+        is_scheduled,
+        state.barrier.as_ref().map(|p| p.id.as_str()),
+        &missing,
+    )
+    .await?;
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
     probe::probe_cluster(&cx.app, &topology).await?;
-    let is_up = s.source.as_ref().is_some_and(|source| cx.app.observed(source).is_serving());
-    if turn.waited || !is_up || topology.cluster.is_sharded() {
+    let is_source_serving =
+        state.source.as_ref().is_some_and(|source| cx.app.observed(source).is_serving());
+    if turn.waited || !is_source_serving || topology.cluster.is_sharded() {
         // The node chosen before the wait may no longer be suitable.
-        choose_source(cx, s).await?;
-        topology = topology::load(&cx.app, &s.cluster).await?;
+        choose_source(cx, state).await?;
+        topology = topology::load(&cx.app, &state.cluster).await?;
         topology.cluster = shards::as_seen(&cx.app, topology.cluster);
     }
-    let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());
+    let source = state.source.clone().unwrap_or(topology.primary()?.id.clone());
     let plan = topology.plan_of(&source)?;
-    s.tries += 1;
-    let good_copy = s
+    state.tries += 1;
+    let good_copy = state
         .results
         .iter()
         .find_map(|(storage, r)| Some((storage.clone(), r.as_ref().ok()?.snapshot.clone())));
     let results = match good_copy {
-        None => capture_to_all(cx, s, &topology, plan, &backup, &missing)
+        None => capture_to_all(cx, state, &topology, plan, &backup, &missing)
             .await
-            .inspect_err(|e| s.fall_back_to_primary(e, &topology))?,
+            .inspect_err(|e| state.fall_back_to_primary(e, &topology))?,
         Some((storage, snapshot)) => copy_from(cx, &backup, &storage, &snapshot, &missing).await?,
     };
-    s.results.extend(missing.into_iter().zip(results));
-    check_results(s)
+    state.results.extend(missing.into_iter().zip(results));
+    check_results(state)
 }
 
 async fn capture_to_all(
     cx: &StepContext<App>,
-    s: &State,
+    state: &State,
     topology: &Topology,
     plan: NodePlan,
     backup: &Backup,
@@ -302,23 +308,24 @@ async fn capture_to_all(
     for storage in storages {
         repositories.push(repositories::repository(&cx.app, &topology.cluster, storage).await?);
     }
-    let mut earlier_backups = cx.app.cluster_backups(&s.cluster).await?;
+    let mut earlier_backups = cx.app.cluster_backups(&state.cluster).await?;
     let expected =
         storages.iter().map(|storage| preflight::expected(&earlier_backups, storage)).collect();
-    let provenance = histories::provenance(&mut *cx.app.store.read().await?, &s.cluster).await?;
+    let provenance =
+        histories::provenance(&mut *cx.app.store.read().await?, &state.cluster).await?;
     // Two restores of one backup reach the same positions with other data.
     let lineage = &provenance.lineage;
     earlier_backups.retain(|earlier| number_of(lineage, earlier) == Some(lineage.live_number()));
     let shards = shard_steps::sources(topology)?;
     let lag_limits = if shards.is_empty() { throttle_limits(cx, topology, &plan)? } else { None };
-    let is_full = s.full || s.cold.is_some();
+    let is_full = state.full || state.cold.is_some();
     let base =
         if is_full { None } else { base_backup::choose(&earlier_backups, storages, &plan.name) };
     let base = base.map(|c| IncrementalBase { backup: c.backup, snapshots: c.snapshots });
     let label = backups::label(backup);
-    let barrier = s.barrier.clone();
+    let barrier = state.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
-    let cold = s.cold.map(|how| cold::sources(topology, how)).transpose()?;
+    let cold = state.cold.map(|capture_mode| cold::sources(topology, capture_mode)).transpose()?;
     let verb = CaptureBackup {
         plan,
         repositories,
@@ -419,7 +426,7 @@ pub(super) async fn or_cancelled<T>(
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     tokio::select! {
-        done = work => done,
+        result = work => result,
         () = cx.cancelled() => Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
     }
 }
@@ -427,56 +434,58 @@ pub(super) async fn or_cancelled<T>(
 /// An error if the capture has failed or must be repeated. A storage that does not respond is tried
 /// up to `MAX_TRIES` times; then the backup goes on without it if another storage has a copy. A
 /// storage that accepted no data for a minute is not tried again.
-fn check_results(s: &State) -> Result<()> {
+fn check_results(state: &State) -> Result<()> {
     let is_retryable = |e: &Error| e.is_transient() && e.code != ErrorCode::StorageSilent;
-    let errors: Vec<&Error> = s.results.iter().filter_map(|(_, r)| r.as_ref().err()).collect();
-    let all_failed = errors.len() == s.results.len();
+    let errors: Vec<&Error> = state.results.iter().filter_map(|(_, r)| r.as_ref().err()).collect();
+    let all_failed = errors.len() == state.results.len();
     match errors.iter().find(|e| is_retryable(e)).or(errors.first()) {
         Some(e) if e.code == ErrorCode::StorageSilent && all_failed => {
             Err(Error::failed(ErrorCode::StorageSilent, *e))
         }
-        Some(e) if e.code == ErrorCode::StorageStuck && all_failed && s.tries >= MAX_TRIES => {
-            let why = Message::new(format!("{e}, {MAX_TRIES} times"), e.actions.clone());
-            Err(Error::failed(ErrorCode::StorageStuck, why))
+        Some(e) if e.code == ErrorCode::StorageStuck && all_failed && state.tries >= MAX_TRIES => {
+            let message = Message::new(format!("{e}, {MAX_TRIES} times"), e.actions.clone());
+            Err(Error::failed(ErrorCode::StorageStuck, message))
         }
-        Some(e) if all_failed || is_retryable(e) && s.tries < MAX_TRIES => Err((*e).clone()),
+        Some(e) if all_failed || is_retryable(e) && state.tries < MAX_TRIES => Err((*e).clone()),
         _ => Ok(()),
     }
 }
 
 /// Stops the backup and deletes what it has published.
-pub(super) async fn undo_capture(cx: &StepContext<App>, s: &State) -> Result<()> {
+pub(super) async fn undo_capture(cx: &StepContext<App>, state: &State) -> Result<()> {
     for host in cx.app.agent.reachable_hosts() {
         call_agent_on(cx, host.as_ref(), CancelCalls { operation: cx.operation.to_string() })
             .await?;
     }
-    let backup = backups::get(&cx.app, &s.backup).await?;
+    let backup = backups::get(&cx.app, &state.backup).await?;
     for copy in &backup.copies {
-        let stored =
-            s.results.iter().any(|(storage, result)| *storage == copy.storage && result.is_ok());
+        let stored = state
+            .results
+            .iter()
+            .any(|(storage, result)| *storage == copy.storage && result.is_ok());
         delete_unfinished(cx, &backup, &copy.storage, stored).await?;
     }
     Ok(())
 }
 
-pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let mut backup = store::backups::get(tx, &s.backup).await?;
+pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &state.backup).await?;
     let restore_filter =
-        RestoreFilter { target: Some(s.cluster.clone()), ..RestoreFilter::default() };
+        RestoreFilter { target: Some(state.cluster.clone()), ..RestoreFilter::default() };
     let restores = store::restores::list(tx, &restore_filter, &Paging::default()).await?.items;
-    let last_good = store::backups::last_good(tx, &s.cluster).await?;
+    let last_good = store::backups::last_good(tx, &state.cluster).await?;
     // Data that a running restore has just brought may differ from that of any earlier backup.
     let is_restoring =
-        store::clusters::get(tx, &s.cluster).await?.phase == Some(ClusterStatus::Restoring);
+        store::clusters::get(tx, &state.cluster).await?.phase == Some(ClusterStatus::Restoring);
     let is_new_data = is_restoring && backup.kind != BackupKind::PreRestore;
     let previous = backups::compared_with(tx, last_good, &restores).await?.filter(|_| !is_new_data);
-    let source_doubt = unverified::doubt(tx, s.source.as_ref()).await?;
-    for (storage, result) in &s.results {
+    let source_doubt = unverified::doubt(tx, state.source.as_ref()).await?;
+    for (storage, result) in &state.results {
         if let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) {
             record_copy(copy, result);
         }
     }
-    if let Some(stored) = s.results.iter().find_map(|(_, r)| r.as_ref().ok()) {
+    if let Some(stored) = state.results.iter().find_map(|(_, r)| r.as_ref().ok()) {
         backup.data_bytes = Some(stored.data_bytes);
         backup.engine_version = stored.facts.pinned_version();
         backup.checks.clone_from(&stored.checks);
@@ -490,13 +499,13 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Res
         };
         if let Some(damage) = damage {
             backup.checks.push(mainstay_model::backup::Check::new(damage::PAGES, false, damage));
-        } else if let Some(why) = doubt {
+        } else if let Some(reason) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
             cx.app.signals.restore_test_ended.notify_one();
             backup.checks.push(mainstay_model::backup::Check::new(
                 suspicious::SIZE_CHECK,
                 false,
-                why,
+                reason,
             ));
         }
         backup.metadata = Some(stored.facts.clone());

@@ -33,7 +33,7 @@ pub(crate) async fn begin_parts(
     tx: &mut Tx,
     group_backup: &mut GroupBackup,
     rows: Vec<(Cluster, Backup)>,
-    by: &str,
+    requested_by: &str,
 ) -> Result<()> {
     let id = format!("{}/{}", group_backup.id, group_backup.round);
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
@@ -43,7 +43,8 @@ pub(crate) async fn begin_parts(
     for (cluster, mut backup) in rows {
         backup.part_of = Some(group_backup.id.clone());
         let operation =
-            child_backup::begin_in_group(app, tx, &cluster, &backup, by, barrier.clone()).await?;
+            child_backup::begin_in_group(app, tx, &cluster, &backup, requested_by, barrier.clone())
+                .await?;
         group_backup.parts.push(MemberBackup {
             cluster: cluster.id,
             cluster_name: cluster.name.to_string(),
@@ -59,7 +60,7 @@ pub(crate) async fn begin_parts(
 pub(crate) async fn begin_next_round(
     app: &App,
     group_backup: &GroupBackup,
-    by: &str,
+    requested_by: &str,
 ) -> Result<GroupBackup> {
     let group = store::groups::get(&mut *app.store.read().await?, &group_backup.group).await?;
     let mut rows = groups::rows(app, &group, group_backup).await?;
@@ -76,7 +77,7 @@ pub(crate) async fn begin_next_round(
     }
     let mut group_backup = GroupBackup { round: group_backup.round + 1, ..group_backup.clone() };
     let mut tx = app.store.begin_write().await?;
-    begin_parts(app, &mut tx, &mut group_backup, rows, by).await?;
+    begin_parts(app, &mut tx, &mut group_backup, rows, requested_by).await?;
     store::groups::update_backup(&mut tx, &group_backup).await?;
     store::commit(tx).await?;
     app.runner.wake();
@@ -113,9 +114,9 @@ impl Operation for BackUpGroup {
         &self,
         Effect::Parts: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        run_rounds(cx, s).await
+        run_rounds(cx, state).await
     }
 
     async fn db(
@@ -123,18 +124,18 @@ impl Operation for BackUpGroup {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(cx, tx, s).await
+        record(cx, tx, state).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Parts: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        end_all(cx, &load(cx, s).await?).await
+        cancel_members(cx, &load(cx, state).await?).await
     }
 
     async fn finished(
@@ -142,27 +143,27 @@ impl Operation for BackUpGroup {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match end.failure() {
-            Some(why) => record_outcome(cx, tx, s, Some(why)).await,
+            Some(failure) => record_outcome(cx, tx, state, Some(failure)).await,
             None => Ok(()),
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::GroupBackupOutput { group_backup: s.backup.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::GroupBackupOutput { group_backup: state.backup.clone() }
     }
 }
 
-async fn load(cx: &StepContext<App>, s: &State) -> Result<GroupBackup> {
-    store::groups::backup(&mut *cx.app.store.read().await?, &s.backup).await
+async fn load(cx: &StepContext<App>, state: &State) -> Result<GroupBackup> {
+    store::groups::backup(&mut *cx.app.store.read().await?, &state.backup).await
 }
 
 /// Waits for all members, and starts again if they could not be synchronized, for example because
 /// Mainstay was restarted in between.
-async fn run_rounds(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let mut group_backup = load(cx, s).await?;
+async fn run_rounds(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let mut group_backup = load(cx, state).await?;
     loop {
         let members: Vec<_> =
             group_backup.parts.iter().map(|part| part.operation.clone()).collect();
@@ -172,7 +173,7 @@ async fn run_rounds(cx: &StepContext<App>, s: &State) -> Result<()> {
         else {
             return Ok(());
         };
-        end_all(cx, &group_backup).await?;
+        cancel_members(cx, &group_backup).await?;
         if !MISSED.contains(&e.code) || group_backup.round + 1 >= ROUNDS {
             return Err(Error::failed(ErrorCode::PartFailed, e));
         }
@@ -184,7 +185,7 @@ async fn run_rounds(cx: &StepContext<App>, s: &State) -> Result<()> {
 /// the failed one.
 async fn wait_for_members(cx: &StepContext<App>, group_backup: &GroupBackup) -> Result<()> {
     let mut running: Vec<_> =
-        group_backup.parts.iter().map(|part| Box::pin(outcome(cx, part))).collect();
+        group_backup.parts.iter().map(|part| Box::pin(wait_for_member(cx, part))).collect();
     while !running.is_empty() {
         let (ended, _, rest) = tokio::select! {
             ended = select_all(running) => ended,
@@ -196,7 +197,7 @@ async fn wait_for_members(cx: &StepContext<App>, group_backup: &GroupBackup) -> 
     Ok(())
 }
 
-async fn outcome(cx: &StepContext<App>, part: &MemberBackup) -> Result<()> {
+async fn wait_for_member(cx: &StepContext<App>, part: &MemberBackup) -> Result<()> {
     let view = cx.app.runner.wait(&part.operation).await?;
     if view.status == ExecutionStatus::Succeeded {
         return Ok(());
@@ -209,7 +210,7 @@ async fn outcome(cx: &StepContext<App>, part: &MemberBackup) -> Result<()> {
 }
 
 /// Cancels all members and waits until they have ended.
-async fn end_all(cx: &StepContext<App>, group_backup: &GroupBackup) -> Result<()> {
+async fn cancel_members(cx: &StepContext<App>, group_backup: &GroupBackup) -> Result<()> {
     try_join_all(
         group_backup.parts.iter().map(|part| group_barrier::cancel_and_wait(cx, &part.operation)),
     )
@@ -217,22 +218,22 @@ async fn end_all(cx: &StepContext<App>, group_backup: &GroupBackup) -> Result<()
     .map(drop)
 }
 
-async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    record_outcome(cx, tx, s, None).await
+async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    record_outcome(cx, tx, state, None).await
 }
 
 /// Records the result: completed only if every member is.
 async fn record_outcome(
     cx: &StepContext<App>,
     tx: &mut Tx,
-    s: &State,
-    why: Option<String>,
+    state: &State,
+    failure: Option<String>,
 ) -> Result<()> {
-    let mut group_backup = store::groups::backup(tx, &s.backup).await?;
+    let mut group_backup = store::groups::backup(tx, &state.backup).await?;
     group_backup.status = GroupBackupStatus::Failed;
     group_backup.finished_at = Some(cx.app.now());
-    group_backup.is_consistent = why.is_none();
-    group_backup.error = why;
+    group_backup.is_consistent = failure.is_none();
+    group_backup.error = failure;
     let group_backup = group_backups::with_status(tx, group_backup).await?.whole;
     store::groups::update_backup(tx, &group_backup).await?;
     schedules::release_next_run(&cx.app, tx, group_backup.schedule.as_ref()).await

@@ -55,16 +55,16 @@ impl Operation for BackUpWithStop {
         .progress("Backing up {}", "Backed up {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        clusters::running(&topology::load(app, &s.cluster).await?.cluster)?;
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        clusters::running(&topology::load(app, &state.cluster).await?.cluster)?;
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
             Effect::Prepare => {
-                back_up::check_clock(cx, s).await?;
+                back_up::check_clock(cx, state).await?;
                 remove_copies(cx, &topology).await?;
                 cold::check(&cx.app, &topology, true).await.map(drop)
             }
@@ -76,32 +76,38 @@ impl Operation for BackUpWithStop {
                 back_up::or_cancelled(cx, try_join_all(copies)).await.map(drop)
             }
             Effect::Start => cold_start::start_together(cx, &topology).await,
-            Effect::Serve => routes::route_by_role(cx, &s.cluster).await,
-            Effect::Capture => back_up::capture(cx, s).await,
+            Effect::Serve => routes::route_by_role(cx, &state.cluster).await,
+            Effect::Capture => back_up::capture(cx, state).await,
             Effect::RemoveCopies => remove_copies(cx, &topology).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
-                s.cold = Some(ColdCapture { as_of: cx.app.now(), is_copied: true });
+                state.cold = Some(ColdCapture { as_of: cx.app.now(), is_copied: true });
                 let sentence = "its nodes are stopped for a backup; client connections are paused";
                 let phase = (ClusterStatus::Updating, sentence);
-                node_steps::set_phase(tx, &s.cluster, Some(phase)).await
+                node_steps::set_phase(tx, &state.cluster, Some(phase)).await
             }
-            Db::Unmark => node_steps::set_phase(tx, &s.cluster, None).await,
-            Db::Record => back_up::record(cx, tx, s).await,
+            Db::Unmark => node_steps::set_phase(tx, &state.cluster, None).await,
+            Db::Record => back_up::record(cx, tx, state).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
             UndoEffect::Prepare => remove_copies(cx, &topology).await,
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::Stop => cold_start::start_together(cx, &topology).await,
-            UndoEffect::Capture => back_up::undo_capture(cx, s).await,
+            UndoEffect::Capture => back_up::undo_capture(cx, state).await,
         }
     }
 
@@ -110,9 +116,9 @@ impl Operation for BackUpWithStop {
         UndoDb::Mark: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        node_steps::set_phase(tx, &s.cluster, None).await
+        node_steps::set_phase(tx, &state.cluster, None).await
     }
 
     async fn finished(
@@ -120,13 +126,13 @@ impl Operation for BackUpWithStop {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        BackUp.finished(end, cx, tx, s).await
+        BackUp.finished(end, cx, tx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::BackupOutput { backup: s.backup.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::BackupOutput { backup: state.backup.clone() }
     }
 }
 

@@ -25,7 +25,7 @@ use mainstay_rpc::verbs::{CheckStorage, GroupBarrier};
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
-/// The description of such a backup.
+/// The description of a base backup for point-in-time recovery.
 pub(crate) const BEGINS_WINDOW: &str = "base backup for point-in-time recovery";
 
 /// Starts the base backup that point-in-time recovery needs, into the storages of the WAL archive.
@@ -33,10 +33,10 @@ pub(crate) async fn begin_for_pitr(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
-    keeping: &PitrConfig,
+    pitr_config: &PitrConfig,
 ) -> Result<BackupId> {
-    let copies = copies_in(tx, &keeping.storages).await?;
-    let days = keeping.keep_days.max(DEFAULT_RETENTION_DAYS);
+    let copies = copies_in(tx, &pitr_config.storages).await?;
+    let days = pitr_config.keep_days.max(DEFAULT_RETENTION_DAYS);
     let backup = row(app, cluster, BackupKind::Scheduled, BEGINS_WINDOW.into(), Some(days), copies);
     begin(app, tx, cluster, &backup, "mainstay").await?;
     Ok(backup.id)
@@ -103,7 +103,7 @@ pub(crate) async fn child(
     days: Option<i64>,
     from: ReadPreference,
 ) -> Result<BackupId> {
-    let places = copies::preferred_storages(&cx.app, cluster).await?;
+    let storages = copies::preferred_storages(&cx.app, cluster).await?;
     let child = |storage: &StorageRow| Child {
         kind,
         description: description.clone(),
@@ -111,47 +111,63 @@ pub(crate) async fn child(
         storages: vec![storage.id.clone()],
         optional: vec![],
     };
-    let own_key = |n: usize, row: &StorageRow| {
+    let key_for = |n: usize, row: &StorageRow| {
         if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) }
     };
     // A backup that was started before this step was interrupted is continued first.
-    let mut begun = vec![];
-    let mut fresh = vec![];
-    for (n, row) in places.iter().enumerate() {
-        let key = own_key(n, row);
-        if is_begun(cx, &key).await? { begun.push((key, row)) } else { fresh.push((key, row)) }
+    let mut started = vec![];
+    let mut unstarted = vec![];
+    for (n, row) in storages.iter().enumerate() {
+        let key = key_for(n, row);
+        if is_started(cx, &key).await? {
+            started.push((key, row))
+        } else {
+            unstarted.push((key, row))
+        }
     }
-    let choice = if begun.is_empty() { places.len() } else { 1 };
+    let storage_count = if started.is_empty() { storages.len() } else { 1 };
     let mut failed: Vec<Error> = vec![];
-    for (key, row) in begun.into_iter().chain(fresh) {
-        let made = match require_healthy_storage(cx, row, choice).await {
+    for (key, row) in started.into_iter().chain(unstarted) {
+        let result = match require_healthy_storage(cx, row, storage_count).await {
             Ok(()) => child_into(cx, cluster, &key, child(row), from).await,
             Err(e) => Err(e),
         };
-        match made {
+        match result {
             Err(e) if !cx.is_cancelled() => failed
                 .push(Error { message: format!("in storage {}, {}", row.name, e.message), ..e }),
-            made => return made,
+            result => return result,
         }
     }
-    let all = Message::join(&failed.iter().map(Message::from).collect::<Vec<_>>(), "; ");
+    let reasons = Message::join(&failed.iter().map(Message::from).collect::<Vec<_>>(), "; ");
     let last = failed.pop().ok_or_else(|| {
         Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup")
     })?;
-    Err(Error { message: format!("no backup was made; {all}"), actions: all.actions, ..last })
+    Err(Error {
+        message: format!("no backup was made; {reasons}"),
+        actions: reasons.actions,
+        ..last
+    })
 }
 
-/// After the cluster's data was replaced by other data, which no earlier backup has. The cluster
-/// serves already, so a storage that fails now is a warning.
+/// Backs up a cluster whose data was replaced by data that no earlier backup has. The cluster
+/// already serves, so a failure only adds a warning.
 pub(crate) async fn of_new_data(
     cx: &StepContext<App>,
     cluster: &ClusterId,
-    why: String,
+    description: String,
     warnings: &mut Vec<String>,
 ) -> Option<BackupId> {
     let days = Some(cx.app.options.final_backup_days);
-    match child(cx, cluster, "new-data", BackupKind::Scheduled, why, days, ReadPreference::Primary)
-        .await
+    match child(
+        cx,
+        cluster,
+        "new-data",
+        BackupKind::Scheduled,
+        description,
+        days,
+        ReadPreference::Primary,
+    )
+    .await
     {
         Ok(backup) => Some(backup),
         Err(e) => {
@@ -184,10 +200,10 @@ async fn require_healthy_storage(
     }
 }
 
-async fn is_begun(cx: &StepContext<App>, key: &str) -> Result<bool> {
+async fn is_started(cx: &StepContext<App>, key: &str) -> Result<bool> {
     let mut conn = cx.app.store.read().await?;
-    let kept = store::kv::get(&mut conn, &owner(cx, key)).await?;
-    match kept.as_deref().and_then(BackupId::parse) {
+    let stored_id = store::kv::get(&mut conn, &owner(cx, key)).await?;
+    match stored_id.as_deref().and_then(BackupId::parse) {
         Some(id) => Ok(store::backups::get(&mut conn, &id).await?.status != BackupStatus::Failed),
         None => Ok(false),
     }
@@ -204,7 +220,7 @@ pub(crate) async fn child_into(
     run_child(cx, cluster, key, new, from, None).await
 }
 
-/// The same from all nodes, which the operation has stopped and keeps stopped.
+/// Like [`child_into`], but reads all nodes, which the operation has stopped and keeps stopped.
 pub(crate) async fn child_of_stopped(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -285,42 +301,60 @@ pub(crate) async fn begin(
     tx: &mut Tx,
     cluster: &Cluster,
     backup: &Backup,
-    by: &str,
+    requested_by: &str,
 ) -> Result<OperationId> {
     let from = store::retention::policy(tx, &cluster.id).await?.from;
-    write(app, tx, cluster, backup, by, back_up::State::new(&cluster.id, &backup.id, from)).await
+    write(
+        app,
+        tx,
+        cluster,
+        backup,
+        requested_by,
+        back_up::State::new(&cluster.id, &backup.id, from),
+    )
+    .await
 }
 
-/// The same for a backup of all nodes while they are stopped. A running cluster is stopped for it.
+/// Like [`begin`], for a backup of stopped nodes. A running cluster is stopped for it.
 pub(crate) async fn begin_cold(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
     backup: &Backup,
-    by: &str,
+    requested_by: &str,
 ) -> Result<OperationId> {
     let state = back_up::State::new(&cluster.id, &backup.id, ReadPreference::Primary);
     if cluster.desired_state == DesiredState::Stopped {
         let cold = Some(ColdCapture { as_of: app.now(), is_copied: false });
-        return write(app, tx, cluster, backup, by, back_up::State { cold, ..state }).await;
+        return write(app, tx, cluster, backup, requested_by, back_up::State { cold, ..state })
+            .await;
     }
     let subject = Some(submit::subject(cluster));
-    let submit = submit::submission::<BackUpWithStop>(&state, subject, LockMode::Exclusive, by)?;
+    let submit =
+        submit::submission::<BackUpWithStop>(&state, subject, LockMode::Exclusive, requested_by)?;
     store::backups::insert(tx, backup).await?;
     app.runner.submit_in(tx, submit).await
 }
 
-/// The same for a member of a group. It reads from the primary, as the writes are stopped there.
+/// Like [`begin`], for a member of a group. It reads from the primary, where writes are stopped.
 pub(crate) async fn begin_in_group(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
     backup: &Backup,
-    by: &str,
+    requested_by: &str,
     barrier: GroupBarrier,
 ) -> Result<OperationId> {
     let state = back_up::State::new(&cluster.id, &backup.id, ReadPreference::Primary);
-    write(app, tx, cluster, backup, by, back_up::State { barrier: Some(barrier), ..state }).await
+    write(
+        app,
+        tx,
+        cluster,
+        backup,
+        requested_by,
+        back_up::State { barrier: Some(barrier), ..state },
+    )
+    .await
 }
 
 pub(crate) async fn write(
@@ -328,14 +362,14 @@ pub(crate) async fn write(
     tx: &mut Tx,
     cluster: &Cluster,
     backup: &Backup,
-    by: &str,
+    requested_by: &str,
     state: back_up::State,
 ) -> Result<OperationId> {
     let submit = submit::submission::<back_up::BackUp>(
         &state,
         Some(submit::subject(cluster)),
         LockMode::Shared,
-        by,
+        requested_by,
     )?;
     store::backups::insert(tx, backup).await?;
     app.runner.submit_in(tx, submit).await

@@ -77,15 +77,21 @@ impl Operation for CopyBackup {
         &self,
         Effect::Copy: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        copy(cx, s).await
+        copy(cx, state).await
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Reserve => reserve(cx, tx, s).await,
-            Db::Record => record(tx, s).await,
+            Db::Reserve => reserve(cx, tx, state).await,
+            Db::Record => record(tx, state).await,
         }
     }
 
@@ -93,9 +99,9 @@ impl Operation for CopyBackup {
         &self,
         UndoEffect::Copy: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        undo_copy(cx, s).await
+        undo_copy(cx, state).await
     }
 
     /// If the operation does not succeed, the copies stay as they were, unless the copy is
@@ -105,69 +111,71 @@ impl Operation for CopyBackup {
         end: OperationOutcome<'_>,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Succeeded) {
             return Ok(());
         }
-        let mut backup = store::backups::get(tx, &s.backup).await?;
-        if let Some(at) = backup
+        let mut backup = store::backups::get(tx, &state.backup).await?;
+        if let Some(index) = backup
             .copies
             .iter()
-            .position(|c| c.storage == s.storage && c.status == BackupStatus::Running)
+            .position(|c| c.storage == state.storage && c.status == BackupStatus::Running)
         {
-            match s.before.clone() {
-                Some(before) => backup.copies[at] = before,
-                None if s.is_required => {
-                    backup.copies[at].status = BackupStatus::Failed;
-                    backup.copies[at].error = end.failure();
-                    backup.copies[at].error_actions = end.failure_actions();
+            match state.before.clone() {
+                Some(before) => backup.copies[index] = before,
+                None if state.is_required => {
+                    backup.copies[index].status = BackupStatus::Failed;
+                    backup.copies[index].error = end.failure();
+                    backup.copies[index].error_actions = end.failure_actions();
                     settle(&mut backup);
                 }
-                None => drop(backup.copies.remove(at)),
+                None => drop(backup.copies.remove(index)),
             }
         }
         backups::update(tx, &backup).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::BackupOutput { backup: s.backup.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::BackupOutput { backup: state.backup.clone() }
     }
 }
 
-async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    let mut backup = store::backups::get(tx, &s.backup).await?;
-    let row = store::storages::get(tx, &s.storage).await?;
+async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &state.backup).await?;
+    let row = store::storages::get(tx, &state.storage).await?;
     copies::may_add(&backup, &row)?;
     let mut running = backups::copy(&row);
     // The replacement of a failed copy expires when that one would have. A copy that had expired
     // and is requested again is kept as long as its backup.
-    let failed =
-        backup.copies.iter().find(|c| c.storage == s.storage && c.status == BackupStatus::Failed);
+    let failed = backup
+        .copies
+        .iter()
+        .find(|c| c.storage == state.storage && c.status == BackupStatus::Failed);
     running.expires_at = failed.and_then(|c| c.expires_at).filter(|t| *t > cx.app.now());
-    match backup.copies.iter_mut().find(|c| c.storage == s.storage) {
-        Some(old) => s.before = Some(std::mem::replace(old, running)),
+    match backup.copies.iter_mut().find(|c| c.storage == state.storage) {
+        Some(old) => state.before = Some(std::mem::replace(old, running)),
         None => backup.copies.push(running),
     }
     backups::update(tx, &backup).await
 }
 
-async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     // Automatic retries wait for copies that a user requested.
     let _turn = write_queue::take(
         cx,
         cx.requested_by == Actor::mainstay().name,
         None,
-        std::slice::from_ref(&s.storage),
+        std::slice::from_ref(&state.storage),
     )
     .await?;
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    let to = repositories::repository_of(&cx.app, &backup, &s.storage).await?;
-    let damaged = s.before.as_ref().and_then(|b| b.snapshot.clone());
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let to = repositories::repository_of(&cx.app, &backup, &state.storage).await?;
+    let damaged = state.before.as_ref().and_then(|b| b.snapshot.clone());
     if let Some(old) = &damaged {
-        make_room(cx, &to, old).await?;
+        delete_damaged_copy(cx, &to, old).await?;
     }
-    let stored = from_any(cx, &backup, &to).await?;
+    let stored = copy_from_any_good(cx, &backup, &to).await?;
     if damaged.is_some() {
         // The new copy shares data with what was already there, and some of that was damaged.
         let verb = VerifySnapshot {
@@ -176,15 +184,15 @@ async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
             depth: back_up::DEPTH,
         };
         call_agent(cx, verb).await?;
-        s.siblings = shared_damage::find_repaired(cx, &backup, &s.storage).await?;
+        state.siblings = shared_damage::find_repaired(cx, &backup, &state.storage).await?;
     }
-    s.stored = Some(stored);
+    state.stored = Some(stored);
     Ok(())
 }
 
 /// Reads the damaged copy again. If it is still damaged, it is deleted, and the storage will not
 /// reuse its damaged data.
-async fn make_room(cx: &StepContext<App>, to: &RepositoryRef, old: &str) -> Result<()> {
+async fn delete_damaged_copy(cx: &StepContext<App>, to: &RepositoryRef, old: &str) -> Result<()> {
     match call_agent(
         cx,
         VerifySnapshot { repository: to.clone(), snapshot: old.into(), depth: back_up::DEPTH },
@@ -203,16 +211,16 @@ async fn make_room(cx: &StepContext<App>, to: &RepositoryRef, old: &str) -> Resu
     {
         Err(e) if e.kind != ErrorKind::NotFound => Err(e),
         // The new copy would have the same name.
-        Ok(DeleteOutcome { refusal: Some(why) }) => Err(Error::conflict(
+        Ok(DeleteOutcome { refusal: Some(refusal) }) => Err(Error::conflict(
             ErrorCode::AppendOnly,
-            format!("the damaged copy cannot be replaced, because it cannot be deleted: {why}"),
+            format!("the damaged copy cannot be replaced, because it cannot be deleted: {refusal}"),
         )),
         _ => Ok(()),
     }
 }
 
 /// Copies from the first good copy that can be read.
-async fn from_any(
+async fn copy_from_any_good(
     cx: &StepContext<App>,
     backup: &Backup,
     to: &RepositoryRef,
@@ -239,17 +247,19 @@ async fn from_any(
 }
 
 /// Stops the copying and deletes what it has published.
-async fn undo_copy(cx: &StepContext<App>, s: &State) -> Result<()> {
+async fn undo_copy(cx: &StepContext<App>, state: &State) -> Result<()> {
     call_agent(cx, CancelCalls { operation: cx.operation.to_string() }).await?;
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    delete_unfinished(cx, &backup, &s.storage, s.stored.is_some()).await
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    delete_unfinished(cx, &backup, &state.storage, state.stored.is_some()).await
 }
 
-async fn record(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut backup = store::backups::get(tx, &s.backup).await?;
-    let stored =
-        s.stored.clone().ok_or_else(|| Error::internal("recording a copy that was not made"))?;
-    if let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == s.storage) {
+async fn record(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &state.backup).await?;
+    let stored = state
+        .stored
+        .clone()
+        .ok_or_else(|| Error::internal("recording a copy that was not made"))?;
+    if let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == state.storage) {
         record_copy(copy, &Ok(stored));
         copy.tries = 0;
         copy.tried_at = None;
@@ -263,6 +273,6 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
         settle(&mut backup);
     }
     backups::update(tx, &backup).await?;
-    damage::record(tx, &s.siblings).await?;
-    damage::update_health(tx, &s.storage).await
+    damage::record(tx, &state.siblings).await?;
+    damage::update_health(tx, &state.storage).await
 }

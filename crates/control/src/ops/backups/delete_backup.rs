@@ -52,25 +52,31 @@ impl Operation for DeleteBackup {
         &self,
         Effect::Remove: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        remove(cx, s).await
+        remove(cx, state).await
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
-                backups::unread(tx, &s.backup).await?;
-                let before = store::backups::get(tx, &s.backup).await?;
-                s.status_before = before.status;
-                s.deleting_before = before.deleting;
-                set_status(tx, s, BackupStatus::Deleting, None).await
+                backups::unread(tx, &state.backup).await?;
+                let before = store::backups::get(tx, &state.backup).await?;
+                state.status_before = before.status;
+                state.deleting_before = before.deleting;
+                set_status(tx, state, BackupStatus::Deleting, None).await
             }
             Db::Forget => {
-                let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else {
+                let Some(backup) = store::backups::get(tx, &state.backup).await.optional()? else {
                     return Ok(());
                 };
-                undeletable::forget(tx, &backup, &s.stays, cx.app.now()).await
+                undeletable::forget(tx, &backup, &state.stays, cx.app.now()).await
             }
         }
     }
@@ -80,23 +86,23 @@ impl Operation for DeleteBackup {
         UndoDb::Mark: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        set_status(tx, s, s.status_before, s.deleting_before.clone()).await
+        set_status(tx, state, state.status_before, state.deleting_before.clone()).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::BackupDeleted { backup: s.backup.clone(), stays: s.stays.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::BackupDeleted { backup: state.backup.clone(), stays: state.stays.clone() }
     }
 }
 
 async fn set_status(
     tx: &mut Tx,
-    s: &State,
+    state: &State,
     status: BackupStatus,
     deleting: Option<PendingDeletion>,
 ) -> Result<()> {
-    let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else {
+    let Some(mut backup) = store::backups::get(tx, &state.backup).await.optional()? else {
         return Ok(());
     };
     backup.status = status;
@@ -104,8 +110,10 @@ async fn set_status(
     store::backups::update(tx, &backup).await
 }
 
-async fn remove(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let Some(backup) = backups::get(&cx.app, &s.backup).await.optional()? else { return Ok(()) };
+async fn remove(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let Some(backup) = backups::get(&cx.app, &state.backup).await.optional()? else {
+        return Ok(());
+    };
     let copies: Vec<_> = backup.copies.iter().map(|copy| (&backup, copy)).collect();
-    delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
+    delete_snapshots::delete_copies(cx, &copies, &mut state.stays).await
 }

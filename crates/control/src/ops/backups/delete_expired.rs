@@ -76,15 +76,21 @@ impl Operation for ExpireBackups {
         &self,
         Effect::Remove: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        delete_selected(cx, s).await
+        delete_selected(cx, state).await
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Take => select_backups(cx, tx, s).await,
-            Db::Forget => delete_rows(cx, tx, s).await,
+            Db::Take => select_backups(cx, tx, state).await,
+            Db::Forget => delete_rows(cx, tx, state).await,
         }
     }
 
@@ -93,24 +99,27 @@ impl Operation for ExpireBackups {
         UndoDb::Take: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        undo_selection(tx, s).await
+        undo_selection(tx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let backups = s.taken.iter().map(|(id, _)| id.clone()).collect();
-        let copies =
-            s.copies_taken.iter().map(|(id, storage, _)| (id.clone(), storage.clone())).collect();
-        output::BackupsExpired { backups, copies, stays: s.stays.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        let backups = state.taken.iter().map(|(id, _)| id.clone()).collect();
+        let copies = state
+            .copies_taken
+            .iter()
+            .map(|(id, storage, _)| (id.clone(), storage.clone()))
+            .collect();
+        output::BackupsExpired { backups, copies, stays: state.stays.clone() }
     }
 }
 
 /// Selects the backups to delete. From here on a user can no longer cancel it; those cancelled
 /// before are left alone.
-async fn select_backups(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    s.taken.clear();
-    for id in &s.backups {
+async fn select_backups(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    state.taken.clear();
+    for id in &state.backups {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         let is_unlocked = !backup.pinned && backup.locked_until(cx.app.now()).is_none();
         let is_due = is_unlocked && backup.status == BackupStatus::Deleting;
@@ -119,23 +128,24 @@ async fn select_backups(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Re
             continue;
         };
         store::backups::update(tx, &backup).await?;
-        s.taken.push((backup.id, deleting));
+        state.taken.push((backup.id, deleting));
     }
-    select_copies(cx, tx, s).await
+    select_copies(cx, tx, state).await
 }
 
 /// Selects single copies to delete: only if another good copy stays, and the backup is neither in
 /// use nor pinned.
-async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    s.copies_taken.clear();
+async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    state.copies_taken.clear();
     let now = cx.app.now();
     let in_use = store::restores::in_use(tx).await?;
-    for (id, storage) in &s.copies {
+    for (id, storage) in &state.copies {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        let is_being_read =
-            in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);
-        let is_other_good_copy =
-            |c: &StoredCopy| c.storage != *storage && c.is_good() && c.kind != REFLINK_KIND;
+        let is_being_read = in_use.contains(id)
+            || backup.copies.iter().any(|copy| copy.status == BackupStatus::Running);
+        let is_other_good_copy = |copy: &StoredCopy| {
+            copy.storage != *storage && copy.is_good() && copy.kind != REFLINK_KIND
+        };
         if is_being_read
             || backup.pinned
             || !backup.is_good()
@@ -144,31 +154,32 @@ async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Res
             continue;
         }
         let is_unlocked =
-            |c: &StoredCopy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
-        let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && is_unlocked(c))
+            |copy: &StoredCopy| copy.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
+        let Some(copy) =
+            backup.copies.iter_mut().find(|copy| copy.storage == *storage && is_unlocked(copy))
         else {
             continue;
         };
         let Some(until) = copy.deleting_until.take_if(|t| *t <= now) else { continue };
-        s.copies_taken.push((backup.id.clone(), storage.clone(), until));
+        state.copies_taken.push((backup.id.clone(), storage.clone(), until));
         store::backups::update(tx, &backup).await?;
     }
     Ok(())
 }
 
-async fn undo_selection(tx: &mut Tx, s: &State) -> Result<()> {
-    for (id, deleting) in &s.taken {
+async fn undo_selection(tx: &mut Tx, state: &State) -> Result<()> {
+    for (id, deleting) in &state.taken {
         if let Some(mut backup) = store::backups::get(tx, id).await.optional()? {
             backup.deleting = Some(deleting.clone());
             store::backups::update(tx, &backup).await?;
         }
     }
-    for (id, storage, until) in &s.copies_taken {
+    for (id, storage, until) in &state.copies_taken {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         for copy in backup
             .copies
             .iter_mut()
-            .filter(|c| c.storage == *storage && c.status == BackupStatus::Deleting)
+            .filter(|copy| copy.storage == *storage && copy.status == BackupStatus::Deleting)
         {
             copy.deleting_until = Some(*until);
         }
@@ -177,34 +188,35 @@ async fn undo_selection(tx: &mut Tx, s: &State) -> Result<()> {
     Ok(())
 }
 
-async fn delete_selected(cx: &StepContext<App>, s: &mut State) -> Result<()> {
+async fn delete_selected(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let mut whole_backups = vec![];
-    for (id, _) in &s.taken {
+    for (id, _) in &state.taken {
         whole_backups.push(backups::get(&cx.app, id).await?);
     }
     let mut single_copies = vec![];
-    for (id, storage, _) in &s.copies_taken {
+    for (id, storage, _) in &state.copies_taken {
         // A user may have deleted the backup since, with all its copies.
         single_copies
             .extend(backups::get(&cx.app, id).await.optional()?.map(|backup| (backup, storage)));
     }
-    let copies_of_whole = whole_backups.iter().flat_map(|b| b.copies.iter().map(move |c| (b, c)));
+    let copies_of_whole =
+        whole_backups.iter().flat_map(|b| b.copies.iter().map(move |copy| (b, copy)));
     let selected_copies = single_copies.iter().flat_map(|(b, storage)| {
-        b.copies.iter().filter(move |c| c.storage == **storage).map(move |c| (b, c))
+        b.copies.iter().filter(move |copy| copy.storage == **storage).map(move |copy| (b, copy))
     });
     let copies: Vec<_> = copies_of_whole.chain(selected_copies).collect();
-    delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
+    delete_snapshots::delete_copies(cx, &copies, &mut state.stays).await
 }
 
-async fn delete_rows(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    for (id, _) in &s.taken {
+async fn delete_rows(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    for (id, _) in &state.taken {
         if let Some(backup) = store::backups::get(tx, id).await.optional()? {
-            undeletable::forget(tx, &backup, &s.stays, cx.app.now()).await?;
+            undeletable::forget(tx, &backup, &state.stays, cx.app.now()).await?;
         }
     }
-    for (id, storage, _) in &s.copies_taken {
+    for (id, storage, _) in &state.copies_taken {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        undeletable::forget_copy(tx, &mut backup, storage, &s.stays, cx.app.now()).await?;
+        undeletable::forget_copy(tx, &mut backup, storage, &state.stays, cx.app.now()).await?;
         settle(&mut backup);
         backups::update(tx, &backup).await?;
     }

@@ -125,10 +125,10 @@ pub(crate) async fn delete_unfinished(
 ) -> Result<()> {
     let repository = repositories::repository_of(&cx.app, backup, storage).await?;
     let published = match call_agent(cx, ListSnapshots { repository: repository.clone() }).await {
-        Ok(all) => all
+        Ok(snapshots) => snapshots
             .into_iter()
-            .filter(|p| p.label.backup == backup.id)
-            .map(|p| p.id)
+            .filter(|snapshot| snapshot.label.backup == backup.id)
+            .map(|snapshot| snapshot.id)
             .collect::<Vec<_>>(),
         Err(e) if stored && e.kind != ErrorKind::NotFound => return Err(e),
         Err(_) => return Ok(()),

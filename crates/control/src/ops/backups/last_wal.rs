@@ -29,7 +29,7 @@ use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Clients or the user wait meanwhile.
+/// The time limit for archiving, which is short because clients or the user wait meanwhile.
 const LIMIT: Duration = Duration::from_secs(10);
 /// The time limit for an off-site storage that the cluster uses by default.
 const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
@@ -67,7 +67,8 @@ pub(crate) async fn archive_at_stop(app: &App, topology: &Topology) -> Result<()
     store_end(app, topology, &end, Instant::now() + LIMIT, LIMIT).await
 }
 
-/// Before point-in-time recovery is turned off, which deletes the spool. A failure stops nothing.
+/// Archives the last WAL before point-in-time recovery is turned off, which deletes the spool. A
+/// failure is only logged.
 pub(crate) async fn archive_before_release(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let archive = app.wal_archive_state(&cluster.id).await?;
@@ -108,16 +109,16 @@ async fn receive(app: &App, cluster: &Cluster, deadline: Instant) -> Result<Opti
     if cluster.pitr.is_none() || archive.is_none_or(|archive| archive.chain.is_none()) {
         return Ok(None);
     }
-    let (chain, kept) = timeout_at(deadline, wal_archiver::ensure_archiving(app, cluster))
+    let (chain, status) = timeout_at(deadline, wal_archiver::ensure_archiving(app, cluster))
         .await
         .map_err(|_| timeout_error())??;
-    if let Some(why) = kept.broken {
-        return Err(Error::conflict(ErrorCode::LineEnded, why));
+    if let Some(reason) = status.broken {
+        return Err(Error::conflict(ErrorCode::LineEnded, reason));
     }
-    let behind =
+    let lagging_error =
         || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
-    let until = kept.at.ok_or_else(behind)?;
-    Ok(Some(WalEnd { chain, position: kept.position, until }))
+    let until = status.at.ok_or_else(lagging_error)?;
+    Ok(Some(WalEnd { chain, position: status.position, until }))
 }
 
 /// Stores the WAL in all storages that are not known to fail.
@@ -129,10 +130,10 @@ async fn store_end(
     offsite_limit: Duration,
 ) -> Result<()> {
     let cluster = &topology.cluster;
-    let Some(keeping) = &cluster.pitr else { return Ok(()) };
+    let Some(pitr_config) = &cluster.pitr else { return Ok(()) };
     let archive = app.wal_archive_state(&cluster.id).await?;
     let archive = archive.unwrap_or_default();
-    let works = |storage: &&StorageId| {
+    let is_healthy = |storage: &&StorageId| {
         archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
     };
     let end = End { app, topology, line: &end.chain, position: &end.position, until: end.until };
@@ -144,10 +145,10 @@ async fn store_end(
             deadline
         }
     };
-    let stored = keeping
+    let stored = pitr_config
         .storages
         .iter()
-        .filter(works)
+        .filter(is_healthy)
         .map(|storage| end.store_alone(storage, deadline_of(storage)));
     futures::future::join_all(stored).await.into_iter().collect()
 }
@@ -175,7 +176,7 @@ impl Drop for Turn<'_> {
 }
 
 impl End<'_> {
-    /// After the upload that may still be running.
+    /// Stores the end of the WAL, after waiting for a regular upload that may still be running.
     async fn store_alone(&self, storage: &StorageId, deadline: Instant) -> Result<()> {
         let storing = async {
             while !self.app.wal_uploads.try_begin(&self.topology.cluster.id, storage) {

@@ -66,10 +66,10 @@ impl Operation for Drill {
         .named("restore test")
         .progress("Testing a restore of {}", "Tested a restore of {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Restore => restore(cx, s).await,
-            Effect::Remove => destroy::remove_own_node(cx, &s.node).await,
+            Effect::Restore => restore(cx, state).await,
+            Effect::Remove => destroy::remove_own_node(cx, &state.node).await,
         }
     }
 
@@ -78,18 +78,18 @@ impl Operation for Drill {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(cx, tx, s).await
+        record(cx, tx, state).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Restore: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        destroy::remove_own_node(cx, &s.node).await
+        destroy::remove_own_node(cx, &state.node).await
     }
 
     /// If the data was damaged, the backup fails: [`crate::tasks::backups::restore_tests`] then
@@ -100,30 +100,30 @@ impl Operation for Drill {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         cx.app.signals.restore_test_ended.notify_one();
-        add_to_history(cx, tx, s, &end).await?;
+        add_to_history(cx, tx, state, &end).await?;
         let (OperationOutcome::Failed(e) | OperationOutcome::Stuck(e)) = end else { return Ok(()) };
         // With a point in time, the WAL archive may be damaged instead of the backup.
-        if e.kind != ErrorKind::Integrity || s.until.is_some() {
+        if e.kind != ErrorKind::Integrity || state.until.is_some() {
             return Ok(());
         }
-        let mut backup = store::backups::get(tx, &s.backup).await?;
-        put_checks(&mut backup, s);
+        let mut backup = store::backups::get(tx, &state.backup).await?;
+        put_checks(&mut backup, state);
         let backup = mark_failed(
             cx,
             tx,
             backup,
-            s.seconds,
+            state.seconds,
             format!("the restore test failed: {}", e.message),
         )
         .await?;
         blame_damaged_copy(tx, backup).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::RestoreTested { backup: s.backup.clone(), seconds: s.seconds }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::RestoreTested { backup: state.backup.clone(), seconds: state.seconds }
     }
 }
 
@@ -133,11 +133,11 @@ async fn mark_failed(
     tx: &mut Tx,
     mut backup: Backup,
     seconds: Option<f64>,
-    why: String,
+    message: String,
 ) -> Result<Backup> {
     backup.restore_test =
         Some(Outcome { at: cx.app.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
-    backup.error = Some(why);
+    backup.error = Some(message);
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await?;
     mark_dependents_suspicious(tx, &backup).await?;
@@ -155,12 +155,12 @@ impl Refused {
     /// Returns the damage that a restore found in the backup. `None` for a restore to a point in
     /// time, where the WAL archive may be damaged instead.
     pub(crate) fn by<T>(
-        done: &Result<T>,
+        result: &Result<T>,
         storage: &StorageId,
         until: Option<Time>,
     ) -> Option<Refused> {
         let damaged =
-            done.as_ref().err().filter(|e| e.kind == ErrorKind::Integrity && until.is_none())?;
+            result.as_ref().err().filter(|e| e.kind == ErrorKind::Integrity && until.is_none())?;
         Some(Refused { storage: storage.clone(), why: damaged.message.clone() })
     }
 }
@@ -226,9 +226,13 @@ pub(crate) async fn record_good_restore(
 }
 
 /// Marks the copies as damaged that failed since the backup last passed a test, except the one in
-/// the `sound` storage. A test with a failed check says nothing about its copy: an assertion may
+/// `good_storage`. A test with a failed check says nothing about its copy: an assertion may
 /// have been wrong.
-async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) -> Result<()> {
+async fn fail_other_copies(
+    tx: &mut Tx,
+    backup: &mut Backup,
+    good_storage: &StorageId,
+) -> Result<()> {
     let history =
         store::restore_test_results::list(tx, &backup.cluster, &Paging::new(Some(500), None)?)
             .await?
@@ -240,7 +244,7 @@ async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) 
     for test in since_passed.filter(|test| {
         test.result == RestoreTestOutcome::Failed && !test.checks.iter().any(Check::failed)
     }) {
-        let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != sound) else {
+        let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != good_storage) else {
             continue;
         };
         if let Some(copy) =
@@ -257,11 +261,11 @@ async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) 
 /// Backups that reuse data of the failed one may be damaged too. They are suspicious until a
 /// restore test of them passes.
 async fn mark_dependents_suspicious(tx: &mut Tx, failed: &Backup) -> Result<()> {
-    let all = store::backups::of_cluster(tx, &failed.cluster).await?;
-    let built = base_backup::built_on(&all, &failed.id);
-    for mut backup in all
+    let cluster_backups = store::backups::of_cluster(tx, &failed.cluster).await?;
+    let dependents = base_backup::built_on(&cluster_backups, &failed.id);
+    for mut backup in cluster_backups
         .into_iter()
-        .filter(|b| b.verification == Verification::Verified && built.contains(&b.id))
+        .filter(|b| b.verification == Verification::Verified && dependents.contains(&b.id))
     {
         backup.verification = Verification::Suspicious;
         backup.checks.push(Check::new(
@@ -274,8 +278,8 @@ async fn mark_dependents_suspicious(tx: &mut Tx, failed: &Backup) -> Result<()> 
     Ok(())
 }
 
-async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.app, &s.backup).await?;
+async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &state.backup).await?;
     let history = store::restore_test_results::list(
         &mut *cx.app.store.read().await?,
         &backup.cluster,
@@ -283,16 +287,16 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     )
     .await?
     .items;
-    if s.storage.is_none() {
-        s.storage = test_schedule::turn(&backup, &history)
+    if state.storage.is_none() {
+        state.storage = test_schedule::turn(&backup, &history)
             .map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
     }
-    let storage = s.storage.as_ref().map(|(id, _)| id);
+    let storage = state.storage.as_ref().map(|(id, _)| id);
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, storage).await?;
-    let began = cx.app.now();
+    let started_at = cx.app.now();
     let plan = temporary_node(
         &topology::load(&cx.app, &backup.cluster).await?,
-        &s.node,
+        &state.node,
         &backup.engine_version,
         "drill",
     );
@@ -301,7 +305,7 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
     let (restore_test, label) =
         (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
-    let replay = restore_tests::replay(&cx.app, &backup, storage, s.until).await?;
+    let replay = restore_tests::replay(&cx.app, &backup, storage, state.until).await?;
     let verb = StageRestore {
         plan,
         repository,
@@ -312,12 +316,14 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    s.checks = match backup.metadata.as_ref().map_or(&[][..], |facts| &facts.shards) {
-        [] => call_agent(cx, verb).await.map(|done| [done.checks, done.test_checks].concat())?,
+    state.checks = match backup.metadata.as_ref().map_or(&[][..], |facts| &facts.shards) {
+        [] => {
+            call_agent(cx, verb).await.map(|staged| [staged.checks, staged.test_checks].concat())?
+        }
         shards => restore_shards(cx, verb, shards, &assertions).await?,
     };
-    s.seconds = Some(cx.app.now().seconds_since(began));
-    first_failure(&s.checks)
+    state.seconds = Some(cx.app.now().seconds_since(started_at));
+    first_failure(&state.checks)
 }
 
 /// Restores the shards one after the other, as together they may not fit into the memory of one
@@ -331,13 +337,13 @@ async fn restore_shards(
     let mut results = vec![];
     for shard in shards.iter().filter(|shard| !shard.slots().is_empty()) {
         let label = format!("{}-{}", verb.label, shard.number);
-        let done = call_agent(
+        let staged = call_agent(
             cx,
             StageRestore { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() },
         )
         .await?;
         destroy::drop_own(cx, &verb.plan.id, label).await?;
-        results.push((shard.number, [done.checks, done.test_checks].concat(), done.answers));
+        results.push((shard.number, [staged.checks, staged.test_checks].concat(), staged.answers));
     }
     Ok(test_schedule::of_shards(results, assertions))
 }
@@ -349,10 +355,10 @@ pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
     match checks.iter().find(|c| c.name.starts_with(assertion::CHECK_PREFIX) && !c.ok) {
         None => Ok(()),
         Some(open) => {
-            let why = open.detail.trim_start_matches("not checked: ");
+            let reason = open.detail.trim_start_matches("not checked: ");
             Err(Error::failed(
                 ErrorCode::NotChecked,
-                format!("no damage was found, but the check {} could not run: {why}", open.name),
+                format!("no damage was found, but the check {} could not run: {reason}", open.name),
             ))
         }
     }
@@ -392,33 +398,35 @@ pub(crate) fn temporary_node(
     }
 }
 
-async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let mut backup = store::backups::get(tx, &s.backup).await?;
-    if let Some((storage, _)) = s.storage.as_ref().filter(|_| backup.may_have_intact_copy()) {
+async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &state.backup).await?;
+    if let Some((storage, _)) = state.storage.as_ref().filter(|_| backup.may_have_intact_copy()) {
         fail_other_copies(tx, &mut backup, storage).await?;
     }
     backup.restore_test =
-        Some(Outcome { at: cx.app.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
+        Some(Outcome { at: cx.app.now(), ok: true, seconds: state.seconds.unwrap_or(0.0) });
     backup.verification = Verification::Drilled;
-    put_checks(&mut backup, s);
+    put_checks(&mut backup, state);
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await
 }
 
 /// Results of assertions that were removed since the last test are dropped.
-fn put_checks(backup: &mut Backup, s: &State) {
-    let is_of_assertions = |c: &Check| {
+fn put_checks(backup: &mut Backup, state: &State) {
+    let is_assertion_check = |c: &Check| {
         c.name.starts_with(assertion::CHECK_PREFIX) || c.name == assertion::SKIPPED_CHECK
     };
-    backup.checks.retain(|c| !is_of_assertions(c) && !s.checks.iter().any(|n| n.name == c.name));
-    backup.checks.extend(s.checks.iter().cloned());
+    backup
+        .checks
+        .retain(|c| !is_assertion_check(c) && !state.checks.iter().any(|n| n.name == c.name));
+    backup.checks.extend(state.checks.iter().cloned());
 }
 
 /// Adds the result to the history.
 async fn add_to_history(
     cx: &StepContext<App>,
     tx: &mut Tx,
-    s: &State,
+    state: &State,
     end: &OperationOutcome<'_>,
 ) -> Result<()> {
     let result = match end {
@@ -429,12 +437,18 @@ async fn add_to_history(
         }
         OperationOutcome::Stuck(_) => return Ok(()),
     };
-    let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
-    let seconds = s.seconds.filter(|_| result == RestoreTestOutcome::Passed);
+    let Some(backup) = store::backups::get(tx, &state.backup).await.optional()? else {
+        return Ok(());
+    };
+    let seconds = state.seconds.filter(|_| result == RestoreTestOutcome::Passed);
     let record = restore_tests::record(&cx.app, &backup, result, seconds, end.failure());
     store::restore_test_results::insert(
         tx,
-        &RestoreTestRecord { checks: s.checks.clone(), storage: s.storage.clone(), ..record },
+        &RestoreTestRecord {
+            checks: state.checks.clone(),
+            storage: state.storage.clone(),
+            ..record
+        },
     )
     .await
 }

@@ -54,14 +54,14 @@ impl Operation for SetPitr {
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::LastWal => {
-                let topology = topology::load(&cx.app, &s.cluster).await?;
+                let topology = topology::load(&cx.app, &state.cluster).await?;
                 last_wal::archive_before_release(&cx.app, &topology).await
             }
-            Effect::Apply => apply(cx, s, s.keeping.is_some()).await,
-            Effect::Base => make_base_backup(cx, s).await,
+            Effect::Apply => apply(cx, state, state.keeping.is_some()).await,
+            Effect::Base => make_base_backup(cx, state).await,
         }
     }
 
@@ -70,10 +70,10 @@ impl Operation for SetPitr {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.before = record(cx, tx, s, s.keeping.clone()).await?;
-        s.began = s.before.is_none() && s.keeping.is_some();
+        state.before = record(cx, tx, state, state.keeping.clone()).await?;
+        state.began = state.before.is_none() && state.keeping.is_some();
         Ok(())
     }
 
@@ -81,9 +81,9 @@ impl Operation for SetPitr {
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, s, s.before.is_some()).await
+        apply(cx, state, state.before.is_some()).await
     }
 
     async fn undo_db(
@@ -91,17 +91,17 @@ impl Operation for SetPitr {
         UndoDb::Record: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(cx, tx, s, s.before.clone()).await.map(drop)
+        record(cx, tx, state, state.before.clone()).await.map(drop)
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
-        !matches!(step, Steps::LastWal) || s.keeping.is_none()
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        !matches!(step, Steps::LastWal) || state.keeping.is_none()
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::PitrSet { cluster: s.cluster.clone(), backup: s.base.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::PitrSet { cluster: state.cluster.clone(), backup: state.base.clone() }
     }
 }
 
@@ -110,12 +110,12 @@ impl Operation for SetPitr {
 async fn record(
     cx: &StepContext<App>,
     tx: &mut Tx,
-    s: &State,
-    keeping: Option<PitrConfig>,
+    state: &State,
+    config: Option<PitrConfig>,
 ) -> Result<Option<PitrConfig>> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    if keeping.is_some() {
-        let mut archive = store::wal::archive_state(tx, &s.cluster).await?.unwrap_or_default();
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    if config.is_some() {
+        let mut archive = store::wal::archive_state(tx, &state.cluster).await?.unwrap_or_default();
         if cluster.pitr.is_none() {
             archive = WalArchiveState {
                 chain: Some(wal_catalogue::new_chain(cx.app.now())),
@@ -123,39 +123,40 @@ async fn record(
                 ..WalArchiveState::default()
             };
         }
-        store::wal::put_archive_state(tx, &s.cluster, &archive).await?;
+        store::wal::put_archive_state(tx, &state.cluster, &archive).await?;
     }
-    let before = std::mem::replace(&mut cluster.pitr, keeping);
+    let before = std::mem::replace(&mut cluster.pitr, config);
     store::clusters::update(tx, &cluster).await?;
     Ok(before)
 }
 
-async fn apply(cx: &StepContext<App>, s: &State, on: bool) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    if on {
+async fn apply(cx: &StepContext<App>, state: &State, is_enabled: bool) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    if is_enabled {
         return wal_archiver::ensure_archiving(&cx.app, &topology.cluster).await.map(drop);
     }
-    if s.keeping.is_none() && s.before.is_none() {
+    if state.keeping.is_none() && state.before.is_none() {
         return Ok(());
     }
-    wal_archiver::stop_archiving(&cx.app, &s.cluster, topology.plans()?).await
+    wal_archiver::stop_archiving(&cx.app, &state.cluster, topology.plans()?).await
 }
 
 /// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later
 /// get theirs from the task `archive_wal`.
-async fn make_base_backup(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
+async fn make_base_backup(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let Some(config) = state.keeping.as_ref().filter(|_| state.began) else { return Ok(()) };
     let description = child_backup::BEGINS_WINDOW.to_string();
-    let days = Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS));
-    let storages = keeping.storages.clone();
+    let days = Some(config.keep_days.max(backups::DEFAULT_RETENTION_DAYS));
+    let storages = config.storages.clone();
     let new = child_backup::Child {
         kind: BackupKind::Scheduled,
         description,
         days,
         storages,
-        optional: s.optional.clone(),
+        optional: state.optional.clone(),
     };
-    s.base =
-        Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadPreference::Primary).await?);
+    state.base = Some(
+        child_backup::child_into(cx, &state.cluster, "base", new, ReadPreference::Primary).await?,
+    );
     Ok(())
 }

@@ -53,14 +53,14 @@ async fn check(
     backup: &Backup,
     scrub: Scrub,
 ) -> Result<Vec<SnapshotHealth>> {
-    if scrub.before.iter().all(|one| one.backup == backup.id) {
+    if scrub.before.iter().all(|snapshot| snapshot.backup == backup.id) {
         return Ok(vec![]);
     }
     match call_agent(cx, scrub.verb.clone()).await {
         Ok(scrubbed) => Ok(scrub
             .changes(&scrubbed, cx.app.now())
             .into_iter()
-            .filter(|one| one.backup != backup.id)
+            .filter(|snapshot| snapshot.backup != backup.id)
             .collect()),
         Err(e) if e.code == ErrorCode::Cancelled => Err(e),
         // The storage did not answer the question, so everything keeps its state.

@@ -16,7 +16,7 @@ use mainstay_operations::StepContext;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the primary runs, or until waiting is no longer worth it. Returns its latest state.
 pub async fn wait_for_primary(
@@ -58,7 +58,7 @@ pub async fn wait_for_primary(
                 changed_at.elapsed().as_secs()
             ),
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -66,9 +66,10 @@ pub async fn wait_for_primary(
 pub fn best_replica(app: &App, topology: &Topology) -> Option<NodeId> {
     let running =
         topology.replicas().filter(|n| n.phase.is_none()).map(|n| (n, app.observed(&n.id)));
-    let running =
-        running.filter(|(node, seen)| node.is_verified() && seen.state == EngineState::Ready);
+    let running = running.filter(|(node, observation)| {
+        node.is_verified() && observation.state == EngineState::Ready
+    });
     running
-        .max_by_key(|(_, seen)| seen.position.as_ref().map(|p| p.bytes))
+        .max_by_key(|(_, observation)| observation.position.as_ref().map(|p| p.bytes))
         .map(|(node, _)| node.id.clone())
 }

@@ -74,10 +74,10 @@ impl Operation for Verify {
         .named("verify backup")
         .progress("Verifying a backup of {}", "Verified a backup of {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::ReadBack => read_back(cx, s).await,
-            Effect::Conclude => conclude(s),
+            Effect::ReadBack => read_back(cx, state).await,
+            Effect::Conclude => conclude(state),
         }
     }
 
@@ -86,59 +86,61 @@ impl Operation for Verify {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, s).await
+        record(tx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::BackupOutput { backup: s.backup.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::BackupOutput { backup: state.backup.clone() }
     }
 }
 
-async fn read_back(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    s.tries += 1;
+async fn read_back(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    state.tries += 1;
     // Copies that were read in an earlier attempt are not read again.
-    s.results.retain(|(_, result, _)| is_conclusive(result));
+    state.results.retain(|(_, result, _)| is_conclusive(result));
     for (copy, snapshot) in backup
         .copies
         .iter()
         .filter(|c| !c.is_discarded())
         .filter_map(|c| Some((c, c.snapshot.clone()?)))
     {
-        if !s.asks_for(copy) || s.results.iter().any(|(storage, ..)| *storage == copy.storage) {
+        if !state.asks_for(copy)
+            || state.results.iter().any(|(storage, ..)| *storage == copy.storage)
+        {
             continue;
         }
-        let result = if s.only.is_empty() {
+        let result = if state.only.is_empty() {
             verify_copy(cx, &backup, copy, snapshot).await
         } else {
-            scrub(cx, &backup, copy, &snapshot, s).await
+            scrub(cx, &backup, copy, &snapshot, state).await
         };
         if let Some(e) = result.as_ref().err().filter(|e| e.code == ErrorCode::Cancelled) {
             return Err(e.clone());
         }
-        s.results.push((copy.storage.clone(), result, cx.app.now()));
+        state.results.push((copy.storage.clone(), result, cx.app.now()));
     }
-    if s.only.is_empty() {
-        check_siblings(cx, &backup, s).await?;
+    if state.only.is_empty() {
+        check_siblings(cx, &backup, state).await?;
     }
-    let waits =
-        s.results.iter().filter_map(|(_, r, _)| r.as_ref().err()).find(|e| e.is_transient());
-    waits.filter(|_| s.tries < TRIES).map_or(Ok(()), |e| Err(e.clone()))
+    let transient_error =
+        state.results.iter().filter_map(|(_, r, _)| r.as_ref().err()).find(|e| e.is_transient());
+    transient_error.filter(|_| state.tries < TRIES).map_or(Ok(()), |e| Err(e.clone()))
 }
 
 /// Damaged or repaired data affects all backups that use it.
-async fn check_siblings(cx: &StepContext<App>, backup: &Backup, s: &mut State) -> Result<()> {
-    s.siblings.clear();
-    for (storage, result, _) in &s.results {
-        let was_bad =
+async fn check_siblings(cx: &StepContext<App>, backup: &Backup, state: &mut State) -> Result<()> {
+    state.siblings.clear();
+    for (storage, result, _) in &state.results {
+        let was_failed =
             backup.copies.iter().any(|c| &c.storage == storage && c.status == BackupStatus::Failed);
-        s.siblings.extend(match result {
+        state.siblings.extend(match result {
             Err(e) if shared_damage::means_damage(e) => {
                 shared_damage::find_newly_damaged(cx, backup, storage).await?
             }
-            Ok(_) if was_bad => shared_damage::find_repaired(cx, backup, storage).await?,
+            Ok(_) if was_failed => shared_damage::find_repaired(cx, backup, storage).await?,
             _ => vec![],
         });
     }
@@ -163,20 +165,23 @@ async fn scrub(
     backup: &Backup,
     copy: &StoredCopy,
     snapshot: &str,
-    s: &mut State,
+    state: &mut State,
 ) -> Result<u64> {
     let scrub =
         Scrub::new(&cx.app, &backup.cluster, &copy.storage, SnapshotFilter::All, back_up::DEPTH)
             .await
             .map_err(|e| explain_removed_storage(copy, e))?;
     let mut scrubbed = call_agent(cx, scrub.verb.clone()).await?;
-    s.siblings.extend(
+    state.siblings.extend(
         scrub
             .changes(&scrubbed, cx.app.now())
             .into_iter()
             .filter(|other| other.backup != backup.id),
     );
-    scrubbed.damaged.remove(snapshot).map_or(Ok(scrubbed.bytes), |why| Err(Error::integrity(why)))
+    scrubbed
+        .damaged
+        .remove(snapshot)
+        .map_or(Ok(scrubbed.bytes), |reason| Err(Error::integrity(reason)))
 }
 
 /// The storage was removed from Mainstay, which says nothing about the copy in it.
@@ -194,17 +199,23 @@ fn is_conclusive(result: &Result<u64, Error>) -> bool {
     result.as_ref().err().is_none_or(shared_damage::means_damage)
 }
 
-async fn record(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut backup = store::backups::get(tx, &s.backup).await?;
-    let storages: Vec<&str> =
-        backup.copies.iter().filter(|c| s.asks_for(c)).map(|c| c.storage_name.as_str()).collect();
-    let other = |c: &&Check| {
+async fn record(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &state.backup).await?;
+    let storages: Vec<&str> = backup
+        .copies
+        .iter()
+        .filter(|c| state.asks_for(c))
+        .map(|c| c.storage_name.as_str())
+        .collect();
+    let is_unaffected = |c: &&Check| {
         c.name != "verify"
-            || !s.only.is_empty() && !c.storage_name().is_some_and(|name| storages.contains(&name))
+            || !state.only.is_empty()
+                && !c.storage_name().is_some_and(|name| storages.contains(&name))
     };
-    let stays: Vec<Check> = backup.checks.iter().filter(other).cloned().collect();
-    backup.checks = stays;
-    for (storage, result, at) in &s.results {
+    let remaining_checks: Vec<Check> =
+        backup.checks.iter().filter(is_unaffected).cloned().collect();
+    backup.checks = remaining_checks;
+    for (storage, result, at) in &state.results {
         // A copy that expired in the meantime is ignored.
         let Some(copy) =
             backup.copies.iter_mut().find(|c| &c.storage == storage && !c.is_discarded())
@@ -212,13 +223,13 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
             continue;
         };
         if !is_conclusive(result) {
-            let why = result.as_ref().err().map(Message::from).unwrap_or_default();
+            let reason = result.as_ref().err().map(Message::from).unwrap_or_default();
             backup.checks.push(
                 Check::skipped(
                     "verify",
                     Message::new(
-                        format!("{}: it could not be read: {why}", copy.storage_name),
-                        why.actions,
+                        format!("{}: it could not be read: {reason}", copy.storage_name),
+                        reason.actions,
                     ),
                 )
                 .with_storage(&copy.storage_name),
@@ -245,26 +256,30 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
             .push(Check::new("verify", result.is_ok(), detail).with_storage(&copy.storage_name));
     }
     back_up::settle(&mut backup);
-    let read = s.results.iter().all(|(_, result, _)| result.is_ok());
-    if backup.verification == Verification::None && backup.status == BackupStatus::Completed && read
+    let is_all_read = state.results.iter().all(|(_, result, _)| result.is_ok());
+    if backup.verification == Verification::None
+        && backup.status == BackupStatus::Completed
+        && is_all_read
     {
         backup.verification = Verification::Verified;
     }
     backups::update(tx, &backup).await?;
-    damage::record(tx, &s.siblings).await?;
-    for (storage, ..) in &s.results {
+    damage::record(tx, &state.siblings).await?;
+    for (storage, ..) in &state.results {
         damage::update_health(tx, storage).await?;
     }
-    record_scrubs(tx, s, &backup).await
+    record_scrubs(tx, state, &backup).await
 }
 
 /// Records when the data in these storages was read, so that it is read again in time.
-async fn record_scrubs(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
-    for (storage, result, at) in s.results.iter().filter(|(storage, ..)| s.only.contains(storage)) {
+async fn record_scrubs(tx: &mut Tx, state: &State, backup: &Backup) -> Result<()> {
+    for (storage, result, at) in
+        state.results.iter().filter(|(storage, ..)| state.only.contains(storage))
+    {
         let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage) else { continue };
         let before =
             store::scrubs::get(tx, &backup.cluster, storage).await?.and_then(|r| r.good_at);
-        let reading = ScrubRecord {
+        let scrub_record = ScrubRecord {
             project: backup.project.clone(),
             cluster: backup.cluster.clone(),
             cluster_name: backup.cluster_name.to_string(),
@@ -276,18 +291,18 @@ async fn record_scrubs(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
             error: result.as_ref().err().map(|e| e.message.clone()),
             found_damage: result.as_ref().is_err_and(shared_damage::means_damage),
         };
-        store::scrubs::put(tx, &reading).await?;
+        store::scrubs::put(tx, &scrub_record).await?;
     }
     Ok(())
 }
 
-fn conclude(s: &State) -> Result<()> {
-    if s.results.is_empty() {
+fn conclude(state: &State) -> Result<()> {
+    if state.results.is_empty() {
         return Err(Error::conflict(ErrorCode::NoCopy, "the backup has no stored copy to verify"));
     }
-    let errors = || s.results.iter().filter_map(|(_, r, _)| r.as_ref().err());
+    let errors = || state.results.iter().filter_map(|(_, r, _)| r.as_ref().err());
     match errors().find(|e| shared_damage::means_damage(e)) {
-        Some(bad) => Err(Error { kind: ErrorKind::Integrity, ..bad.clone() }),
+        Some(damage) => Err(Error { kind: ErrorKind::Integrity, ..damage.clone() }),
         // Not retried: the storages were tried often enough.
         None => errors().next().map_or(Ok(()), |e| {
             Err(Error::failed(

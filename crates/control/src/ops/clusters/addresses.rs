@@ -67,8 +67,8 @@ impl AddressAssignment {
     ) -> Result<()> {
         let description = app.first_host_description().await?;
         for (node, address) in &mut self.nodes {
-            let n = assign_host_number(tx, node.as_str()).await?;
-            *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
+            let number = assign_host_number(tx, node.as_str()).await?;
+            *address = Some(SocketAddress { host: in_block(description.block, number)?, port });
         }
         let row = store::clusters::get(tx, cluster).await?;
         let by_role = !row.is_sharded()
@@ -77,10 +77,10 @@ impl AddressAssignment {
                 .get(&row.engine)
                 .is_none_or(|facts| facts.clients == ClientRouting::ByRole);
         for endpoint in endpoints.iter().filter(|endpoint| by_role || **endpoint == "rw") {
-            let n = assign_host_number(tx, &endpoint_owner(cluster, endpoint)).await?;
+            let number = assign_host_number(tx, &endpoint_owner(cluster, endpoint)).await?;
             let host = match app.options.endpoint_address {
                 Some(a) => a.to_string(),
-                None => in_block(description.block, n)?,
+                None => in_block(description.block, number)?,
             };
             let slot = if *endpoint == "rw" { &mut self.read_write } else { &mut self.read_only };
             *slot = Some(SocketAddress { host, port });
@@ -101,9 +101,13 @@ impl AddressAssignment {
         let previous_addresses =
             [("rw", Some(&deleted_cluster.read_write)), ("ro", deleted_cluster.read_only.as_ref())];
         for (endpoint, address) in &previous_addresses {
-            if let Some(n) = address.and_then(|a| number_in(block, &a.host)) {
-                store::addresses::take_if_free(tx, &endpoint_owner(&deleted_cluster.id, endpoint), n)
-                    .await?;
+            if let Some(number) = address.and_then(|a| number_in(block, &a.host)) {
+                store::addresses::take_if_free(
+                    tx,
+                    &endpoint_owner(&deleted_cluster.id, endpoint),
+                    number,
+                )
+                .await?;
             }
         }
         let endpoints: &[&str] = if self.nodes.len() > 1 { &["rw", "ro"] } else { &["rw"] };
@@ -135,11 +139,11 @@ impl AddressAssignment {
             Some((node, _)) => Some(app.node(node).await?.cluster),
             None => None,
         };
-        if let Some(own) = &cluster {
+        if let Some(cluster_id) = &cluster {
             taken.extend(
                 claims
                     .iter()
-                    .filter(|(_, holder)| *holder != own)
+                    .filter(|(_, holder)| *holder != cluster_id)
                     .map(|(address, _)| address.clone()),
             );
         }
@@ -155,9 +159,9 @@ impl AddressAssignment {
             .iter_mut()
             .chain(&mut self.read_only)
             .map(|a| (None, cluster.clone(), a));
-        let all: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> =
+        let addresses: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> =
             nodes.chain(endpoints).collect();
-        for (node, cluster, address) in all {
+        for (node, cluster, address) in addresses {
             find_port(app, address, node, cluster.clone().filter(|_| may_reuse), &taken).await?;
             claims.extend(cluster.map(|cluster| (address.clone(), cluster)));
             taken.push(address.clone());
@@ -166,8 +170,8 @@ impl AddressAssignment {
     }
 
     pub fn address_of(&self, node: &NodeId) -> Result<SocketAddress> {
-        let found = self.nodes.iter().find(|(n, _)| n == node).and_then(|(_, a)| a.clone());
-        found.ok_or_else(|| Error::internal(format!("no address was assigned to {node}")))
+        let address = self.nodes.iter().find(|(id, _)| id == node).and_then(|(_, a)| a.clone());
+        address.ok_or_else(|| Error::internal(format!("no address was assigned to {node}")))
     }
 }
 
@@ -175,10 +179,11 @@ impl AddressAssignment {
 /// that the read-write endpoint has, or would have.
 pub async fn pooled_route(app: &App, cluster: &Cluster) -> Result<PooledRoute> {
     let numbers = store::addresses::all(&mut *app.store.read().await?).await?;
-    let own = numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
+    let read_write_entry =
+        numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
     let loopback_host = in_block(
         app.first_host_description().await?.block,
-        own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1,
+        read_write_entry.ok_or_else(|| Error::internal("the endpoint has no number"))?.1,
     )?;
     let mut addresses = [
         (&cluster.read_write.host, POOLED_PORT),
@@ -363,12 +368,12 @@ pub async fn is_free(app: &App, deleted_cluster: &Cluster) -> Result<bool> {
     let is_assignable = match (app.options.endpoint_address, number_in(block, &address.host)) {
         (Some(wanted), _) => wanted == ip,
         (None, None) => false,
-        (None, Some(n)) => {
+        (None, Some(number)) => {
             let owner = endpoint_owner(&deleted_cluster.id, "rw");
             store::addresses::all(&mut *app.store.read().await?)
                 .await?
                 .iter()
-                .all(|(o, taken)| *taken != n || *o == owner)
+                .all(|(o, taken)| *taken != number || *o == owner)
         }
     };
     Ok(is_assignable
@@ -385,21 +390,21 @@ fn number_in(block: IpAddr, host: &str) -> Option<i64> {
     let (IpAddr::V4(first), IpAddr::V4(address)) = (block, host.parse::<IpAddr>().ok()?) else {
         return None;
     };
-    let n = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * HOSTS_PER_BLOCK
+    let number = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * HOSTS_PER_BLOCK
         + i64::from(address.octets()[3]);
-    (in_block(block, n).ok()? == host).then_some(n)
+    (in_block(block, number).ok()? == host).then_some(number)
 }
 
-/// Returns the address with the host number `n`. After `127.A.B.0/24` come the other blocks of
+/// Returns the address with this host number. After `127.A.B.0/24` come the other blocks of
 /// `127.A+64.0.0/16`, which no installation uses as its first block.
-fn in_block(block: IpAddr, n: i64) -> Result<String> {
+fn in_block(block: IpAddr, number: i64) -> Result<String> {
     let IpAddr::V4(v4) = block else {
         return Err(Error::internal("the address block is not IPv4"));
     };
     let [a, b, c, _] = v4.octets();
     let outside = |_| Error::internal("the address number is outside the address blocks");
-    let block_offset = u8::try_from((n - 1) / HOSTS_PER_BLOCK).map_err(outside)?;
-    let last = u8::try_from((n - 1) % HOSTS_PER_BLOCK + 1).map_err(outside)?;
+    let block_offset = u8::try_from((number - 1) / HOSTS_PER_BLOCK).map_err(outside)?;
+    let last = u8::try_from((number - 1) % HOSTS_PER_BLOCK + 1).map_err(outside)?;
     Ok(Ipv4Addr::new(
         a,
         if block_offset == 0 { b } else { b.wrapping_add(64) },
@@ -432,10 +437,11 @@ mod tests {
     #[test]
     fn every_number_has_an_address_of_its_own() {
         let block = IpAddr::from([127, 70, 255, 0]);
-        let some = [2, 254, 255, store::addresses::LAST].map(|n| in_block(block, n).unwrap());
+        let some =
+            [2, 254, 255, store::addresses::LAST].map(|number| in_block(block, number).unwrap());
         assert_eq!(some, ["127.70.255.2", "127.70.255.254", "127.134.0.1", "127.134.254.254"]);
-        for n in 1..=store::addresses::LAST {
-            assert_eq!(number_in(block, &in_block(block, n).unwrap()), Some(n));
+        for number in 1..=store::addresses::LAST {
+            assert_eq!(number_in(block, &in_block(block, number).unwrap()), Some(number));
         }
         assert!(
             ["10.70.255.2", "127.70.0.1", "127.134.255.2", "::1"]

@@ -50,9 +50,9 @@ impl Operation for AttachCluster {
         &self,
         Effect::Register: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         call_agent(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
         probe::probe_cluster(&cx.app, &topology).await.map(drop)
     }
@@ -62,18 +62,18 @@ impl Operation for AttachCluster {
         Db::Ready: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        create_cluster::ready(tx, &s.as_created()).await
+        create_cluster::ready(tx, &state.as_created()).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Register: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if s.is_new { destroy::remove_own_node(cx, &s.node).await } else { Ok(()) }
+        if state.is_new { destroy::remove_own_node(cx, &state.node).await } else { Ok(()) }
     }
 
     async fn finished(
@@ -81,21 +81,21 @@ impl Operation for AttachCluster {
         end: OperationOutcome<'_>,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match end {
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
             | OperationOutcome::Abandoned
-                if s.is_new =>
+                if state.is_new =>
             {
-                create_cluster::forget(tx, &s.as_created()).await
+                create_cluster::forget(tx, &state.as_created()).await
             }
             _ => Ok(()),
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }

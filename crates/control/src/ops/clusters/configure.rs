@@ -84,9 +84,9 @@ impl Operation for Configure {
         &self,
         Effect::Apply: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.restart_needed = apply(cx, s).await?;
+        state.restart_needed = apply(cx, state).await?;
         Ok(())
     }
 
@@ -95,18 +95,18 @@ impl Operation for Configure {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, s).await
+        record(tx, state).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        restore_settings(cx, s).await
+        restore_settings(cx, state).await
     }
 
     async fn undo_db(
@@ -114,9 +114,9 @@ impl Operation for Configure {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        forget(tx, s).await
+        forget(tx, state).await
     }
 
     async fn finished(
@@ -124,31 +124,34 @@ impl Operation for Configure {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if end == OperationOutcome::Succeeded { update_alert(cx, tx, s).await } else { Ok(()) }
+        if end == OperationOutcome::Succeeded { update_alert(cx, tx, state).await } else { Ok(()) }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterConfigured { cluster: s.cluster.clone(), restart_needed: s.restart_needed }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterConfigured {
+            cluster: state.cluster.clone(),
+            restart_needed: state.restart_needed,
+        }
     }
 }
 
-async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    s.before_setup = Some(cluster.setup.clone());
-    s.before = std::mem::replace(&mut cluster.settings, s.settings.clone());
-    cluster.setup.server_defaults = s.server_defaults.unwrap_or(cluster.setup.server_defaults);
-    cluster.setup.reasons = s.reasons.clone().unwrap_or(cluster.setup.reasons);
-    cluster.setup.refused.clone_from(&s.refused);
+async fn record(tx: &mut Tx, state: &mut State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    state.before_setup = Some(cluster.setup.clone());
+    state.before = std::mem::replace(&mut cluster.settings, state.settings.clone());
+    cluster.setup.server_defaults = state.server_defaults.unwrap_or(cluster.setup.server_defaults);
+    cluster.setup.reasons = state.reasons.clone().unwrap_or(cluster.setup.reasons);
+    cluster.setup.refused.clone_from(&state.refused);
     store::clusters::update(tx, &cluster).await
 }
 
-async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    cluster.settings.clone_from(&s.before);
+async fn forget(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    cluster.settings.clone_from(&state.before);
     // The rest, such as the expiry of a copy, may have been changed meanwhile.
-    if let Some(before) = &s.before_setup {
+    if let Some(before) = &state.before_setup {
         cluster.setup.server_defaults = before.server_defaults;
         cluster.setup.reasons.clone_from(&before.reasons);
         cluster.setup.refused.clone_from(&before.refused);
@@ -158,14 +161,14 @@ async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
 
 /// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns
 /// whether a setting needs a restart.
-async fn apply(cx: &StepContext<App>, s: &State) -> Result<bool> {
-    configure(cx, &topology::load(&cx.app, &s.cluster).await?).await
+async fn apply(cx: &StepContext<App>, state: &State) -> Result<bool> {
+    configure(cx, &topology::load(&cx.app, &state.cluster).await?).await
 }
 
-async fn restore_settings(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
-    topology.cluster.settings.clone_from(&s.before);
-    topology.cluster.setup = s.before_setup.clone().unwrap_or(topology.cluster.setup);
+async fn restore_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
+    topology.cluster.settings.clone_from(&state.before);
+    topology.cluster.setup = state.before_setup.clone().unwrap_or(topology.cluster.setup);
     configure(cx, &topology).await.map(drop)
 }
 
@@ -179,13 +182,13 @@ pub(crate) async fn configure(cx: &StepContext<App>, topology: &Topology) -> Res
 }
 
 /// The alert about refused settings stays until a user changes the settings.
-async fn update_alert(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn update_alert(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let kind = AlertKind::SettingsRefused;
     let now = cx.app.now();
-    let Some(refused) = &s.refused else {
-        return alerts::clear(tx, now, kind, s.cluster.as_str()).await;
+    let Some(refused) = &state.refused else {
+        return alerts::clear(tx, now, kind, state.cluster.as_str()).await;
     };
-    let cluster = store::clusters::get(tx, &s.cluster).await?;
+    let cluster = store::clusters::get(tx, &state.cluster).await?;
     let condition =
         AlertCondition::for_cluster(&cluster, kind, settings::refusal(&cluster, refused));
     alerts::raise(tx, now, &condition).await

@@ -54,28 +54,34 @@ impl Operation for CreateCluster {
     const WORDING: Wording =
         Wording::new("Create cluster", "could not create {}").progress("Creating {}", "Created {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => s.placing.find_ports(&cx.app).await,
-            Effect::PrepareNodes => prepare(cx, &s.cluster).await,
-            Effect::StartPrimary => start_primary(cx, &s.cluster).await,
-            Effect::SeedReplicas => seed_replicas(cx, &s.cluster).await,
-            Effect::OpenEndpoint => open_endpoint(cx, s).await,
+            Effect::FindPorts => state.placing.find_ports(&cx.app).await,
+            Effect::PrepareNodes => prepare(cx, &state.cluster).await,
+            Effect::StartPrimary => start_primary(cx, &state.cluster).await,
+            Effect::SeedReplicas => seed_replicas(cx, &state.cluster).await,
+            Effect::OpenEndpoint => open_endpoint(cx, state).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::TakeAddresses => take(&cx.app, tx, s).await,
-            Db::RecordAddresses => record(tx, s).await,
-            Db::Ready => ready(tx, s).await,
+            Db::TakeAddresses => take(&cx.app, tx, state).await,
+            Db::RecordAddresses => record(tx, state).await,
+            Db::Ready => ready(tx, state).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::PrepareNodes => remove_nodes(cx, s).await,
-            UndoEffect::OpenEndpoint => routes::close(cx, &s.cluster).await,
+            UndoEffect::PrepareNodes => remove_nodes(cx, state).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &state.cluster).await,
         }
     }
 
@@ -84,38 +90,38 @@ impl Operation for CreateCluster {
         end: OperationOutcome<'_>,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match end {
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
-            | OperationOutcome::Abandoned => forget(tx, s).await,
+            | OperationOutcome::Abandoned => forget(tx, state).await,
             OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
-pub(crate) async fn take(app: &App, tx: &mut Tx, s: &mut State) -> Result<()> {
-    let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
-    s.placing.nodes = nodes.into_iter().map(|n| (n.id, None)).collect();
-    let endpoints: &[&str] = if s.with_read_only { &["rw", "ro"] } else { &["rw"] };
-    s.placing.take(app, tx, &s.cluster, s.default_port, endpoints).await
+pub(crate) async fn take(app: &App, tx: &mut Tx, state: &mut State) -> Result<()> {
+    let nodes = store::nodes::of_cluster(tx, &state.cluster).await?;
+    state.placing.nodes = nodes.into_iter().map(|n| (n.id, None)).collect();
+    let endpoints: &[&str] = if state.with_read_only { &["rw", "ro"] } else { &["rw"] };
+    state.placing.take(app, tx, &state.cluster, state.default_port, endpoints).await
 }
 
-pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    for mut node in store::nodes::of_cluster(tx, &s.cluster).await? {
-        node.address = s.placing.address_of(&node.id)?;
+pub(crate) async fn record(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    for mut node in store::nodes::of_cluster(tx, &state.cluster).await? {
+        node.address = state.placing.address_of(&node.id)?;
         store::nodes::update(tx, &node).await?;
     }
-    if let Some(rw) = &s.placing.read_write {
+    if let Some(rw) = &state.placing.read_write {
         cluster.read_write = rw.clone();
     }
-    cluster.read_only = s.placing.read_only.clone();
+    cluster.read_only = state.placing.read_only.clone();
     store::clusters::update(tx, &cluster).await
 }
 
@@ -149,7 +155,7 @@ pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) ->
     }
     if topology.cluster.is_multi_primary() {
         cold_start::ensure_first(cx, &topology).await?;
-        // A node that joins has to be a part of the whole before the next one comes.
+        // Each node must be a full member before the next one joins.
         for join in joins {
             call_agent(cx, join).await?;
         }
@@ -163,37 +169,37 @@ pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) ->
     }
 }
 
-/// The endpoint leads to nodes without a phase; those of a cluster being created get theirs taken
-/// away only in `ready`, so the route is made from a copy without.
-pub(crate) async fn open_endpoint(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
+/// The endpoint routes only to nodes without a phase. New nodes keep their phase until `ready`, so
+/// the route is built from a copy of the topology in which the phases are cleared.
+pub(crate) async fn open_endpoint(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
     topology.nodes.iter_mut().for_each(|n| n.phase = None);
     routes::set_mode(cx, &topology, &routes::RoutingMode::ByRole { without: vec![] }).await?;
     probe::probe_cluster(&cx.app, &topology).await.map(drop)
 }
 
-pub(crate) async fn ready(tx: &mut Tx, s: &State) -> Result<()> {
-    for mut node in store::nodes::of_cluster(tx, &s.cluster).await? {
+pub(crate) async fn ready(tx: &mut Tx, state: &State) -> Result<()> {
+    for mut node in store::nodes::of_cluster(tx, &state.cluster).await? {
         node.phase = None;
         store::nodes::update(tx, &node).await?;
     }
-    node_steps::set_phase(tx, &s.cluster, None).await
+    node_steps::set_phase(tx, &state.cluster, None).await
 }
 
-pub(crate) async fn remove_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
+pub(crate) async fn remove_nodes(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let nodes: Vec<NodeId> = state.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
     for node in nodes {
         destroy::remove_own_node(cx, &node).await?;
     }
     Ok(())
 }
 
-/// Every row of the cluster that did not come to be.
-pub(crate) async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
-    let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
-    addresses::release(tx, &s.cluster, &nodes, &["rw", "ro"]).await?;
-    store::schedules::delete_of_cluster(tx, &s.cluster).await?;
-    store::assertions::delete_of_cluster(tx, &s.cluster).await?;
-    store::clusters::remove_with_nodes(tx, &s.cluster).await?;
-    store::secrets::delete_owner(tx, s.cluster.as_str()).await
+/// Deletes all rows of a cluster whose creation has failed.
+pub(crate) async fn forget(tx: &mut Tx, state: &State) -> Result<()> {
+    let nodes: Vec<NodeId> = state.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
+    addresses::release(tx, &state.cluster, &nodes, &["rw", "ro"]).await?;
+    store::schedules::delete_of_cluster(tx, &state.cluster).await?;
+    store::assertions::delete_of_cluster(tx, &state.cluster).await?;
+    store::clusters::remove_with_nodes(tx, &state.cluster).await?;
+    store::secrets::delete_owner(tx, state.cluster.as_str()).await
 }

@@ -155,81 +155,83 @@ impl Operation for Migrate {
         .named("migration")
         .progress("Migrating a database into {}", "Migrated a database into {}");
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::Follow | Steps::WaitForCutover | Steps::CleanSource => s.is_live,
-            Steps::Copy => !s.is_live,
-            Steps::StopWrites | Steps::Compare => s.source.is_some(),
-            Steps::DrainSource => s.drains_source,
-            Steps::DropDump => s.source.is_none(),
+            Steps::Follow | Steps::WaitForCutover | Steps::CleanSource => state.is_live,
+            Steps::Copy => !state.is_live,
+            Steps::StopWrites | Steps::Compare => state.source.is_some(),
+            Steps::DrainSource => state.drains_source,
+            Steps::DropDump => state.source.is_none(),
             _ => true,
         }
     }
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = topology::load(app, &s.cluster).await?;
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        let topology = topology::load(app, &state.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, topology.primaries()).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         let plan = topology.primary_plan()?;
         match step {
             Effect::CloseEndpoint => routes::set_mode(cx, &topology, &RoutingMode::Closed).await,
-            Effect::Check => check(cx, s).await,
+            Effect::Check => check(cx, state).await,
             Effect::Follow => {
                 let verb = FollowSource {
                     plan,
-                    source: source(cx, s).await?,
+                    source: source(cx, state).await?,
                     name: replication_name(&cx.operation),
-                    before: s.before.clone(),
+                    before: state.before.clone(),
                 };
-                s.notes = call_agent(cx, verb).await?;
+                state.notes = call_agent(cx, verb).await?;
                 Ok(())
             }
-            Effect::WaitForCutover => wait_for_cutover(cx, s, &topology, None).await,
-            Effect::StopWrites if s.is_live => cut_over_source(cx, s, &topology).await,
+            Effect::WaitForCutover => wait_for_cutover(cx, state, &topology, None).await,
+            Effect::StopWrites if state.is_live => cut_over_source(cx, state, &topology).await,
             Effect::StopWrites => {
-                s.read_only_since.get_or_insert(cx.app.now());
-                s.mark =
-                    call_agent(cx, StopSourceWrites { plan, source: source(cx, s).await? }).await?;
+                state.read_only_since.get_or_insert(cx.app.now());
+                state.mark =
+                    call_agent(cx, StopSourceWrites { plan, source: source(cx, state).await? })
+                        .await?;
                 Ok(())
             }
             Effect::Copy => {
-                let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
-                s.notes = call_agent(cx, CopySource { plan: plan.clone(), source }).await?;
-                if s.source.is_none() {
-                    s.record(call_agent(cx, CountDatabase { plan }).await?);
+                let source =
+                    if state.source.is_some() { Some(source(cx, state).await?) } else { None };
+                state.notes = call_agent(cx, CopySource { plan: plan.clone(), source }).await?;
+                if state.source.is_none() {
+                    state.record(call_agent(cx, CountDatabase { plan }).await?);
                 }
                 Ok(())
             }
             // A live migration has compared the data during its cutover.
-            Effect::Compare if s.is_live => Ok(()),
-            Effect::Compare => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
-            Effect::DrainSource => drain(cx, s, plan).await,
+            Effect::Compare if state.is_live => Ok(()),
+            Effect::Compare => compare(cx, state, plan).await.map(|arrived| state.record(arrived)),
+            Effect::DrainSource => drain(cx, state, plan).await,
             Effect::OpenEndpoint => {
-                if s.drains_source {
+                if state.drains_source {
                     let skipped = "the move of the messages was skipped; those that were not \
                                    moved are still at the source";
-                    s.add_notes(vec![skipped.into()]);
+                    state.add_notes(vec![skipped.into()]);
                 }
-                if s.is_live {
+                if state.is_live {
                     call_agent(cx, DetachSource { plan, name: replication_name(&cx.operation) })
                         .await?;
                 }
-                routes::route_by_role(cx, &s.cluster).await?;
-                s.open_since.get_or_insert(cx.app.now());
+                routes::route_by_role(cx, &state.cluster).await?;
+                state.open_since.get_or_insert(cx.app.now());
                 Ok(())
             }
-            Effect::CleanSource => clean_source(cx, s, &topology).await,
-            Effect::DropDump => drop_dump(cx, s).await,
+            Effect::CleanSource => clean_source(cx, state, &topology).await,
+            Effect::DropDump => drop_dump(cx, state).await,
             Effect::BackUp => {
                 child_backup::of_new_data(
                     cx,
-                    &s.cluster,
+                    &state.cluster,
                     "after the migration".into(),
-                    &mut s.notes,
+                    &mut state.notes,
                 )
                 .await;
                 Ok(())
@@ -237,24 +239,30 @@ impl Operation for Migrate {
         }
     }
 
-    async fn db(&self, step: Db, _cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence =
                     "data is being migrated into this cluster; clients cannot connect yet";
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence)))
+                node_steps::set_phase(tx, &state.cluster, Some((ClusterStatus::Updating, sentence)))
                     .await
             }
-            Db::Finish => node_steps::set_phase(tx, &s.cluster, None).await,
+            Db::Finish => node_steps::set_phase(tx, &state.cluster, None).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
         match step {
             UndoEffect::CloseEndpoint => {
-                drop_dump(cx, s).await?;
-                routes::route_by_role(cx, &s.cluster).await
+                drop_dump(cx, state).await?;
+                routes::route_by_role(cx, &state.cluster).await
             }
             UndoEffect::Follow => {
                 let name = replication_name(&cx.operation);
@@ -265,9 +273,9 @@ impl Operation for Migrate {
                     cx,
                     CleanSource {
                         plan,
-                        source: source(cx, s).await?,
+                        source: source(cx, state).await?,
                         name,
-                        before: s.before.clone(),
+                        before: state.before.clone(),
                     },
                 )
                 .await
@@ -275,7 +283,11 @@ impl Operation for Migrate {
             }
             UndoEffect::StopWrites => call_agent(
                 cx,
-                AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() },
+                AllowSourceWrites {
+                    plan,
+                    source: source(cx, state).await?,
+                    before: state.before.clone(),
+                },
             )
             .await
             .map(drop),
@@ -288,9 +300,9 @@ impl Operation for Migrate {
         UndoDb::Mark: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        node_steps::set_phase(tx, &s.cluster, None).await
+        node_steps::set_phase(tx, &state.cluster, None).await
     }
 
     /// While it is stuck, the password is still needed to allow writes at the source again.
@@ -299,66 +311,75 @@ impl Operation for Migrate {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Stuck(_)) {
             return Ok(());
         }
         store::kv::delete(tx, &cutover_key(&cx.operation)).await?;
-        store::secrets::delete(tx, s.cluster.as_str(), PASSWORD).await
+        store::secrets::delete(tx, state.cluster.as_str(), PASSWORD).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let paused_seconds =
-            s.open_since.zip(s.read_only_since).map(|(until, from)| until.seconds_since(from));
-        let has_paused = s.source_effect.is_none_or(|effect| effect == SourceEffect::ReadOnly);
+    fn output(&self, state: &State) -> impl Serialize {
+        let paused_seconds = state
+            .open_since
+            .zip(state.read_only_since)
+            .map(|(until, from)| until.seconds_since(from));
+        let has_paused = state.source_effect.is_none_or(|effect| effect == SourceEffect::ReadOnly);
         let summary = output::MigrationSummary {
-            tables: s.tables,
-            rows: s.rows,
+            tables: state.tables,
+            rows: state.rows,
             paused_seconds: paused_seconds.filter(|_| has_paused),
-            notes: s.notes.clone(),
-            to_allow_writes: s.to_allow_writes.clone().filter(|command| !command.is_empty()),
-            nouns: s.nouns.clone(),
-            source_effect: s.source_effect.map(Into::into),
+            notes: state.notes.clone(),
+            to_allow_writes: state.to_allow_writes.clone().filter(|command| !command.is_empty()),
+            nouns: state.nouns.clone(),
+            source_effect: state.source_effect.map(Into::into),
         };
-        output::ClusterMigrated { cluster: s.cluster.clone(), summary }
+        output::ClusterMigrated { cluster: state.cluster.clone(), summary }
     }
 }
 
 /// The source with its password.
-async fn source(cx: &StepContext<App>, s: &State) -> Result<SourceDatabase> {
-    let source = s.source.clone().ok_or_else(|| Error::internal("a dump has no source"))?;
+async fn source(cx: &StepContext<App>, state: &State) -> Result<SourceDatabase> {
+    let source = state.source.clone().ok_or_else(|| Error::internal("a dump has no source"))?;
     let mut conn = cx.app.store.read().await?;
     let password =
-        store::secrets::get(&mut conn, cx.app.store.sealer(), s.cluster.as_str(), PASSWORD).await?;
+        store::secrets::get(&mut conn, cx.app.store.sealer(), state.cluster.as_str(), PASSWORD)
+            .await?;
     Ok(SourceDatabase { password: password.unwrap_or_else(|| Secret::new("")), ..source })
 }
 
 /// Clients may have written to the cluster since the user's own check.
-async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
-    let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
+async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
+    let source = if state.source.is_some() { Some(source(cx, state).await?) } else { None };
     let survey = call_agent(cx, CheckMigration { plan, source }).await?;
-    migration::may_start(&migration::apply_source_trust(survey.checks, s.trusts_source))?;
-    s.before = survey.source_state;
+    migration::may_start(&migration::apply_source_trust(survey.checks, state.trusts_source))?;
+    state.before = survey.source_state;
     Ok(())
 }
 
-async fn compare(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result<MigratedData> {
-    let mark = s.mark.clone();
-    let before = s.before.clone();
+async fn compare(cx: &StepContext<App>, state: &mut State, plan: NodePlan) -> Result<MigratedData> {
+    let mark = state.mark.clone();
+    let before = state.before.clone();
     let compared = call_agent(
         cx,
-        CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before },
+        CompareSource {
+            plan,
+            source: source(cx, state).await?,
+            mark,
+            quickly: state.is_live,
+            before,
+        },
     )
     .await?;
-    s.to_allow_writes = Some(compared.to_allow_writes);
+    state.to_allow_writes = Some(compared.to_allow_writes);
     Ok(compared.arrived)
 }
 
 /// A failure leaves the operation stuck, with the messages divided between both sides.
-async fn drain(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result<()> {
-    let verb = DrainSource { plan, source: source(cx, s).await?, mark: s.mark.clone() };
+async fn drain(cx: &StepContext<App>, state: &mut State, plan: NodePlan) -> Result<()> {
+    let verb = DrainSource { plan, source: source(cx, state).await?, mark: state.mark.clone() };
     let moved = call_agent(cx, verb).await.map_err(|e| {
         let skip = ActionKind::SkipStep.target(&cx.operation);
         let hint = format!(
@@ -368,8 +389,8 @@ async fn drain(cx: &StepContext<App>, s: &mut State, plan: NodePlan) -> Result<(
         );
         e.with_hint(hint).with_action(skip)
     })?;
-    s.record(moved);
-    s.drains_source = false;
+    state.record(moved);
+    state.drains_source = false;
     Ok(())
 }
 
@@ -387,19 +408,19 @@ pub fn cutover_key(operation: &OperationId) -> String {
 /// meanwhile. `failed` is when and why the last cutover failed.
 async fn wait_for_cutover(
     cx: &StepContext<App>,
-    s: &State,
+    state: &State,
     topology: &Topology,
     mut failed: Option<(Time, String)>,
 ) -> Result<()> {
     let _released_slot = cx.release_slot();
     let verb = GetSourceLag {
         plan: topology.primary_plan()?,
-        source: source(cx, s).await?,
+        source: source(cx, state).await?,
         name: replication_name(&cx.operation),
     };
     for poll in 0u64.. {
         let is_requested = cx.app.stored_value(&cutover_key(&cx.operation)).await?.is_some();
-        let is_wanted = s.cuts_over || is_requested;
+        let is_wanted = state.cuts_over || is_requested;
         if is_wanted || poll.is_multiple_of(POLLS_PER_LAG_CHECK) {
             let lag = cx.app.agent.call(&verb).await;
             let is_offered = !is_wanted && lag.is_ok();
@@ -418,8 +439,10 @@ async fn wait_for_cutover(
                 Err(e) => e.message,
             };
             let sentence = match &failed {
-                Some((at, why)) if *why == status => cutover_failed_message(*at, why),
-                Some((at, why)) => format!("{}; now {status}", cutover_failed_message(*at, why)),
+                Some((at, reason)) if *reason == status => cutover_failed_message(*at, reason),
+                Some((at, reason)) => {
+                    format!("{}; now {status}", cutover_failed_message(*at, reason))
+                }
                 None => status,
             };
             cx.set_details(CutoverState {
@@ -439,12 +462,16 @@ async fn wait_for_cutover(
 /// Performs the cutover. If it fails, the source accepts writes again and the cluster follows it
 /// until the next attempt. Each attempt first waits for a request, as there may be none after a
 /// restart of Mainstay.
-async fn cut_over_source(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn cut_over_source(
+    cx: &StepContext<App>,
+    state: &mut State,
+    topology: &Topology,
+) -> Result<()> {
     let plan = topology.primary_plan()?;
-    let source = source(cx, s).await?;
+    let source = source(cx, state).await?;
     let mut failed = None;
     loop {
-        wait_for_cutover(cx, s, topology, failed).await?;
+        wait_for_cutover(cx, state, topology, failed).await?;
         let name = replication_name(&cx.operation);
         let attempt = async {
             let verified = call_agent(
@@ -453,9 +480,9 @@ async fn cut_over_source(cx: &StepContext<App>, s: &mut State, topology: &Topolo
             )
             .await?;
             // The cluster may have fallen behind during the comparison.
-            wait_for_cutover(cx, s, topology, None).await?;
-            s.read_only_since = Some(cx.app.now());
-            s.mark = call_agent(
+            wait_for_cutover(cx, state, topology, None).await?;
+            state.read_only_since = Some(cx.app.now());
+            state.mark = call_agent(
                 cx,
                 CutOverSource {
                     plan: plan.clone(),
@@ -465,14 +492,14 @@ async fn cut_over_source(cx: &StepContext<App>, s: &mut State, topology: &Topolo
                 },
             )
             .await?;
-            let last = compare(cx, s, plan.clone()).await?;
-            s.record(verified.arrived);
-            s.add_notes(last.notes);
+            let last = compare(cx, state, plan.clone()).await?;
+            state.record(verified.arrived);
+            state.add_notes(last.notes);
             Ok::<_, Error>(())
         };
         let error = match attempt.await {
             Ok(()) => return Ok(()),
-            Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == ErrorKind::Integrity => {
+            Err(e) if state.cuts_over || cx.is_cancelled() || e.kind == ErrorKind::Integrity => {
                 return Err(e);
             }
             Err(e) => e,
@@ -482,7 +509,7 @@ async fn cut_over_source(cx: &StepContext<App>, s: &mut State, topology: &Topolo
             AllowSourceWrites {
                 plan: plan.clone(),
                 source: source.clone(),
-                before: s.before.clone(),
+                before: state.before.clone(),
             },
         )
         .await?;
@@ -491,22 +518,22 @@ async fn cut_over_source(cx: &StepContext<App>, s: &mut State, topology: &Topolo
 }
 
 /// Withdraws the request, so that a failed cutover does not happen later, when nobody expects it.
-async fn cancel_cutover(cx: &StepContext<App>, why: Error) -> Result<(Time, String)> {
-    tracing::info!(operation = %cx.operation, "the cutover failed: {why}");
+async fn cancel_cutover(cx: &StepContext<App>, error: Error) -> Result<(Time, String)> {
+    tracing::info!(operation = %cx.operation, "the cutover failed: {error}");
     let mut tx = cx.app.store.begin_write().await?;
     store::kv::delete(&mut tx, &cutover_key(&cx.operation)).await?;
     store::commit(tx).await?;
-    Ok((cx.app.now(), why.message))
+    Ok((cx.app.now(), error.message))
 }
 
 /// Clients already use the cluster, so a source that is gone is no failure.
-async fn clean_source(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn clean_source(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
     let name = replication_name(&cx.operation);
     let verb = CleanSource {
         plan: topology.primary_plan()?,
-        source: source(cx, s).await?,
+        source: source(cx, state).await?,
         name: name.clone(),
-        before: s.before.clone(),
+        before: state.before.clone(),
     };
     let mut tries = 1;
     loop {
@@ -516,7 +543,7 @@ async fn clean_source(cx: &StepContext<App>, s: &mut State, topology: &Topology)
                 tokio::time::sleep(CLEAN_INTERVAL).await
             }
             Err(e) => {
-                s.notes.push(format!(
+                state.notes.push(format!(
                     "the replication slot and the publication {name} are left at the source: {e}"
                 ));
                 return Ok(());
@@ -527,7 +554,7 @@ async fn clean_source(cx: &StepContext<App>, s: &mut State, topology: &Topology)
     }
 }
 
-async fn drop_dump(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let host = crate::services::hosts::of_primary(&cx.app, &s.cluster).await?;
-    call_agent_on(cx, host.as_ref(), DropDump { cluster: s.cluster.clone() }).await.map(drop)
+async fn drop_dump(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let host = crate::services::hosts::of_primary(&cx.app, &state.cluster).await?;
+    call_agent_on(cx, host.as_ref(), DropDump { cluster: state.cluster.clone() }).await.map(drop)
 }

@@ -63,40 +63,49 @@ impl Operation for MoveEndpoint {
         .progress("Moving the endpoint of {}", "Moved the endpoint of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => find_ports(cx, s).await,
+            Effect::FindPorts => find_ports(cx, state).await,
             Effect::Apply => {
-                addresses::node_endpoints(&cx.app, &s.cluster).await?;
-                let topology = topology::load(&cx.app, &s.cluster).await?;
+                addresses::node_endpoints(&cx.app, &state.cluster).await?;
+                let topology = topology::load(&cx.app, &state.cluster).await?;
                 certificates::install(&cx.app, &topology.cluster, &topology.nodes).await?;
                 routes::route_as_desired(cx, &topology).await
             }
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
         match step {
             Db::TakeAddresses => {
                 let endpoints: &[&str] =
                     if cluster.read_only.is_some() { &["rw", "ro"] } else { &["rw"] };
-                s.placing.take(&cx.app, tx, &s.cluster, cluster.read_write.port, endpoints).await
+                state
+                    .placing
+                    .take(&cx.app, tx, &state.cluster, cluster.read_write.port, endpoints)
+                    .await
             }
             Db::Record => {
-                s.nodes_before = cluster.setup.node_endpoints.clone();
-                s.extra_port_before =
-                    std::mem::replace(&mut cluster.setup.extra_port, s.extra_port);
-                let new = s
+                state.nodes_before = cluster.setup.node_endpoints.clone();
+                state.extra_port_before =
+                    std::mem::replace(&mut cluster.setup.extra_port, state.extra_port);
+                let new = state
                     .placing
                     .read_write
                     .clone()
                     .ok_or_else(|| Error::internal("no address was assigned"))?;
                 let read_write = &mut cluster.read_write;
                 let read_only = &mut cluster.read_only;
-                s.before = Some((
+                state.before = Some((
                     std::mem::replace(read_write, new),
-                    std::mem::replace(read_only, s.placing.read_only.clone()),
+                    std::mem::replace(read_only, state.placing.read_only.clone()),
                 ));
                 store::clusters::update(tx, &cluster).await
             }
@@ -107,10 +116,10 @@ impl Operation for MoveEndpoint {
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let mut topology = topology::load(&cx.app, &s.cluster).await?;
-        s.put_back(&mut topology.cluster)?;
+        let mut topology = topology::load(&cx.app, &state.cluster).await?;
+        state.put_back(&mut topology.cluster)?;
         routes::route_as_desired(cx, &topology).await
     }
 
@@ -119,23 +128,24 @@ impl Operation for MoveEndpoint {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-        s.put_back(&mut cluster)?;
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+        state.put_back(&mut cluster)?;
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
-async fn find_ports(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    s.placing.find_ports(&cx.app).await?;
-    let cluster = cx.app.cluster(&s.cluster).await?;
-    if let (Some(port), Some(read_write)) = (cluster.setup.extra_port, &s.placing.read_write) {
-        s.extra_port = Some(addresses::extra_port(&cx.app, &s.cluster, read_write, port).await?);
+async fn find_ports(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    state.placing.find_ports(&cx.app).await?;
+    let cluster = cx.app.cluster(&state.cluster).await?;
+    if let (Some(port), Some(read_write)) = (cluster.setup.extra_port, &state.placing.read_write) {
+        state.extra_port =
+            Some(addresses::extra_port(&cx.app, &state.cluster, read_write, port).await?);
     }
     Ok(())
 }

@@ -36,15 +36,15 @@ impl Operation for Reindex {
         &self,
         Effect::Reindex: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        s.indexes =
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        state.indexes =
             call_agent(cx, verbs::RebuildIndexes { plan: topology.primary_plan()? }).await?;
         probe::probe_cluster(&cx.app, &topology).await.map(drop)
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterReindexed { cluster: s.cluster.clone(), indexes: s.indexes }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterReindexed { cluster: state.cluster.clone(), indexes: state.indexes }
     }
 }

@@ -32,7 +32,7 @@ pub struct State {
     /// `None`: the nodes share the machine.
     pub size: Option<SizePlan>,
     pub configure: configure::State,
-    /// The way back.
+    /// The previous settings, for an undo.
     pub configured_before: configure::State,
     pub size_before: Option<SizePlan>,
     pub node_sizes_before: BTreeMap<NodeId, NodeSize>,
@@ -61,23 +61,25 @@ impl Operation for Resize {
         Wording::new("Resize", "could not resize {}").progress("Resizing {}", "Resized {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Raise => apply_limits(cx, s, larger_limits).await,
+            Effect::Raise => apply_limits(cx, state, larger_limits).await,
             Effect::Configure => {
-                s.restart_needed = configure(cx, "configure", &s.configure).await?;
+                state.restart_needed = configure(cx, "configure", &state.configure).await?;
                 Ok(())
             }
-            Effect::Restart if s.restart_needed => {
-                child::<restart::RestartCluster>(cx, "restart", &restart::State::new(&s.cluster))
-                    .await
-                    .map(drop)
-            }
-            Effect::Lower => apply_limits(cx, s, |_, new| new).await,
+            Effect::Restart if state.restart_needed => child::<restart::RestartCluster>(
+                cx,
+                "restart",
+                &restart::State::new(&state.cluster),
+            )
+            .await
+            .map(drop),
+            Effect::Lower => apply_limits(cx, state, |_, new| new).await,
             Effect::Restart => Ok(()),
         }
     }
@@ -87,42 +89,42 @@ impl Operation for Resize {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.primary_before = store::clusters::get(tx, &s.cluster).await?.primary;
-        change(tx, &s.cluster, |setup| {
-            s.size_before = std::mem::replace(&mut setup.plan, s.size.clone());
-            s.node_sizes_before = std::mem::take(&mut setup.node_sizes);
+        state.primary_before = store::clusters::get(tx, &state.cluster).await?.primary;
+        change(tx, &state.cluster, |setup| {
+            state.size_before = std::mem::replace(&mut setup.plan, state.size.clone());
+            state.node_sizes_before = std::mem::take(&mut setup.node_sizes);
             // The planned resize that this one carries out is not tried again.
-            s.maintenance_before =
+            state.maintenance_before =
                 setup.maintenance.take_if(|planned| planned.size.is_some()).filter(|planned| {
-                    planned.size.as_ref().filter(|size| !size.shared) != s.size.as_ref()
+                    planned.size.as_ref().filter(|size| !size.shared) != state.size.as_ref()
                 });
             setup.is_resizing = true;
         })
         .await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Raise => apply_limits(cx, s, |old, _| old).await,
+            UndoEffect::Raise => apply_limits(cx, state, |old, _| old).await,
             UndoEffect::Configure => {
                 // The nodes get their own settings back with the others.
                 let mut tx = cx.app.store.begin_write().await?;
-                change(&mut tx, &s.cluster, |setup| {
-                    setup.node_sizes.clone_from(&s.node_sizes_before)
+                change(&mut tx, &state.cluster, |setup| {
+                    setup.node_sizes.clone_from(&state.node_sizes_before)
                 })
                 .await?;
                 store::commit(tx).await?;
-                configure(cx, "configure-back", &s.configured_before).await?;
-                if s.restart_needed { restart_back(cx, &s.cluster).await } else { Ok(()) }
+                configure(cx, "configure-back", &state.configured_before).await?;
+                if state.restart_needed { restart_back(cx, &state.cluster).await } else { Ok(()) }
             }
             UndoEffect::Restart => {
                 restart::hand_back(
                     cx,
                     &restart::State {
-                        primary: s.primary_before.clone(),
-                        ..restart::State::new(&s.cluster)
+                        primary: state.primary_before.clone(),
+                        ..restart::State::new(&state.cluster)
                     },
                 )
                 .await
@@ -135,12 +137,13 @@ impl Operation for Resize {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        change(tx, &s.cluster, |setup| {
-            setup.plan = s.size_before.clone();
-            setup.node_sizes = s.node_sizes_before.clone();
-            setup.maintenance = setup.maintenance.take().or_else(|| s.maintenance_before.clone());
+        change(tx, &state.cluster, |setup| {
+            setup.plan = state.size_before.clone();
+            setup.node_sizes = state.node_sizes_before.clone();
+            setup.maintenance =
+                setup.maintenance.take().or_else(|| state.maintenance_before.clone());
         })
         .await
     }
@@ -150,17 +153,17 @@ impl Operation for Resize {
         end: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Stuck(_)) {
             Ok(())
         } else {
-            change(tx, &s.cluster, |setup| setup.is_resizing = false).await
+            change(tx, &state.cluster, |setup| setup.is_resizing = false).await
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterResized { cluster: s.cluster.clone(), restarted: s.restart_needed }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterResized { cluster: state.cluster.clone(), restarted: state.restart_needed }
     }
 }
 
@@ -176,21 +179,20 @@ pub(crate) async fn change(
 
 /// Returns whether a node needs a restart.
 async fn configure(cx: &StepContext<App>, key: &str, state: &configure::State) -> Result<bool> {
-    let done = child::<configure::Configure>(cx, key, state).await?;
-    Ok(serde_json::from_value::<output::ClusterConfigured>(done)
+    let result = child::<configure::Configure>(cx, key, state).await?;
+    Ok(serde_json::from_value::<output::ClusterConfigured>(result)
         .map_err(Error::internal)?
         .restart_needed)
 }
 
-/// Without a promotion, and only the nodes that run with the new settings.
+/// Restarts only the nodes that run with the new settings, without a promotion.
 async fn restart_back(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
-    for (node, _) in topology
-        .nodes
-        .iter()
-        .zip(observations)
-        .filter(|(node, seen)| !node.is_fenced() && !seen.pending_settings.is_empty())
+    for (node, _) in
+        topology.nodes.iter().zip(observations).filter(|(node, observation)| {
+            !node.is_fenced() && !observation.pending_settings.is_empty()
+        })
     {
         let state = restart_node::State::new(cluster, &node.id);
         child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state)
@@ -217,18 +219,21 @@ fn larger_limits(old: ResourceLimits, new: ResourceLimits) -> ResourceLimits {
 /// the task `limits`.
 async fn apply_limits(
     cx: &StepContext<App>,
-    s: &State,
+    state: &State,
     choose: fn(ResourceLimits, ResourceLimits) -> ResourceLimits,
 ) -> Result<()> {
-    for node in &topology::load(&cx.app, &s.cluster).await?.nodes {
-        let old =
-            s.node_sizes_before.get(&node.id).map(|size| &size.plan).or(s.size_before.as_ref());
+    for node in &topology::load(&cx.app, &state.cluster).await?.nodes {
+        let old = state
+            .node_sizes_before
+            .get(&node.id)
+            .map(|size| &size.plan)
+            .or(state.size_before.as_ref());
         match cx
             .app
             .agent
             .call(&LimitNode {
                 node: node.id.clone(),
-                limits: choose(limits(old), limits(s.size.as_ref())),
+                limits: choose(limits(old), limits(state.size.as_ref())),
             })
             .await
         {

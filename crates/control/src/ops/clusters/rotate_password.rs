@@ -41,41 +41,48 @@ impl Operation for Rotate {
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        crate::services::clusters::preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        crate::services::clusters::preconditions::require_all_hosts(app, &state.cluster).await
     }
 
     async fn effect(
         &self,
         Effect::Apply: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        apply(cx, s, topology.accounts.clone()).await?;
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        apply(cx, state, topology.accounts.clone()).await?;
         // A pooler that does not take it now is shown with the cluster, and gets it later.
         let _ = crate::services::clusters::pooling::ensure_running(&cx.app, &topology).await;
         Ok(())
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         let sealer = cx.app.store.sealer();
         match step {
             Db::Draw => {
-                let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
+                let mut accounts = store::accounts::get(tx, sealer, &state.cluster).await?;
                 store::secrets::put(
                     tx,
                     sealer,
-                    s.cluster.as_str(),
+                    state.cluster.as_str(),
                     BEFORE,
                     &accounts.user.password,
                 )
                 .await?;
                 accounts.user.password = app::new_password();
-                store::accounts::put(tx, sealer, &s.cluster, &accounts).await
+                store::accounts::put(tx, sealer, &state.cluster, &accounts).await
             }
             Db::ForgetOld => {
-                store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &Secret::new("")).await
+                store::secrets::put(tx, sealer, state.cluster.as_str(), BEFORE, &Secret::new(""))
+                    .await
             }
         }
     }
@@ -84,12 +91,12 @@ impl Operation for Rotate {
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         let mut conn = cx.app.store.read().await?;
-        let accounts = previous_accounts(cx, &mut conn, s).await?;
+        let accounts = previous_accounts(cx, &mut conn, state).await?;
         drop(conn);
-        apply(cx, s, accounts).await
+        apply(cx, state, accounts).await
     }
 
     async fn undo_db(
@@ -97,28 +104,28 @@ impl Operation for Rotate {
         UndoDb::Draw: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let accounts = previous_accounts(cx, tx, s).await?;
-        store::accounts::put(tx, cx.app.store.sealer(), &s.cluster, &accounts).await
+        let accounts = previous_accounts(cx, tx, state).await?;
+        store::accounts::put(tx, cx.app.store.sealer(), &state.cluster, &accounts).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
-async fn previous_accounts(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
+async fn previous_accounts(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<Accounts> {
     let sealer = cx.app.store.sealer();
-    let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
-    let password = store::secrets::get(tx, sealer, s.cluster.as_str(), BEFORE).await?;
+    let mut accounts = store::accounts::get(tx, sealer, &state.cluster).await?;
+    let password = store::secrets::get(tx, sealer, state.cluster.as_str(), BEFORE).await?;
     accounts.user.password =
         password.ok_or_else(|| Error::internal("the old password is missing"))?;
     Ok(accounts)
 }
 
-async fn apply(cx: &StepContext<App>, s: &State, accounts: Accounts) -> Result<()> {
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
+async fn apply(cx: &StepContext<App>, state: &State, accounts: Accounts) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
     topology.accounts = accounts;
     for node in topology.primary_first() {
         call_agent(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;

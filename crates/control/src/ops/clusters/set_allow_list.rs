@@ -40,9 +40,11 @@ impl Operation for SetAllowList {
         &self,
         Effect::Apply: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, |c| c.allow_list.clone_from(&s.allow_list)).await.map(drop)
+        apply(cx, &state.cluster, |cluster| cluster.allow_list.clone_from(&state.allow_list))
+            .await
+            .map(drop)
     }
 
     async fn db(
@@ -50,10 +52,11 @@ impl Operation for SetAllowList {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let list = s.allow_list.clone();
-        s.before = record(tx, &s.cluster, |c| replace(&mut c.allow_list, list)).await?;
+        let list = state.allow_list.clone();
+        state.before =
+            record(tx, &state.cluster, |cluster| replace(&mut cluster.allow_list, list)).await?;
         Ok(())
     }
 
@@ -61,9 +64,11 @@ impl Operation for SetAllowList {
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, |c| c.allow_list.clone_from(&s.before)).await.map(drop)
+        apply(cx, &state.cluster, |cluster| cluster.allow_list.clone_from(&state.before))
+            .await
+            .map(drop)
     }
 
     async fn undo_db(
@@ -71,12 +76,12 @@ impl Operation for SetAllowList {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, |c| c.allow_list.clone_from(&s.before)).await
+        record(tx, &state.cluster, |cluster| cluster.allow_list.clone_from(&state.before)).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }

@@ -40,49 +40,52 @@ impl Operation for SetDatabase {
             .progress("Changing the databases of {}", "Changed the databases of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::BackUp => {
-                let why = format!("before database {} was deleted", sanitize(&s.name));
+                let description = format!("before database {} was deleted", sanitize(&state.name));
                 let days = Some(cx.app.options.final_backup_days);
-                let made = child_backup::child(
+                let result = child_backup::child(
                     cx,
-                    &s.cluster,
+                    &state.cluster,
                     "safety",
                     BackupKind::PreRestore,
-                    why,
+                    description,
                     days,
                     ReadPreference::Primary,
                 )
                 .await;
-                s.backup = Some(made.map_err(|e| {
+                state.backup = Some(result.map_err(|e| {
                     e.with_hint("to delete the database without a backup, add --skip-backup")
                 })?);
                 Ok(())
             }
             Effect::Create | Effect::Delete => {
-                let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
-                call_agent(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted })
-                    .await
-                    .map(drop)
+                let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
+                call_agent(
+                    cx,
+                    verbs::SetDatabase { plan, name: state.name.clone(), wanted: state.wanted },
+                )
+                .await
+                .map(drop)
             }
         }
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::Create => s.wanted,
-            Steps::BackUp => !s.wanted && !s.skips_backup,
-            Steps::Delete => !s.wanted,
+            Steps::Create => state.wanted,
+            Steps::BackUp => !state.wanted && !state.skips_backup,
+            Steps::Delete => !state.wanted,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::DatabaseSet {
-            cluster: s.cluster.clone(),
-            database: s.name.clone(),
-            created: s.wanted,
-            backup: s.backup.clone(),
+            cluster: state.cluster.clone(),
+            database: state.name.clone(),
+            created: state.wanted,
+            backup: state.backup.clone(),
         }
     }
 }

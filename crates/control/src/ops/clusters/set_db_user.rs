@@ -63,7 +63,7 @@ steps! {
 
 pub struct SetDbUser;
 
-/// The kind of secret that has the account of before.
+/// The kind of secret that holds the previous account, for an undo.
 const BEFORE: &str = "db_user_before";
 
 impl Operation for SetDbUser {
@@ -78,54 +78,69 @@ impl Operation for SetDbUser {
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
-            .await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_hosts(
+            app,
+            topology::load(app, &state.cluster).await?.primary_first(),
+        )
+        .await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        let outcome = match (step, &mut s.configure) {
-            (Effect::Apply, _) => match apply(cx, &topology, &s.user.name).await {
-                Ok(()) if s.disconnects => disconnect(cx, &topology, &s.user.name).await,
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        let outcome = match (step, &mut state.configure) {
+            (Effect::Apply, _) => match apply(cx, &topology, &state.user.name).await {
+                Ok(()) if state.disconnects => disconnect(cx, &topology, &state.user.name).await,
                 applied => applied,
             },
-            (Effect::Configure, Some(state)) => {
-                configure::Configure.effect(configure::Effect::Apply, cx, state).await
+            (Effect::Configure, Some(configure_state)) => {
+                configure::Configure.effect(configure::Effect::Apply, cx, configure_state).await
             }
-            (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
+            (Effect::Remove, _) => apply_as(cx, topology, &state.user.name, None).await,
             (Effect::Configure, None) => Ok(()),
         };
-        outcome.map_err(|e| name_user(e, &s.user.name))
+        outcome.map_err(|e| name_user(e, &state.user.name))
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match (step, &mut s.configure) {
-            (Db::Record, _) => record(&cx.app, tx, s).await,
-            (Db::RecordSettings, Some(state)) => {
-                configure::Configure.db(configure::Db::Record, cx, tx, state).await
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
+        match (step, &mut state.configure) {
+            (Db::Record, _) => record(&cx.app, tx, state).await,
+            (Db::RecordSettings, Some(configure_state)) => {
+                configure::Configure.db(configure::Db::Record, cx, tx, configure_state).await
             }
             (Db::Forget, _) => {
-                db_users::change(&cx.app, tx, &s.cluster, |accounts| {
-                    accounts.set(&s.user.name, None)
+                db_users::change(&cx.app, tx, &state.cluster, |accounts| {
+                    accounts.set(&state.user.name, None)
                 })
                 .await?;
-                db_users::note_deleted(&cx.app, tx, &s.cluster, s.user.clone()).await
+                db_users::note_deleted(&cx.app, tx, &state.cluster, state.user.clone()).await
             }
             (Db::RecordSettings, None) => Ok(()),
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        match (step, &mut s.configure) {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        match (step, &mut state.configure) {
             (UndoEffect::Apply, _) => {
                 let account =
-                    previous_account(&cx.app, &mut *cx.app.store.read().await?, &s.cluster).await?;
-                apply_as(cx, topology::load(&cx.app, &s.cluster).await?, &s.user.name, account)
-                    .await
+                    previous_account(&cx.app, &mut *cx.app.store.read().await?, &state.cluster)
+                        .await?;
+                apply_as(
+                    cx,
+                    topology::load(&cx.app, &state.cluster).await?,
+                    &state.user.name,
+                    account,
+                )
+                .await
             }
-            (UndoEffect::Configure, Some(state)) => {
-                configure::Configure.undo(configure::UndoEffect::Apply, cx, state).await
+            (UndoEffect::Configure, Some(configure_state)) => {
+                configure::Configure.undo(configure::UndoEffect::Apply, cx, configure_state).await
             }
             (UndoEffect::Configure, None) => Ok(()),
         }
@@ -136,18 +151,20 @@ impl Operation for SetDbUser {
         step: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        match (step, &mut s.configure) {
+        match (step, &mut state.configure) {
             (UndoDb::Record, _) => {
-                let account = previous_account(&cx.app, tx, &s.cluster).await?;
-                db_users::change(&cx.app, tx, &s.cluster, |accounts| {
-                    accounts.set(&s.user.name, account)
+                let account = previous_account(&cx.app, tx, &state.cluster).await?;
+                db_users::change(&cx.app, tx, &state.cluster, |accounts| {
+                    accounts.set(&state.user.name, account)
                 })
                 .await
             }
-            (UndoDb::RecordSettings, Some(state)) => {
-                configure::Configure.undo_db(configure::UndoDb::Record, cx, tx, state).await
+            (UndoDb::RecordSettings, Some(configure_state)) => {
+                configure::Configure
+                    .undo_db(configure::UndoDb::Record, cx, tx, configure_state)
+                    .await
             }
             (UndoDb::RecordSettings, None) => Ok(()),
         }
@@ -158,29 +175,30 @@ impl Operation for SetDbUser {
         end: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Stuck(_)) {
             Ok(())
         } else {
-            store::secrets::delete(tx, s.cluster.as_str(), BEFORE).await
+            store::secrets::delete(tx, state.cluster.as_str(), BEFORE).await
         }
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::RecordSettings | Steps::Configure => s.configure.is_some(),
-            Steps::Remove | Steps::Forget => s.change == Change::Delete,
+            Steps::RecordSettings | Steps::Configure => state.configure.is_some(),
+            Steps::Remove | Steps::Forget => state.change == Change::Delete,
             _ => true,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let restart_needed = s.configure.as_ref().is_some_and(|state| state.restart_needed);
+    fn output(&self, state: &State) -> impl Serialize {
+        let restart_needed =
+            state.configure.as_ref().is_some_and(|configure_state| configure_state.restart_needed);
         output::DbUserSet {
-            cluster: s.cluster.clone(),
-            user: s.user.name.clone(),
-            change: s.change.into(),
+            cluster: state.cluster.clone(),
+            user: state.user.name.clone(),
+            change: state.change.into(),
             restart_needed,
         }
     }
@@ -220,20 +238,24 @@ impl State {
     }
 }
 
-async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
-    let before =
-        store::accounts::get(tx, app.store.sealer(), &s.cluster).await?.find(&s.user.name).cloned();
-    let kept = Secret::new(serde_json::to_string(&before).map_err(Error::internal)?);
-    store::secrets::put(tx, app.store.sealer(), s.cluster.as_str(), BEFORE, &kept).await?;
-    let account = match (s.change, before) {
-        (Change::Create, None) => DbAccount::new(s.user.clone(), app::new_password()),
-        (Change::Create, Some(_)) => return Err(exists(&s.user.name)),
-        (_, None) => return Err(Error::not_found("user", &s.user.name)),
-        (Change::Set, Some(before)) => with_rights_and_limits(before, s.user.clone()),
-        (Change::Rotate, Some(before)) => rotate_password(before, s.overlap.as_ref(), app.now())?,
+async fn record(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
+    let before = store::accounts::get(tx, app.store.sealer(), &state.cluster)
+        .await?
+        .find(&state.user.name)
+        .cloned();
+    let previous = Secret::new(serde_json::to_string(&before).map_err(Error::internal)?);
+    store::secrets::put(tx, app.store.sealer(), state.cluster.as_str(), BEFORE, &previous).await?;
+    let account = match (state.change, before) {
+        (Change::Create, None) => DbAccount::new(state.user.clone(), app::new_password()),
+        (Change::Create, Some(_)) => return Err(exists(&state.user.name)),
+        (_, None) => return Err(Error::not_found("user", &state.user.name)),
+        (Change::Set, Some(before)) => with_rights_and_limits(before, state.user.clone()),
+        (Change::Rotate, Some(before)) => {
+            rotate_password(before, state.overlap.as_ref(), app.now())?
+        }
         (Change::EndOverlap, Some(before)) => {
             // An overlap that began after this request was planned is not the one that it means.
-            if before.user.old_password_until > s.user.old_password_until {
+            if before.user.old_password_until > state.user.old_password_until {
                 check_no_overlap(&before.user)?;
             }
             before.without_old_password()
@@ -243,8 +265,10 @@ async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
             ..before
         },
     };
-    db_users::change(app, tx, &s.cluster, |accounts| accounts.set(&s.user.name, Some(account)))
-        .await
+    db_users::change(app, tx, &state.cluster, |accounts| {
+        accounts.set(&state.user.name, Some(account))
+    })
+    .await
 }
 
 fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {

@@ -48,11 +48,11 @@ impl Operation for SetExtension {
         .progress("Changing an extension of {}", "Changed an extension of {}");
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Look => read_state(cx, s).await,
-            Effect::TellNodes => send_settings(cx, s, None).await,
-            Effect::Apply => set(cx, s, s.wanted).await,
+            Effect::Look => read_state(cx, state).await,
+            Effect::TellNodes => send_settings(cx, state, None).await,
+            Effect::Apply => set(cx, state, state.wanted).await,
         }
     }
 
@@ -61,16 +61,16 @@ impl Operation for SetExtension {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, s).await
+        record(tx, state).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             // The settings in the store are restored in the next step of the undo.
-            UndoEffect::TellNodes => send_settings(cx, s, s.before.as_ref()).await,
-            UndoEffect::Apply => set(cx, s, s.was).await,
+            UndoEffect::TellNodes => send_settings(cx, state, state.before.as_ref()).await,
+            UndoEffect::Apply => set(cx, state, state.was).await,
         }
     }
 
@@ -79,24 +79,24 @@ impl Operation for SetExtension {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let Some(before) = s.before.clone() else { return Ok(()) };
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        let Some(before) = state.before.clone() else { return Ok(()) };
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
         cluster.settings = before;
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::ExtensionSet {
-            cluster: s.cluster.clone(),
-            extension: s.name.clone(),
-            restart_needed: s.before.is_some(),
+            cluster: state.cluster.clone(),
+            extension: state.name.clone(),
+            restart_needed: state.before.is_some(),
         }
     }
 }
 
-/// Asks the primary of `plan`.
+/// Lists the extensions of a database on the node of `plan`.
 pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<Vec<Extension>> {
     match database {
         Some(database) => {
@@ -106,27 +106,28 @@ pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<V
     }
 }
 
-async fn read_state(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
-    let all = list(&cx.app, plan, s.database.as_deref()).await?;
-    let missing = || Error::not_found("extension", &s.name);
-    let found = all.iter().find(|e| e.name == s.name).ok_or_else(missing)?;
-    s.was = found.created.is_some();
-    s.preload = found.preload;
+async fn read_state(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
+    let extensions = list(&cx.app, plan, state.database.as_deref()).await?;
+    let missing = || Error::not_found("extension", &state.name);
+    let extension = extensions.iter().find(|e| e.name == state.name).ok_or_else(missing)?;
+    state.was = extension.created.is_some();
+    state.preload = extension.preload;
     Ok(())
 }
 
-async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn record(tx: &mut Tx, state: &mut State) -> Result<()> {
     // The cluster's own database may still need the library.
-    if !s.preload || (s.database.is_some() && !s.wanted) {
+    if !state.preload || (state.database.is_some() && !state.wanted) {
         return Ok(());
     }
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let now = cluster.settings.get(PRELOAD_SETTING).cloned().unwrap_or_default();
-    let mut loaded: BTreeSet<&str> = now.split(',').filter(|name| !name.is_empty()).collect();
-    let changes = if s.wanted { loaded.insert(&s.name) } else { loaded.remove(s.name.as_str()) };
-    if changes {
-        s.before = Some(cluster.settings.clone());
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    let current = cluster.settings.get(PRELOAD_SETTING).cloned().unwrap_or_default();
+    let mut loaded: BTreeSet<&str> = current.split(',').filter(|name| !name.is_empty()).collect();
+    let is_changed =
+        if state.wanted { loaded.insert(&state.name) } else { loaded.remove(state.name.as_str()) };
+    if is_changed {
+        state.before = Some(cluster.settings.clone());
         match loaded.is_empty() {
             true => cluster.settings.remove(PRELOAD_SETTING),
             false => cluster
@@ -141,21 +142,21 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
 /// Sends the stored settings to all nodes, or `others`.
 async fn send_settings(
     cx: &StepContext<App>,
-    s: &State,
+    state: &State,
     others: Option<&BTreeMap<String, String>>,
 ) -> Result<()> {
-    if s.before.is_none() {
+    if state.before.is_none() {
         return Ok(());
     }
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
     topology.cluster.settings = others.cloned().unwrap_or(topology.cluster.settings);
     configure::configure(cx, &topology).await.map(drop)
 }
 
-async fn set(cx: &StepContext<App>, s: &State, wanted: bool) -> Result<()> {
-    let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
-    let name = s.name.clone();
-    match s.database.clone() {
+async fn set(cx: &StepContext<App>, state: &State, wanted: bool) -> Result<()> {
+    let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
+    let name = state.name.clone();
+    match state.database.clone() {
         Some(database) => {
             call_agent(cx, SetExtensionIn { plan, database, name, wanted }).await.map(drop)
         }

@@ -41,17 +41,17 @@ impl Operation for SetExtraEndpoint {
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        match (step, s.after) {
-            (Effect::FindPort, _) => choose_port(cx, s).await,
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        match (step, state.after) {
+            (Effect::FindPort, _) => choose_port(cx, state).await,
             (Effect::Apply, Some(port)) => {
                 // The route comes first, because it sets the firewall rules for the tunnels' ports.
-                apply(cx, &s.cluster, |c| c.setup.extra_port = Some(port)).await?;
-                gateways::confirm_listening(&cx.app, &s.cluster, port).await?;
-                tunnels::connect(&cx.app, &s.cluster).await
+                apply(cx, &state.cluster, |cluster| cluster.setup.extra_port = Some(port)).await?;
+                gateways::confirm_listening(&cx.app, &state.cluster, port).await?;
+                tunnels::connect(&cx.app, &state.cluster).await
             }
             (Effect::Apply, None) => {
-                apply(cx, &s.cluster, |c| c.setup.extra_port = None).await?;
+                apply(cx, &state.cluster, |cluster| cluster.setup.extra_port = None).await?;
                 if cx.app.agent.is_single_host() {
                     return Ok(());
                 }
@@ -66,18 +66,18 @@ impl Operation for SetExtraEndpoint {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, |c| c.setup.extra_port = s.after).await
+        record(tx, &state.cluster, |cluster| cluster.setup.extra_port = state.after).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, |c| c.setup.extra_port = s.before).await.map(drop)
+        apply(cx, &state.cluster, |cluster| cluster.setup.extra_port = state.before).await.map(drop)
     }
 
     async fn undo_db(
@@ -85,24 +85,24 @@ impl Operation for SetExtraEndpoint {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, |c| c.setup.extra_port = s.before).await
+        record(tx, &state.cluster, |cluster| cluster.setup.extra_port = state.before).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
-async fn choose_port(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let cluster = cx.app.cluster(&s.cluster).await?;
-    s.before = cluster.setup.extra_port;
-    s.after = match (s.wished_port, s.before) {
+async fn choose_port(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let cluster = cx.app.cluster(&state.cluster).await?;
+    state.before = cluster.setup.extra_port;
+    state.after = match (state.wished_port, state.before) {
         (None, _) => None,
         (Some(_), Some(port)) => Some(port),
-        (Some(wished), None) => {
-            Some(addresses::extra_port(&cx.app, &cluster.id, &cluster.read_write, wished).await?)
+        (Some(preferred), None) => {
+            Some(addresses::extra_port(&cx.app, &cluster.id, &cluster.read_write, preferred).await?)
         }
     };
     Ok(())

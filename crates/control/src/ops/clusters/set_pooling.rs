@@ -46,13 +46,15 @@ impl Operation for SetPooling {
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => choose(cx, s).await,
+            Effect::FindPorts => choose(cx, state).await,
             Effect::Apply => {
                 // An agent ends the pooler of a route that has none.
-                let topology =
-                    apply(cx, &s.cluster, |c| c.setup.pooling.clone_from(&s.after)).await?;
+                let topology = apply(cx, &state.cluster, |cluster| {
+                    cluster.setup.pooling.clone_from(&state.after)
+                })
+                .await?;
                 pooling::ensure_running(&cx.app, &topology).await
             }
         }
@@ -63,9 +65,9 @@ impl Operation for SetPooling {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, |c| c.setup.pooling.clone_from(&s.after)).await
+        record(tx, &state.cluster, |cluster| cluster.setup.pooling.clone_from(&state.after)).await
     }
 
     /// The task `pooling` brings the poolers in line.
@@ -73,9 +75,11 @@ impl Operation for SetPooling {
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, |c| c.setup.pooling.clone_from(&s.before)).await.map(drop)
+        apply(cx, &state.cluster, |cluster| cluster.setup.pooling.clone_from(&state.before))
+            .await
+            .map(drop)
     }
 
     async fn undo_db(
@@ -83,20 +87,20 @@ impl Operation for SetPooling {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, |c| c.setup.pooling.clone_from(&s.before)).await
+        record(tx, &state.cluster, |cluster| cluster.setup.pooling.clone_from(&state.before)).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
-async fn choose(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let cluster = cx.app.cluster(&s.cluster).await?;
-    s.before = cluster.setup.pooling.clone();
-    s.after = match (s.wanted, s.before.clone()) {
+async fn choose(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let cluster = cx.app.cluster(&state.cluster).await?;
+    state.before = cluster.setup.pooling.clone();
+    state.after = match (state.wanted, state.before.clone()) {
         (None, _) => None,
         (Some((mode, size)), Some(before)) => Some(Pooling { mode, size, ..before }),
         (Some((mode, size)), None) => {

@@ -41,11 +41,11 @@ impl Operation for SetTls {
         &self,
         Effect::Apply: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, s.require_tls).await?;
-        if s.require_tls {
-            gateways::confirm_tls_required(&cx.app, &s.cluster).await
+        apply(cx, &state.cluster, state.require_tls).await?;
+        if state.require_tls {
+            gateways::confirm_tls_required(&cx.app, &state.cluster).await
         } else {
             Ok(())
         }
@@ -56,9 +56,9 @@ impl Operation for SetTls {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.before = record(tx, &s.cluster, s.require_tls).await?;
+        state.before = record(tx, &state.cluster, state.require_tls).await?;
         Ok(())
     }
 
@@ -66,9 +66,9 @@ impl Operation for SetTls {
         &self,
         UndoEffect::Apply: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply(cx, &s.cluster, s.before).await
+        apply(cx, &state.cluster, state.before).await
     }
 
     async fn undo_db(
@@ -76,13 +76,13 @@ impl Operation for SetTls {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(tx, &s.cluster, s.before).await.map(drop)
+        record(tx, &state.cluster, state.before).await.map(drop)
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 

@@ -61,8 +61,9 @@ async fn keep(
         since,
         until,
     });
-    let why = format!("the cluster changed from version {} to {}", replaced.version, row.version);
+    let reason =
+        format!("the cluster changed from version {} to {}", replaced.version, row.version);
     store::clusters::update(tx, &row).await?;
-    wal_catalogue::end_chain(tx, cluster, now, &why).await?;
+    wal_catalogue::end_chain(tx, cluster, now, &reason).await?;
     node_steps::set_phase(tx, cluster, None).await
 }

@@ -27,11 +27,11 @@ pub struct State {
     pub name: String,
     pub region: Option<String>,
     pub labels: BTreeMap<String, String>,
-    /// The one to rent, as it was ordered.
+    /// The machine to rent, as it was ordered.
     pub machine: Option<Machine>,
-    /// A rented machine has it after its boot.
+    /// The SSH login. That of a rented machine is known only after its boot.
     pub ssh: Option<SshLogin>,
-    /// `None`: the one from which it reaches the first host.
+    /// `None` means the address from which the machine reaches the first host.
     pub address: Option<IpAddr>,
     pub installs_etcd: bool,
     /// Whether the request has added Mainstay's key to the machine. A key that a person has put
@@ -82,40 +82,44 @@ impl Operation for AddHost {
         .progress("Adding the host {}", "Added the host {}");
     const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let app = &*cx.app;
-        let done = match step {
+        let result = match step {
             Effect::FirstEtcd => install_etcd(cx, None).await,
             Effect::Firewall => firewalls::update(
                 app,
-                &s.machine()?.provider,
-                &s.machine()?.region,
+                &state.machine()?.provider,
+                &state.machine()?.region,
                 firewalls::Send::Always,
             )
             .await
             .map(drop),
-            Effect::Create => machine::create(cx, s.machine_id()?).await,
-            Effect::Boot => machine::boot(cx, s.machine_id()?).await,
+            Effect::Create => machine::create(cx, state.machine_id()?).await,
+            Effect::Boot => machine::boot(cx, state.machine_id()?).await,
             Effect::HostKey => {
-                let login = machine::replace_host_key(cx, s.machine_id()?).await?;
-                s.address = login.host.parse().ok();
-                s.ssh = Some(login);
+                let login = machine::replace_host_key(cx, state.machine_id()?).await?;
+                state.address = login.host.parse().ok();
+                state.ssh = Some(login);
                 Ok(())
             }
-            Effect::Install => check_and_install(cx, s).await,
-            Effect::Join => join(cx, s).await,
-            Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
+            Effect::Install => check_and_install(cx, state).await,
+            Effect::Join => join(cx, state).await,
+            Effect::Etcd => install_etcd(cx, Some(&state.host)).await,
             Effect::Open => {
-                hosts::change(app, &s.host, |host| {
+                hosts::change(app, &state.host, |host| {
                     host.drained = false;
-                    host.ssh = s.ssh.clone();
+                    host.ssh = state.ssh.clone();
                 })
                 .await
             }
         };
         let hint = "while the machine cannot be reached, Mainstay's key (`mainstay host ssh-key`) stays in that user's ~/.ssh/authorized_keys";
-        done.map_err(|e| {
-            if s.adds_key && e.code == ErrorCode::SshUnreachable { e.with_hint(hint) } else { e }
+        result.map_err(|e| {
+            if state.adds_key && e.code == ErrorCode::SshUnreachable {
+                e.with_hint(hint)
+            } else {
+                e
+            }
         })
     }
 
@@ -124,19 +128,19 @@ impl Operation for AddHost {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        machine::record(&cx.app, tx, s.machine()?).await
+        machine::record(&cx.app, tx, state.machine()?).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Create => machine::destroy(cx, s.machine_id()?).await,
-            UndoEffect::Join => leave(cx, s).await,
+            UndoEffect::Create => machine::destroy(cx, state.machine_id()?).await,
+            UndoEffect::Join => leave(cx, state).await,
             // Either may be the first step. What they have installed stays, as it does not run.
-            UndoEffect::FirstEtcd => take_key_back(&cx.app, s).await,
-            UndoEffect::Install if s.installs_etcd => Ok(()),
-            UndoEffect::Install => take_key_back(&cx.app, s).await,
+            UndoEffect::FirstEtcd => take_key_back(&cx.app, state).await,
+            UndoEffect::Install if state.installs_etcd => Ok(()),
+            UndoEffect::Install => take_key_back(&cx.app, state).await,
         }
     }
 
@@ -145,9 +149,9 @@ impl Operation for AddHost {
         UndoDb::Record: UndoDb,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        store::machines::delete(tx, s.machine_id()?).await
+        store::machines::delete(tx, state.machine_id()?).await
     }
 
     async fn finished(
@@ -155,10 +159,10 @@ impl Operation for AddHost {
         end: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         let Some(Machine { id, .. }) =
-            s.machine.as_ref().filter(|_| end == OperationOutcome::Succeeded)
+            state.machine.as_ref().filter(|_| end == OperationOutcome::Succeeded)
         else {
             return Ok(());
         };
@@ -169,27 +173,27 @@ impl Operation for AddHost {
         store::secrets::delete_owner(tx, id.as_str()).await
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::FirstEtcd | Steps::Etcd => s.installs_etcd,
+            Steps::FirstEtcd | Steps::Etcd => state.installs_etcd,
             Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey => {
-                s.machine.is_some()
+                state.machine.is_some()
             }
             _ => true,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::HostOutput { host: s.host.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::HostOutput { host: state.host.clone() }
     }
 }
 
-async fn check_and_install(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let remote = s.connect(&cx.app).await?;
-    if s.installs_etcd {
-        check_etcd(&cx.app, &*remote).await.map_err(|e| e.context(&s.name))?;
+async fn check_and_install(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let remote = state.connect(&cx.app).await?;
+    if state.installs_etcd {
+        check_etcd(&cx.app, &*remote).await.map_err(|e| e.context(&state.name))?;
     }
-    install(cx, &*remote, &s.name).await
+    install(cx, &*remote, &state.name).await
 }
 
 pub(crate) async fn check_etcd(app: &App, remote: &dyn RemoteMachine) -> Result<()> {
@@ -235,28 +239,28 @@ pub(crate) async fn install(
         .map_err(|e| e.context(name))?;
     let progress = Progress::default();
     progress.start_phase(&format!("copying Mainstay to {name}"));
-    let tell = async {
+    let reporter = async {
         loop {
             report_progress(cx, &progress.sample());
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
-    tokio::select! { installed = remote.install(&progress) => installed, never = tell => never }
+    tokio::select! { installed = remote.install(&progress) => installed, never = reporter => never }
 }
 
-async fn join(cx: &StepContext<App>, s: &State) -> Result<()> {
+async fn join(cx: &StepContext<App>, state: &State) -> Result<()> {
     let app = &*cx.app;
     update_firewalls(app).await?;
-    let remote = s.connect(app).await?;
-    if app.agent.joined_host(&s.host).is_none()
-        || remote.inspect().await?.host.as_ref() != Some(&s.host)
+    let remote = state.connect(app).await?;
+    if app.agent.joined_host(&state.host).is_none()
+        || remote.inspect().await?.host.as_ref() != Some(&state.host)
     {
         let invited = host_tokens::issue(
             app,
             &cx.requested_by,
-            s.region.clone(),
-            s.labels.clone(),
-            Some(s.host.clone()),
+            state.region.clone(),
+            state.labels.clone(),
+            Some(state.host.clone()),
         )
         .await?;
         let token = Secret::new(invited.token.reveal());
@@ -264,30 +268,30 @@ async fn join(cx: &StepContext<App>, s: &State) -> Result<()> {
             .join(&JoinArguments {
                 server: invited.address,
                 token,
-                name: s.name.clone(),
-                address: s.address,
+                name: state.name.clone(),
+                address: state.address,
             })
             .await?;
     }
     update_firewalls(app).await?;
     remote.restart().await?;
-    wait_until_ready(cx, &*remote, &s.host).await?;
+    wait_until_ready(cx, &*remote, &state.host).await?;
     tunnels::update(app)
         .await?
         .into_iter()
-        .find(|trouble| trouble.host.id == s.host)
+        .find(|trouble| trouble.host.id == state.host)
         .map_or(Ok(()), |trouble| Err(trouble.error))
 }
 
-async fn leave(cx: &StepContext<App>, s: &State) -> Result<()> {
-    remove_host(&cx.app, &s.host).await?;
-    if s.machine.is_none()
-        && let Err(e) = async { s.connect(&cx.app).await?.leave(&s.host).await }.await
+async fn leave(cx: &StepContext<App>, state: &State) -> Result<()> {
+    remove_host(&cx.app, &state.host).await?;
+    if state.machine.is_none()
+        && let Err(e) = async { state.connect(&cx.app).await?.leave(&state.host).await }.await
     {
         tracing::warn!(
             inside = e.internal_detail,
             "Mainstay may still run on {}, which is no host: {e}",
-            s.name
+            state.name
         );
     }
     Ok(())
@@ -295,17 +299,17 @@ async fn leave(cx: &StepContext<App>, s: &State) -> Result<()> {
 
 /// A machine that cannot be reached keeps the key, and the log says what to do. So does one that
 /// another request has made a host.
-pub(crate) async fn take_key_back(app: &App, s: &State) -> Result<()> {
-    let Some(login) = s.ssh.as_ref().filter(|_| s.adds_key) else { return Ok(()) };
+pub(crate) async fn take_key_back(app: &App, state: &State) -> Result<()> {
+    let Some(login) = state.ssh.as_ref().filter(|_| state.adds_key) else { return Ok(()) };
     if hosts::all(app)
         .await?
         .iter()
-        .any(|host| host.id != s.host && host.ssh.as_ref() == Some(login))
+        .any(|host| host.id != state.host && host.ssh.as_ref() == Some(login))
     {
         return Ok(());
     }
-    if let Some(why) = ssh::revoke(app, login).await? {
-        tracing::warn!("{} has not become a host, and {why}", s.name);
+    if let Some(reason) = ssh::revoke(app, login).await? {
+        tracing::warn!("{} has not become a host, and {reason}", state.name);
     }
     Ok(())
 }
@@ -323,7 +327,7 @@ pub(crate) async fn wait_until_ready(
     host: &HostId,
 ) -> Result<()> {
     let app = &*cx.app;
-    let waiting = MachinePoller::new(cx, 1);
+    let poller = MachinePoller::new(cx, 1);
     let known = || {
         app.agent
             .joined_host(host)
@@ -333,16 +337,16 @@ pub(crate) async fn wait_until_ready(
         let mut before = known()?;
         before.last_seen.description = None;
         hosts::check_health(app, &before).await;
-        let Some(why) = known()?.last_seen.health_error else { return Ok(()) };
+        let Some(reason) = known()?.last_seen.health_error else { return Ok(()) };
         let name = &before.host.name;
         let address = before.host.address.map(|address| address.to_string()).unwrap_or_default();
-        let why = format!(
-            "it does not answer at {address} ({why}); hosts must reach each other on the ports 8421 to 8424"
+        let reason = format!(
+            "it does not answer at {address} ({reason}); hosts must reach each other on the ports 8421 to 8424"
         );
-        if let Err(e) = waiting
+        if let Err(e) = poller
             .pause(
                 &format!("waiting for host {name}"),
-                Error::failed(ErrorCode::MachineSilent, why),
+                Error::failed(ErrorCode::MachineSilent, reason),
             )
             .await
         {
@@ -354,7 +358,7 @@ pub(crate) async fn wait_until_ready(
     }
 }
 
-/// An error if it has nodes.
+/// Removes the host if it exists. Fails if it has nodes.
 pub(crate) async fn remove_host(app: &App, id: &HostId) -> Result<()> {
     let host = app.host(id).await.optional()?;
     match host {

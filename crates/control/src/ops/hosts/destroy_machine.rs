@@ -30,9 +30,9 @@ impl Operation for DestroyMachine {
         &self,
         Effect::Destroy: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        machine::destroy(cx, &s.machine).await
+        machine::destroy(cx, &state.machine).await
     }
 
     async fn db(
@@ -40,8 +40,8 @@ impl Operation for DestroyMachine {
         Db::Forget: Db,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        mainstay_store::machines::delete(tx, &s.machine).await
+        mainstay_store::machines::delete(tx, &state.machine).await
     }
 }

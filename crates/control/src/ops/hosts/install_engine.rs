@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     /// IDs, in the order in which they need each other.
     pub builds: Vec<String>,
-    /// Besides the first one, with their names.
+    /// The hosts other than the first host, with their names.
     pub hosts: Vec<(HostId, String)>,
     /// How many files of installed builds were changed, and are as they should be again.
     #[serde(default)]
@@ -32,12 +32,12 @@ impl Operation for InstallEngine {
     const WORDING: Wording = Wording::new("Install engine", "could not install the engine");
     const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::Install => {
-                let installed = install(cx, None, &s.builds).await;
+                let installed = install(cx, None, &state.builds).await;
                 cx.app.invalidate_description();
-                s.repaired += installed?;
+                state.repaired += installed?;
                 // A task repeats this, but `recover` ends before its next turn.
                 if let Err(e) = found_builds::share(&cx.app).await {
                     tracing::warn!("the list of builds could not be stored yet: {e}");
@@ -45,22 +45,23 @@ impl Operation for InstallEngine {
                 Ok(())
             }
             Effect::Copy => {
-                for (host, name) in &s.hosts {
-                    s.repaired += install(cx, Some(host), &s.builds).await.map_err(|e| {
-                        e.context(format!("the first host has it, but host {name} not"))
-                    })?;
+                for (host, name) in &state.hosts {
+                    state.repaired +=
+                        install(cx, Some(host), &state.builds).await.map_err(|e| {
+                            e.context(format!("the first host has it, but host {name} not"))
+                        })?;
                 }
                 Ok(())
             }
         }
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
-        step != Steps::Copy || !s.hosts.is_empty()
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::Copy || !state.hosts.is_empty()
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::EngineInstalled { builds: s.builds.clone(), repaired: s.repaired }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::EngineInstalled { builds: state.builds.clone(), repaired: state.repaired }
     }
 }
 

@@ -22,7 +22,7 @@ const HOST_KEY: &str = "host_key";
 /// Requests for one machine, if none of them is answered.
 const MAX_REQUESTS: usize = 3;
 
-/// Paces the questions about something that takes a while.
+/// Pauses between polls of a provider or a machine, up to a time limit.
 pub(crate) struct MachinePoller<'a> {
     cx: &'a StepContext<App>,
     since: Instant,
@@ -54,33 +54,33 @@ impl<'a> MachinePoller<'a> {
     }
 }
 
-/// An error unless the provider may have so many more.
+/// Fails if `additional` machines would exceed the limit of the provider account.
 pub(crate) fn check_limit(
     account: &mainstay_model::provider::ProviderAccount,
-    all: &[Machine],
-    more: usize,
+    machines: &[Machine],
+    additional: usize,
 ) -> Result<()> {
     let name = &account.name;
     let max_machines = account.max_machines;
-    let machine_count = all.iter().filter(|machine| machine.provider == account.id).count();
+    let machine_count = machines.iter().filter(|machine| machine.provider == account.id).count();
     let raise = ActionKind::ChangeProvider
         .target(name)
-        .with_args(format!("--max-machines {}", machine_count + more));
-    let why = format!(
-        "provider {name} may have {max_machines} machines; it has {machine_count}, and this needs {more} more. \
+        .with_args(format!("--max-machines {}", machine_count + additional));
+    let failure = format!(
+        "provider {name} may have {max_machines} machines; it has {machine_count}, and this needs {additional} more. \
          Raise the limit with {raise}"
     );
-    if machine_count + more <= max_machines as usize {
+    if machine_count + additional <= max_machines as usize {
         Ok(())
     } else {
-        Err(Error::conflict(ErrorCode::MachineLimit, why).with_action(raise))
+        Err(Error::conflict(ErrorCode::MachineLimit, failure).with_action(raise))
     }
 }
 
 pub(crate) async fn record(app: &App, tx: &mut Tx, machine: &Machine) -> Result<()> {
-    let all = store::machines::all(tx).await?;
-    check_limit(&store::providers::get(tx, &machine.provider).await?, &all, 1)?;
-    if all.iter().any(|other| other.name == machine.name) {
+    let machines = store::machines::all(tx).await?;
+    check_limit(&store::providers::get(tx, &machine.provider).await?, &machines, 1)?;
+    if machines.iter().any(|other| other.name == machine.name) {
         return Err(Error::conflict(
             ErrorCode::NameTaken,
             format!("another request has just taken the name {}; try again", machine.name),
@@ -134,16 +134,17 @@ async fn wait_for_creation_result(
     id: &MachineId,
 ) -> Result<Machine> {
     let app = &*cx.app;
-    let waiting = MachinePoller::new(cx, 2);
+    let poller = MachinePoller::new(cx, 2);
     loop {
         let machine = load_machine(app, id).await?;
         if machine.remote_id.is_some() || machine.requested_at.is_none() {
             return Ok(machine);
         }
-        // Before the question, as only an answer after that time says that there is none.
+        // This comes before the request, as only a later listing proves that no machine exists.
         let may_appear = may_appear(app, &machine);
-        let why = match provider.list_machines(Some(&machine.region)).await {
-            Ok(all) => match all.into_iter().find(|found| found.machine.as_ref() == Some(id)) {
+        let pending_error = match provider.list_machines(Some(&machine.region)).await {
+            Ok(listed) => match listed.into_iter().find(|found| found.machine.as_ref() == Some(id))
+            {
                 Some(found) => {
                     return change(app, id, |machine| machine.remote_id = Some(found.remote_id))
                         .await;
@@ -154,13 +155,13 @@ async fn wait_for_creation_result(
             Err(e) if e.is_transient() => e,
             Err(e) => return Err(e),
         };
-        waiting
+        poller
             .pause(
                 &format!(
                     "looking for machine {}, as the provider has not confirmed it",
                     machine.name
                 ),
-                why,
+                pending_error,
             )
             .await?;
     }
@@ -222,10 +223,10 @@ async fn wait_for_actions(
     app: &App,
     provider: &dyn Provider,
     machine: &Machine,
-    waiting: &MachinePoller<'_>,
+    poller: &MachinePoller<'_>,
 ) -> Result<()> {
     loop {
-        let why = match provider.has_started(&machine.actions).await {
+        let pending_error = match provider.has_started(&machine.actions).await {
             Ok(true) => return Ok(()),
             Ok(false) => Error::failed(ErrorCode::MachineSilent, "the provider has not started it"),
             Err(e) if e.code == ErrorCode::MachineSilent => {
@@ -235,7 +236,9 @@ async fn wait_for_actions(
             Err(e) if e.is_transient() => e,
             Err(e) => return Err(e),
         };
-        waiting.pause(&format!("waiting for machine {} to boot", machine.name), why).await?;
+        poller
+            .pause(&format!("waiting for machine {} to boot", machine.name), pending_error)
+            .await?;
     }
 }
 
@@ -243,11 +246,11 @@ async fn wait_for_actions(
 /// user may be missing.
 pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
-    let waiting = MachinePoller::new(cx, 2);
+    let poller = MachinePoller::new(cx, 2);
     let mut machine = load_machine(app, id).await?;
     let provider = providers::open(app, &machine.provider).await?;
     let sentence = format!("waiting for machine {} to boot", machine.name);
-    wait_for_actions(app, &*provider, &machine, &waiting).await?;
+    wait_for_actions(app, &*provider, &machine, &poller).await?;
     while machine.address.is_none() {
         match provider
             .get_machine(&machine.region, machine.remote_id.as_deref().unwrap_or_default())
@@ -258,20 +261,20 @@ pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
                 machine = change(app, id, |machine| machine.address = Some(address)).await?;
             }
             Ok(_) => {
-                waiting
+                poller
                     .pause(
                         &sentence,
                         Error::failed(ErrorCode::MachineSilent, "it has no public address"),
                     )
                     .await?
             }
-            Err(e) if e.is_transient() => waiting.pause(&sentence, e).await?,
+            Err(e) if e.is_transient() => poller.pause(&sentence, e).await?,
             Err(e) => return Err(e),
         }
     }
     let login = login(app, &machine, BOOT_KEY).await?;
     while let Err(e) = async { ssh::connect(app, &login).await?.inspect().await }.await {
-        waiting.pause(&sentence, e).await?;
+        poller.pause(&sentence, e).await?;
     }
     Ok(())
 }
@@ -279,7 +282,7 @@ pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
 /// Returns the login with the new key.
 pub(crate) async fn replace_host_key(cx: &StepContext<App>, id: &MachineId) -> Result<SshLogin> {
     let app = &*cx.app;
-    let waiting = MachinePoller::new(cx, 1);
+    let poller = MachinePoller::new(cx, 1);
     let machine = load_machine(app, id).await?;
     let old = login(app, &machine, BOOT_KEY).await?;
     let new = login(app, &machine, HOST_KEY).await?;
@@ -289,14 +292,14 @@ pub(crate) async fn replace_host_key(cx: &StepContext<App>, id: &MachineId) -> R
         Err(e) => return Err(e),
     }
     while let Err(e) = ssh::connect(app, &new).await {
-        waiting.pause("waiting for the new host key", e).await?;
+        poller.pause("waiting for the new host key", e).await?;
     }
     Ok(new)
 }
 
 /// An error unless the provider's labels say that this is the machine of the row.
 pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()> {
-    let why = format!(
+    let failure = format!(
         "machine {} ({} at the provider) does not have Mainstay's labels, so Mainstay does not destroy it; delete it at the provider, and \
          try again",
         machine.name, found.remote_id
@@ -304,7 +307,7 @@ pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()
     if found.is_labelled && found.machine.as_ref() == Some(&machine.id) {
         Ok(())
     } else {
-        Err(Error::conflict(ErrorCode::MachineNotOurs, why))
+        Err(Error::conflict(ErrorCode::MachineNotOurs, failure))
     }
 }
 
@@ -316,14 +319,14 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
     };
     if app.host(&host).await.optional()?.is_some() {
         let remove = ActionKind::RemoveHostAndMachine.target(&name);
-        let why = format!("machine {name} is a host; run {remove}");
-        return Err(Error::conflict(ErrorCode::MachineInUse, why).with_action(remove));
+        let failure = format!("machine {name} is a host; run {remove}");
+        return Err(Error::conflict(ErrorCode::MachineInUse, failure).with_action(remove));
     }
     let provider = providers::open(app, &provider).await?;
     let machine = wait_for_creation_result(cx, &*provider, id).await?;
-    let waiting = MachinePoller::new(cx, 2);
+    let poller = MachinePoller::new(cx, 2);
     let mut was_seen = false;
-    let mut asked_at = None::<Instant>;
+    let mut destroy_requested_at = None::<Instant>;
     while let Some(remote_id) = &machine.remote_id {
         let may_appear = !was_seen && may_appear(app, &machine);
         let attempt = async {
@@ -332,14 +335,15 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
             };
             was_seen = true;
             // Labels may come late, and go before the machine does.
-            if asked_at.is_none_or(|at| at.elapsed() > app.options.machine_timeout / 5) {
+            if destroy_requested_at.is_none_or(|at| at.elapsed() > app.options.machine_timeout / 5)
+            {
                 check_labels(&machine, &found)?;
                 provider.destroy(&machine.region, remote_id).await?;
-                asked_at = Some(Instant::now());
+                destroy_requested_at = Some(Instant::now());
             }
             Ok::<_, Error>(false)
         };
-        let why = match attempt.await {
+        let failure = match attempt.await {
             Ok(true) => break,
             Ok(false) => Error::failed(
                 ErrorCode::MachineSilent,
@@ -353,7 +357,7 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
             }
             Err(e) => return Err(e),
         };
-        waiting.pause(&format!("waiting for machine {name} to be destroyed"), why).await?;
+        poller.pause(&format!("waiting for machine {name} to be destroyed"), failure).await?;
     }
     if machine.requested_at.is_none() || provider.has_firewall(&machine.region).await? {
         // They cost nothing, and the next machine that is destroyed takes them along.
@@ -365,8 +369,8 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
         }
         return Ok(());
     }
-    let why = format!(
+    let failure = format!(
         "the provider shows neither machine {name} nor Mainstay's firewall, so its credentials may be those of another account"
     );
-    Err(Error::conflict(ErrorCode::ProviderCredentials, why))
+    Err(Error::conflict(ErrorCode::ProviderCredentials, failure))
 }

@@ -77,12 +77,13 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         &self,
         step: ChainedSteps<Effect, EffectStep<O>>,
         cx: &StepContext<App>,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
             ChainedSteps::Own(Effect::Machines) => {
                 let added = join_all(
-                    s.hosts
+                    state
+                        .hosts
                         .iter()
                         .map(|host| submit::child::<AddHost>(cx, host.host.as_str(), host)),
                 )
@@ -90,15 +91,19 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
                 added.into_iter().try_for_each(|added| added.map(drop))
             }
             ChainedSteps::Then(step) => {
-                let names =
-                    s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+                let names = state
+                    .hosts
+                    .iter()
+                    .map(|host| host.name.as_str())
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 let show = ActionKind::ShowMachines.action();
                 let hint = format!(
                     "the new hosts ({names}) stay and are paid for; use them with --host, or \
                      see {show}"
                 );
                 let hint = Message::new(hint, [show]);
-                self.0.effect(step, cx, &mut s.then).await.map_err(|e| e.with_hint(hint))
+                self.0.effect(step, cx, &mut state.then).await.map_err(|e| e.with_hint(hint))
             }
         }
     }
@@ -108,21 +113,21 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         step: ChainedSteps<Db, DbStep<O>>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
             ChainedSteps::Own(Db::Place) => {
-                for (node, host) in s.nodes.iter().zip(&s.hosts) {
+                for (node, host) in state.nodes.iter().zip(&state.hosts) {
                     let node = Node {
                         host: store::hosts::get(tx, &host.host).await?.id_unless_first(),
                         ..store::nodes::get(tx, node).await?
                     };
                     store::nodes::update(tx, &node).await?;
                 }
-                s.is_placed = true;
+                state.is_placed = true;
                 Ok(())
             }
-            ChainedSteps::Then(step) => self.0.db(step, cx, tx, &mut s.then).await,
+            ChainedSteps::Then(step) => self.0.db(step, cx, tx, &mut state.then).await,
         }
     }
 
@@ -130,16 +135,20 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         &self,
         step: ChainedSteps<UndoEffect, UndoEffectStep<O>>,
         cx: &StepContext<App>,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
             ChainedSteps::Own(UndoEffect::Machines) => join_all(
-                s.hosts.iter().filter(|_| !s.is_placed).map(|host| release_machine(cx, host)),
+                state
+                    .hosts
+                    .iter()
+                    .filter(|_| !state.is_placed)
+                    .map(|host| release_machine(cx, host)),
             )
             .await
             .into_iter()
             .collect(),
-            ChainedSteps::Then(step) => self.0.undo(step, cx, &mut s.then).await,
+            ChainedSteps::Then(step) => self.0.undo(step, cx, &mut state.then).await,
         }
     }
 
@@ -148,10 +157,10 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         step: ChainedSteps<UndoDb, UndoDbStep<O>>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         let ChainedSteps::Then(step) = step;
-        self.0.undo_db(step, cx, tx, &mut s.then).await
+        self.0.undo_db(step, cx, tx, &mut state.then).await
     }
 
     async fn finished(
@@ -159,13 +168,13 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
-        self.0.finished(end, cx, tx, &mut s.then).await
+        self.0.finished(end, cx, tx, &mut state.then).await
     }
 
-    fn output(&self, s: &Self::State) -> impl Serialize {
-        self.0.output(&s.then)
+    fn output(&self, state: &Self::State) -> impl Serialize {
+        self.0.output(&state.then)
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub build: String,
-    /// Besides the first one, with their names.
+    /// The hosts other than the first host, with their names.
     pub hosts: Vec<(HostId, String)>,
 }
 
@@ -32,10 +32,10 @@ impl Operation for RemoveEngine {
         &self,
         Effect::Remove: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let verb = || RemoveBuild { id: s.build.clone() };
-        for (host, name) in &s.hosts {
+        let verb = || RemoveBuild { id: state.build.clone() };
+        for (host, name) in &state.hosts {
             call_agent_on(cx, Some(host), verb())
                 .await
                 .map_err(|e| e.context(format!("host {name}")))?;
@@ -45,7 +45,7 @@ impl Operation for RemoveEngine {
         Ok(())
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::EngineRemoved { build: s.build.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::EngineRemoved { build: state.build.clone() }
     }
 }

@@ -42,21 +42,21 @@ impl Operation for UpdateEngines {
         Wording::new("Check for engine updates", "could not update the engines");
     const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::Search => {
-                s.searches = call_agent_on(
+                state.searches = call_agent_on(
                     cx,
                     None,
-                    SearchBuilds { ids: s.builds.clone(), checks_packages: true },
+                    SearchBuilds { ids: state.builds.clone(), checks_packages: true },
                 )
                 .await?
             }
-            Effect::RemoveOld => s.removed = remove_old(cx).await?,
+            Effect::RemoveOld => state.removed = remove_old(cx).await?,
             Effect::Offer => {
                 found_builds::share(&cx.app).await?;
                 cx.app.invalidate_description();
-                refuse_failed(&s.searches)?;
+                refuse_failed(&state.searches)?;
             }
         }
         Ok(())
@@ -67,26 +67,26 @@ impl Operation for UpdateEngines {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         found_builds::change(
             tx,
-            s.searches.iter().filter_map(BuildSearch::newer_build).cloned().collect(),
-            &s.removed,
+            state.searches.iter().filter_map(BuildSearch::newer_build).cloned().collect(),
+            &state.removed,
         )
         .await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::EnginesUpdated {
-            builds: s
+            builds: state
                 .searches
                 .iter()
                 .filter_map(BuildSearch::newer_build)
                 .map(|build| build.id.clone())
                 .collect(),
-            summary: s.searches.iter().map(BuildSearch::describe).collect(),
-            removed: s.removed.clone(),
+            summary: state.searches.iter().map(BuildSearch::describe).collect(),
+            removed: state.removed.clone(),
         }
     }
 }
@@ -96,14 +96,14 @@ fn refuse_failed(searches: &[BuildSearch]) -> Result<()> {
         return Ok(());
     }
     let failed = searches.iter().filter(|search| search.is_failed());
-    let found = searches.iter().filter(|search| search.newer_build().is_some());
-    let sentences: Vec<String> = failed.chain(found).map(BuildSearch::describe).collect();
+    let successful = searches.iter().filter(|search| search.newer_build().is_some());
+    let sentences: Vec<String> = failed.chain(successful).map(BuildSearch::describe).collect();
     Err(Error::failed(ErrorCode::BuildNotUpdated, sentences.join(". ")))
 }
 
 async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
-    let found = found_builds::all(&cx.app).await?;
-    let ids: Vec<&str> = found.iter().map(|build| build.id.as_str()).collect();
+    let found_builds = found_builds::all(&cx.app).await?;
+    let ids: Vec<&str> = found_builds.iter().map(|build| build.id.as_str()).collect();
     let known = builds::known(&cx.app).await?;
     let mut removed = vec![];
     for id in plan::hosts::build_updates::outdated(&known, &ids) {
@@ -120,14 +120,14 @@ async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
 
 /// The first host comes last, as the others get their builds from it.
 async fn remove_everywhere(cx: &StepContext<App>, id: &str) -> Result<()> {
-    let mut all = hosts::all(&cx.app).await?;
-    all.retain(|host| {
+    let mut all_hosts = hosts::all(&cx.app).await?;
+    all_hosts.retain(|host| {
         cx.app
             .agent
             .require_protocol(host.id_unless_first().as_ref(), min_protocol(RemoveBuild::NAME))
             .is_ok()
     });
-    for host in all.into_iter().rev() {
+    for host in all_hosts.into_iter().rev() {
         call_agent_on(cx, host.id_unless_first().as_ref(), RemoveBuild { id: id.into() }).await?;
     }
     Ok(())

@@ -35,9 +35,9 @@ impl Operation for UpgradeHosts {
         &self,
         Effect::Upgrade: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        for id in &s.hosts {
+        for id in &state.hosts {
             let host = cx.app.host(id).await?;
             upgrade(cx, &host).await.map_err(|e| {
                 e.context(format!("host {} and those after it were not upgraded", host.name))
@@ -47,7 +47,7 @@ impl Operation for UpgradeHosts {
     }
 }
 
-/// An error unless the machine there is this host.
+/// Connects over SSH. Fails unless the machine that answers is this host.
 pub(crate) async fn connect(
     app: &App,
     host: &Host,
@@ -74,14 +74,14 @@ pub(crate) async fn connect(
 }
 
 pub(crate) fn check_identity(host: &Host, facts: &MachineInspection) -> Result<()> {
-    let why = format!(
+    let message = format!(
         "this machine is not host {}, or its data directory is not /var/lib/mainstay",
         host.name
     );
     if facts.host.as_ref() == Some(&host.id) {
         Ok(())
     } else {
-        Err(Error::conflict(ErrorCode::OtherHost, why))
+        Err(Error::conflict(ErrorCode::OtherHost, message))
     }
 }
 
@@ -101,9 +101,9 @@ async fn upgrade(cx: &StepContext<App>, host: &Host) -> Result<()> {
     Err(match roll_back(&cx.app, host, remote).await {
         Ok(true) => e.with_hint("it has its previous version again"),
         Ok(false) => e,
-        Err(also) => {
-            e.with_hint(format!("its previous version could not be restored and started: {also}"))
-        }
+        Err(rollback_error) => e.with_hint(format!(
+            "its previous version could not be restored and started: {rollback_error}"
+        )),
     })
 }
 

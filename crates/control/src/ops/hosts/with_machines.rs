@@ -107,22 +107,22 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
     const LOCK: LockMode = O::LOCK;
     const PREEMPTIBLE: bool = O::PREEMPTIBLE;
 
-    async fn check(&self, app: &App, s: &Self::State) -> Result<()> {
-        self.0.check(app, &s.first).await
+    async fn check(&self, app: &App, state: &Self::State) -> Result<()> {
+        self.0.check(app, &state.first).await
     }
 
     async fn effect(
         &self,
         step: ChainedSteps<EffectStep<O>, Effect>,
         cx: &StepContext<App>,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(step) => self.0.effect(step, cx, &mut s.first).await,
+            ChainedSteps::Own(step) => self.0.effect(step, cx, &mut state.first).await,
             ChainedSteps::Then(Effect::RemoveHosts) => {
-                remove_hosts(&cx.app, &mut s.machines, O::VOTES).await
+                remove_hosts(&cx.app, &mut state.machines, O::VOTES).await
             }
-            ChainedSteps::Then(Effect::Destroy) => destroy_all(cx, &mut s.machines).await,
+            ChainedSteps::Then(Effect::Destroy) => destroy_all(cx, &mut state.machines).await,
         }
     }
 
@@ -131,12 +131,12 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
         step: ChainedSteps<DbStep<O>, Db>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(step) => self.0.db(step, cx, tx, &mut s.first).await,
+            ChainedSteps::Own(step) => self.0.db(step, cx, tx, &mut state.first).await,
             ChainedSteps::Then(Db::Forget) => {
-                for machine in &s.machines.destroyed {
+                for machine in &state.machines.destroyed {
                     store::machines::delete(tx, &machine.id).await?;
                 }
                 Ok(())
@@ -148,10 +148,10 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
         &self,
         step: ChainedSteps<UndoEffectStep<O>, UndoEffect>,
         cx: &StepContext<App>,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         let ChainedSteps::Own(step) = step;
-        self.0.undo(step, cx, &mut s.first).await
+        self.0.undo(step, cx, &mut state.first).await
     }
 
     async fn undo_db(
@@ -159,10 +159,10 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
         step: ChainedSteps<UndoDbStep<O>, UndoDb>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         let ChainedSteps::Own(step) = step;
-        self.0.undo_db(step, cx, tx, &mut s.first).await
+        self.0.undo_db(step, cx, tx, &mut state.first).await
     }
 
     async fn finished(
@@ -170,25 +170,25 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
-        self.0.finished(end, cx, tx, &mut s.first).await
+        self.0.finished(end, cx, tx, &mut state.first).await
     }
 
-    fn needs_step(&self, step: ChainedSteps<O::Steps, Steps>, s: &Self::State) -> bool {
+    fn needs_step(&self, step: ChainedSteps<O::Steps, Steps>, state: &Self::State) -> bool {
         match step {
-            ChainedSteps::Own(step) => self.0.needs_step(step, &s.first),
+            ChainedSteps::Own(step) => self.0.needs_step(step, &state.first),
             ChainedSteps::Then(_) => true,
         }
     }
 
-    fn output(&self, s: &Self::State) -> impl Serialize {
+    fn output(&self, state: &Self::State) -> impl Serialize {
         let destroyed_machines =
-            s.machines.destroyed.iter().map(|machine| machine.name.clone()).collect();
+            state.machines.destroyed.iter().map(|machine| machine.name.clone()).collect();
         Output {
-            first: self.0.output(&s.first),
+            first: self.0.output(&state.first),
             destroyed_machines,
-            kept_machines: s.machines.kept.clone(),
+            kept_machines: state.machines.kept.clone(),
         }
     }
 }
@@ -204,10 +204,12 @@ async fn remove_hosts(app: &App, machines: &mut Machines, votes: Votes) -> Resul
 
 /// Returns why the host stays, if it does.
 async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Option<String>> {
-    let all = hosts::all(app).await?;
-    let Some(host) = all.into_iter().find(|host| host.id == machine.host) else { return Ok(None) };
-    let found = duties(app, &host, &[], votes).await?;
-    if let Some(obstacle) = destruction::obstacle(&found) {
+    let all_hosts = hosts::all(app).await?;
+    let Some(host) = all_hosts.into_iter().find(|host| host.id == machine.host) else {
+        return Ok(None);
+    };
+    let host_duties = duties(app, &host, &[], votes).await?;
+    if let Some(obstacle) = destruction::obstacle(&host_duties) {
         return Ok(Some(obstacle));
     }
     match add_host::remove_host(app, &host.id).await {

@@ -87,7 +87,8 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
         // If a member of a group failed only because of the others, the notification is about the
         // group, which may try again.
         back_up::BackUp::KIND
-            if ended.parent.is_some() && plan::monitoring::notices::failed_because_of_group(end) =>
+            if ended.parent.is_some()
+                && plan::monitoring::notices::failed_because_of_group(end) =>
         {
             None
         }
@@ -111,16 +112,16 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
             )
         }
         undelete_cluster::UndeleteCluster::KIND => {
-            let what = "restore from the recycle bin";
-            plan::monitoring::notices::verb(NotificationKind::RestoreDone, cluster, id, what, end)
+            let action = "restore from the recycle bin";
+            plan::monitoring::notices::verb(NotificationKind::RestoreDone, cluster, id, action, end)
         }
         back_up_group::BackUpGroup::KIND => {
-            let whole = store::groups::backup(
+            let group_backup = store::groups::backup(
                 tx,
                 &id_from_state(ended.state, "backup", ended, GroupBackupId::parse)?,
             )
             .await?;
-            plan::monitoring::notices::group_backup(cluster, id, &whole, end)
+            plan::monitoring::notices::group_backup(cluster, id, &group_backup, end)
         }
         verify::Verify::KIND => {
             plan::monitoring::notices::verification(&load_backup(ended, tx).await?, end)
@@ -144,13 +145,19 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
             end,
         ),
         extract::Extract::KIND => {
-            let what = format!(
+            let action = format!(
                 "restore of {}",
                 ended.state["part"]["name"]
                     .as_str()
                     .map_or("a database".into(), mainstay_model::error::sanitize)
             );
-            plan::monitoring::notices::verb(NotificationKind::RestoreDone, cluster, id, &what, end)
+            plan::monitoring::notices::verb(
+                NotificationKind::RestoreDone,
+                cluster,
+                id,
+                &action,
+                end,
+            )
         }
         resize::Resize::KIND => plan::monitoring::notices::verb(
             NotificationKind::UpgradeDone,
@@ -210,8 +217,8 @@ fn id_from_state<T>(
     ended: &EndedOperation<'_>,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<T> {
-    let found = state.get(field).and_then(|v| v.as_str()).and_then(parse);
-    found.ok_or_else(|| Error::internal(format!("{} {} has no {field}", ended.kind, ended.id)))
+    let id = state.get(field).and_then(|v| v.as_str()).and_then(parse);
+    id.ok_or_else(|| Error::internal(format!("{} {} has no {field}", ended.kind, ended.id)))
 }
 
 async fn load_backup(

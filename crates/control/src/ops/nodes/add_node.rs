@@ -67,28 +67,34 @@ impl Operation for AddNode {
     const WORDING: Wording = Wording::new("Add node", "could not add a node to {}")
         .progress("Adding a node to {}", "Added a node to {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => s.placing.find_ports(&cx.app).await,
-            Effect::PrepareNode => prepare(cx, s).await,
-            Effect::Seed => seed(cx, s).await,
-            Effect::OpenEndpoint => open(cx, s).await,
+            Effect::FindPorts => state.placing.find_ports(&cx.app).await,
+            Effect::PrepareNode => prepare(cx, state).await,
+            Effect::Seed => seed(cx, state).await,
+            Effect::OpenEndpoint => open(cx, state).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Reserve => reserve(cx, tx, s).await,
-            Db::RecordAddresses => record(tx, s).await,
-            Db::Ready => set_node_phase(tx, s, None).await,
+            Db::Reserve => reserve(cx, tx, state).await,
+            Db::RecordAddresses => record(tx, state).await,
+            Db::Ready => set_node_phase(tx, state, None).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::PrepareNode => unprepare(cx, s).await,
-            UndoEffect::Seed => leave(cx, s).await,
-            UndoEffect::OpenEndpoint => close(cx, s).await,
+            UndoEffect::PrepareNode => unprepare(cx, state).await,
+            UndoEffect::Seed => leave(cx, state).await,
+            UndoEffect::OpenEndpoint => close(cx, state).await,
         }
     }
 
@@ -97,9 +103,9 @@ impl Operation for AddNode {
         UndoDb::Ready: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        set_node_phase(tx, s, Some(NodeStatus::Seeding)).await
+        set_node_phase(tx, state, Some(NodeStatus::Seeding)).await
     }
 
     async fn finished(
@@ -107,33 +113,33 @@ impl Operation for AddNode {
         end: OperationOutcome<'_>,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match end {
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
-            | OperationOutcome::Abandoned => forget(tx, s).await,
+            | OperationOutcome::Abandoned => forget(tx, state).await,
             OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::NodeOutput { cluster: state.cluster.clone(), node: state.node.clone() }
     }
 }
 
-async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    s.mode_before = cluster.mode;
-    s.had_read_only = cluster.read_only.is_some();
-    s.placing.nodes = vec![(s.node.clone(), None)];
-    let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
-    s.placing.take(&cx.app, tx, &s.cluster, s.default_port, endpoints).await?;
+async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    state.mode_before = cluster.mode;
+    state.had_read_only = cluster.read_only.is_some();
+    state.placing.nodes = vec![(state.node.clone(), None)];
+    let endpoints: &[&str] = if state.had_read_only { &[] } else { &["ro"] };
+    state.placing.take(&cx.app, tx, &state.cluster, state.default_port, endpoints).await?;
     let number = cluster.next_node;
     cluster.next_node += 1;
-    cluster.setup.node_sizes.extend(s.size.clone().map(|size| (s.node.clone(), size)));
+    cluster.setup.node_sizes.extend(state.size.clone().map(|size| (state.node.clone(), size)));
     if cluster.is_sharded() {
-        let shard = cluster.setup.shards.iter_mut().find(|shard| Some(shard.number) == s.shard);
+        let shard = cluster.setup.shards.iter_mut().find(|shard| Some(shard.number) == state.shard);
         shard
             .ok_or_else(|| {
                 Error::conflict(
@@ -142,7 +148,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
                 )
             })?
             .nodes
-            .push(s.node.clone());
+            .push(state.node.clone());
     } else if !cluster.is_multi_primary() {
         cluster.mode = if engines::needs_quorum(&cx.app, &cluster.engine).await? {
             ClusterMode::MultiPrimary
@@ -152,12 +158,12 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
     }
     store::clusters::update(tx, &cluster).await?;
     let node = Node {
-        id: s.node.clone(),
-        cluster: s.cluster.clone(),
+        id: state.node.clone(),
+        cluster: state.cluster.clone(),
         name: format!("{}-{number}", cluster.name),
         number,
-        host: s.host.clone(),
-        address: s.placing.address_of(&s.node)?,
+        host: state.host.clone(),
+        address: state.placing.address_of(&state.node)?,
         phase: Some(NodeStatus::Creating),
         unverified: None,
         created_at: cx.app.now(),
@@ -165,33 +171,37 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
     store::nodes::insert(tx, &node).await
 }
 
-async fn record(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut node = store::nodes::get(tx, &s.node).await?;
-    node.address = s.placing.address_of(&s.node)?;
+async fn record(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut node = store::nodes::get(tx, &state.node).await?;
+    node.address = state.placing.address_of(&state.node)?;
     node.phase = Some(NodeStatus::Seeding);
     store::nodes::update(tx, &node).await?;
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    cluster.read_only = cluster.read_only.or(s.placing.read_only.clone());
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    cluster.read_only = cluster.read_only.or(state.placing.read_only.clone());
     store::clusters::update(tx, &cluster).await
 }
 
-async fn prepare(cx: &StepContext<App>, s: &State) -> Result<()> {
+async fn prepare(cx: &StepContext<App>, state: &State) -> Result<()> {
     // Clients hear of the node as soon as it joins.
-    if addresses::node_endpoints(&cx.app, &s.cluster).await? {
-        routes::route_by_role(cx, &s.cluster).await?;
+    if addresses::node_endpoints(&cx.app, &state.cluster).await? {
+        routes::route_by_role(cx, &state.cluster).await?;
     }
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let plan = topology.plan_of(&s.node)?;
-    tunnels::connect(&cx.app, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let plan = topology.plan_of(&state.node)?;
+    tunnels::connect(&cx.app, &state.cluster).await?;
     call_agent(cx, PrepareNode { plan }).await?;
-    certificates::install(&cx.app, &topology.cluster, std::slice::from_ref(topology.node(&s.node)?))
-        .await
+    certificates::install(
+        &cx.app,
+        &topology.cluster,
+        std::slice::from_ref(topology.node(&state.node)?),
+    )
+    .await
 }
 
-async fn unprepare(cx: &StepContext<App>, s: &State) -> Result<()> {
-    destroy::remove_own_node(cx, &s.node).await?;
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
-    topology.nodes.retain(|node| node.id != s.node);
+async fn unprepare(cx: &StepContext<App>, state: &State) -> Result<()> {
+    destroy::remove_own_node(cx, &state.node).await?;
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
+    topology.nodes.retain(|node| node.id != state.node);
     if topology.cluster.setup.node_endpoints.is_empty() {
         Ok(())
     } else {
@@ -199,52 +209,56 @@ async fn unprepare(cx: &StepContext<App>, s: &State) -> Result<()> {
     }
 }
 
-async fn seed(cx: &StepContext<App>, s: &State) -> Result<()> {
-    copy_verification::require_verified(cx, &s.cluster).await?;
-    let topology = shards::load(&cx.app, &s.cluster).await?;
-    call_agent(cx, hosts::join_request(&cx.app, &topology, topology.node(&s.node)?).await?)
+async fn seed(cx: &StepContext<App>, state: &State) -> Result<()> {
+    copy_verification::require_verified(cx, &state.cluster).await?;
+    let topology = shards::load(&cx.app, &state.cluster).await?;
+    call_agent(cx, hosts::join_request(&cx.app, &topology, topology.node(&state.node)?).await?)
         .await
         .map(drop)
 }
 
-async fn leave(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let leaving = topology.peer_of(&s.node)?;
-    cold_start::leave_early(cx, &s.cluster, &s.node).await?;
-    destroy::remove_own_node(cx, &s.node).await?;
+async fn leave(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let leaving = topology.peer_of(&state.node)?;
+    cold_start::leave_early(cx, &state.cluster, &state.node).await?;
+    destroy::remove_own_node(cx, &state.node).await?;
     cold_start::forget(cx, &topology, leaving).await
 }
 
-async fn open(cx: &StepContext<App>, s: &State) -> Result<()> {
-    routes::route_by_role(cx, &s.cluster).await?;
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn open(cx: &StepContext<App>, state: &State) -> Result<()> {
+    routes::route_by_role(cx, &state.cluster).await?;
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     probe::probe_cluster(&cx.app, &topology).await.map(drop)
 }
 
 /// Stops sending clients to the node before it is removed.
-async fn close(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let mut topology = topology::load(&cx.app, &s.cluster).await?;
-    if !s.had_read_only {
+async fn close(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let mut topology = topology::load(&cx.app, &state.cluster).await?;
+    if !state.had_read_only {
         topology.cluster.read_only = None;
     }
-    routes::set_mode(cx, &topology, &routes::RoutingMode::ByRole { without: vec![s.node.clone()] })
-        .await
+    routes::set_mode(
+        cx,
+        &topology,
+        &routes::RoutingMode::ByRole { without: vec![state.node.clone()] },
+    )
+    .await
 }
 
-async fn set_node_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<()> {
-    let mut node = store::nodes::get(tx, &s.node).await?;
+async fn set_node_phase(tx: &mut Tx, state: &State, phase: Option<NodeStatus>) -> Result<()> {
+    let mut node = store::nodes::get(tx, &state.node).await?;
     node.phase = phase;
     store::nodes::update(tx, &node).await
 }
 
 /// The node's number is not used again.
-async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
-    let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
-    addresses::release(tx, &s.cluster, &[], endpoints).await?;
-    addresses::forget_node(tx, &s.cluster, &s.node).await?;
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    cluster.mode = s.mode_before;
-    if !s.had_read_only {
+async fn forget(tx: &mut Tx, state: &State) -> Result<()> {
+    let endpoints: &[&str] = if state.had_read_only { &[] } else { &["ro"] };
+    addresses::release(tx, &state.cluster, &[], endpoints).await?;
+    addresses::forget_node(tx, &state.cluster, &state.node).await?;
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    cluster.mode = state.mode_before;
+    if !state.had_read_only {
         cluster.read_only = None::<SocketAddress>;
     }
     store::clusters::update(tx, &cluster).await

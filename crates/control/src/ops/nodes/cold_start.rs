@@ -27,7 +27,7 @@ use mainstay_rpc::verbs::{
 use std::time::Duration;
 use tokio::time::Instant;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether a node can be started: its host answers, and has it.
 pub fn is_there(cx: &StepContext<App>, node: &Node) -> bool {
@@ -78,8 +78,8 @@ pub async fn start(cx: &StepContext<App>, topology: &Topology, node: &Node) -> R
     call_agent(cx, StartNode { plan: topology.plan(node)? }).await.map(drop)
 }
 
-/// Has the node serve that the others are to copy, and that all clients are sent to meanwhile.
-/// After a crash it begins the cluster anew: no other node has data that counts.
+/// Makes sure that the node which the others will copy is serving. All clients use it meanwhile.
+/// After a crash it bootstraps the cluster again, as no other node has valid data.
 pub async fn ensure_first(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.is_multi_primary()
         && !start_voters(cx, topology).await?
@@ -140,7 +140,7 @@ async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool
     if probe::probe_cluster(&cx.app, topology)
         .await?
         .iter()
-        .any(|seen| seen.state == EngineState::Ready)
+        .any(|observation| observation.state == EngineState::Ready)
     {
         return Ok(true);
     }
@@ -156,10 +156,11 @@ async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool
             Err(e) => failed.push(e),
         }
         if failed.len() * 2 >= voters {
-            let all = Message::join(&failed.iter().map(Message::from).collect::<Vec<_>>(), "; ");
+            let reasons =
+                Message::join(&failed.iter().map(Message::from).collect::<Vec<_>>(), "; ");
             let message =
-                format!("a majority of the nodes must run, but too many do not start: {all}");
-            return Err(Error { message, actions: all.actions, ..failed.swap_remove(0) });
+                format!("a majority of the nodes must run, but too many do not start: {reasons}");
+            return Err(Error { message, actions: reasons.actions, ..failed.swap_remove(0) });
         }
     }
     Ok(true)
@@ -192,12 +193,12 @@ pub async fn evacuate(
         return Ok(());
     }
     let plan = topology.plan_of(node)?;
-    let done = if is_wanted {
+    let result = if is_wanted {
         call_agent(cx, EvacuateNode { plan }).await
     } else {
         call_agent(cx, EndEvacuation { plan }).await
     };
-    done.map(drop).or_else(|e| if is_unsupported_verb(&e) { Ok(()) } else { Err(e) })
+    result.map(drop).or_else(|e| if is_unsupported_verb(&e) { Ok(()) } else { Err(e) })
 }
 
 /// Moves the scheduled jobs of one of several primaries to a node that stays. A failure must not
@@ -244,22 +245,23 @@ pub async fn leave_early(cx: &StepContext<App>, cluster: &ClusterId, node: &Node
 /// not answer.
 async fn is_served(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     // After that, the cluster is bootstrapped again.
-    let until_found = cx.app.options.node_start_timeout / 3;
+    let discovery_timeout = cx.app.options.node_start_timeout / 3;
     let since = Instant::now();
     loop {
         let observations = probe::probe_cluster(&cx.app, topology).await?;
-        if observations.iter().any(|seen| seen.state == EngineState::Ready) {
+        if observations.iter().any(|observation| observation.state == EngineState::Ready) {
             return Ok(true);
         }
-        let may_come = observations.iter().any(|seen| {
-            !seen.missing && matches!(seen.state, EngineState::Starting | EngineState::Unknown)
+        let may_still_serve = observations.iter().any(|observation| {
+            !observation.missing
+                && matches!(observation.state, EngineState::Starting | EngineState::Unknown)
         });
-        if !may_come || since.elapsed() > until_found || cx.is_cancelled() {
+        if !may_still_serve || since.elapsed() > discovery_timeout || cx.is_cancelled() {
             return services::nodes::multi_primary::refuse_silent(&cx.app, topology)
                 .map(|()| false);
         }
         cx.progress(None, "waiting until the nodes find each other");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

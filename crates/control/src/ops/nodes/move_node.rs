@@ -73,38 +73,42 @@ impl Operation for MoveNode {
         .progress("Moving a node of {}", "Moved a node of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = shards::load(&cx.app, &s.cluster).await?;
-        match (step, s.successor()) {
-            (Effect::Add, _) => add(cx, s).await,
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = shards::load(&cx.app, &state.cluster).await?;
+        match (step, state.successor()) {
+            (Effect::Add, _) => add(cx, state).await,
             (Effect::Check, _) if topology.cluster.has_own_failover() => {
-                require_removable(cx, s, &topology).await
+                require_removable(cx, state, &topology).await
             }
             (Effect::Promote, _) if topology.cluster.is_sharded() => {
-                for one in s.moves.iter().filter(|one| {
-                    [&one.old, &one.new].map(Some).contains(&topology.cluster.primary_of(&one.new))
+                for node_move in state.moves.iter().filter(|node_move| {
+                    [&node_move.old, &node_move.new]
+                        .map(Some)
+                        .contains(&topology.cluster.primary_of(&node_move.new))
                 }) {
-                    in_shard::as_child(cx, &s.cluster, &one.new).await?;
+                    in_shard::as_child(cx, &state.cluster, &node_move.new).await?;
                 }
                 Ok(())
             }
             (Effect::Promote, Some(new)) if topology.cluster.is_multi_primary() => {
                 let mut tx = cx.app.store.begin_write().await?;
-                multi_primary::send_to(&mut tx, &s.cluster, new).await?;
+                multi_primary::send_to(&mut tx, &state.cluster, new).await?;
                 store::commit(tx).await
             }
             (Effect::Check, Some(new)) => promote::is_ready_for(&cx.app, &topology, new).await,
-            (Effect::Promote, Some(new)) => {
-                child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary))
-                    .await
-                    .map(drop)
-            }
+            (Effect::Promote, Some(new)) => child::<Promote>(
+                cx,
+                "promote",
+                &promote::State::new(&state.cluster, new, &state.primary),
+            )
+            .await
+            .map(drop),
             (Effect::Check | Effect::Promote, None) => Ok(()),
-            (Effect::Remove, _) => remove(cx, s, |m| &m.old).await,
+            (Effect::Remove, _) => remove(cx, state, |m| &m.old).await,
         }
     }
 
@@ -112,84 +116,92 @@ impl Operation for MoveNode {
         &self,
         UndoEffect::Add: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        remove(cx, s, |m| &m.new).await
+        remove(cx, state, |m| &m.new).await
     }
 
-    /// A single node is one again.
+    /// Restores the previous mode of a cluster that has a single node again.
     async fn finished(
         &self,
         _: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if store::nodes::of_cluster(tx, &s.cluster).await?.len() > 1 {
+        if store::nodes::of_cluster(tx, &state.cluster).await?.len() > 1 {
             return Ok(());
         }
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-        cluster.mode = s.mode;
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+        cluster.mode = state.mode;
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::NodeMoved {
-            cluster: s.cluster.clone(),
-            node: s.moves.first().map(|m| m.new.clone()),
+            cluster: state.cluster.clone(),
+            node: state.moves.first().map(|m| m.new.clone()),
         }
     }
 }
 
 /// For an engine that elects its own primary, returns an error unless the old nodes can be removed.
-async fn require_removable(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<()> {
+async fn require_removable(
+    cx: &StepContext<App>,
+    state: &State,
+    topology: &Topology,
+) -> Result<()> {
     if topology.cluster.is_sharded() {
-        return shard_steps::wait_until_settled(cx, &s.cluster).await.map(drop);
+        return shard_steps::wait_until_settled(cx, &state.cluster).await.map(drop);
     }
-    for node_move in &s.moves {
+    for node_move in &state.moves {
         multi_primary::may_leave(&cx.app, topology, topology.node(&node_move.old)?).await?;
     }
     Ok(())
 }
 
-async fn add(cx: &StepContext<App>, s: &State) -> Result<()> {
-    for one in &s.moves {
-        let mut cluster = topology::load(&cx.app, &s.cluster).await?.cluster;
-        let state = add_node::State {
-            shard: cluster.shard_of(&one.old).map(|shard| shard.number),
-            cluster: s.cluster.clone(),
-            node: one.new.clone(),
-            host: one.to.clone(),
-            default_port: s.default_port,
+async fn add(cx: &StepContext<App>, state: &State) -> Result<()> {
+    for node_move in &state.moves {
+        let mut cluster = topology::load(&cx.app, &state.cluster).await?.cluster;
+        let child_state = add_node::State {
+            shard: cluster.shard_of(&node_move.old).map(|shard| shard.number),
+            cluster: state.cluster.clone(),
+            node: node_move.new.clone(),
+            host: node_move.to.clone(),
+            default_port: state.default_port,
             placing: Default::default(),
-            mode_before: s.mode,
-            had_read_only: s.had_read_only,
-            size: cluster.setup.node_sizes.remove(&one.old),
+            mode_before: state.mode,
+            had_read_only: state.had_read_only,
+            size: cluster.setup.node_sizes.remove(&node_move.old),
         };
-        child::<AddNode>(cx, &format!("add-{}", one.new), &state).await?;
+        child::<AddNode>(cx, &format!("add-{}", node_move.new), &child_state).await?;
     }
     Ok(())
 }
 
-async fn remove(cx: &StepContext<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<()> {
-    for node in s.moves.iter().map(which) {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn remove(
+    cx: &StepContext<App>,
+    state: &State,
+    select_node: fn(&Move) -> &NodeId,
+) -> Result<()> {
+    for node in state.moves.iter().map(select_node) {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
-        let nobody = ClusterPeer {
+        let placeholder = ClusterPeer {
             node: node.clone(),
             name: node.to_string(),
             ..topology.peer(topology.primary()?)?
         };
         let key = format!("remove-{node}");
-        let peer = topology.peer_of(node).unwrap_or(nobody);
-        let state = remove_node::State {
-            cluster: s.cluster.clone(),
+        let peer = topology.peer_of(node).unwrap_or(placeholder);
+        let child_state = remove_node::State {
+            cluster: state.cluster.clone(),
             node: node.clone(),
             peer,
-            ends_read_only: !s.had_read_only,
+            ends_read_only: !state.had_read_only,
             accepts_loss: false,
         };
-        child::<RemoveNode>(cx, &key, &state).await?;
+        child::<RemoveNode>(cx, &key, &child_state).await?;
     }
     Ok(())
 }

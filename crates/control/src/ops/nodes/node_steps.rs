@@ -49,7 +49,7 @@ pub async fn stop_nodes<'a>(
     Ok(())
 }
 
-/// Records that the records say again which node has the cluster's data.
+/// Clears the mark of an abandoned operation, as it is known again which node has the data.
 pub async fn end_interruption(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
     let mut row = store::clusters::get(tx, cluster).await?;
     row.setup.interrupted_by = None;
@@ -73,33 +73,36 @@ pub async fn wait_running(cx: &StepContext<App>, cluster: &ClusterId) -> Result<
     wait_for(cx, cluster, &|_, _| true).await
 }
 
-/// The same for the nodes that are `wanted`. The wait goes on for as long as their lag reaches new
-/// lows.
+/// Like [`wait_running`], for the nodes that are `wanted`. The wait continues while their lag
+/// keeps shrinking.
 pub async fn wait_for(
     cx: &StepContext<App>,
     cluster: &ClusterId,
     wanted: &(dyn Fn(&Node, &NodeObservation) -> bool + Sync),
 ) -> Result<()> {
     let mut lowest_lags = HashMap::new();
-    let mut moved = Instant::now();
+    let mut last_progress = Instant::now();
     let mut pause = Duration::from_millis(10);
     loop {
         let missing = not_running(cx, cluster, wanted).await?;
         if missing.is_empty() {
             return Ok(());
         }
-        for (node, lag) in missing.iter().filter_map(|one| one.node.clone().zip(one.lag_bytes)) {
+        for (node, lag) in
+            missing.iter().filter_map(|awaited| awaited.node.clone().zip(awaited.lag_bytes))
+        {
             let lowest = lowest_lags.entry(node).or_insert(lag);
             if lag < *lowest {
                 *lowest = lag;
-                moved = Instant::now();
+                last_progress = Instant::now();
             }
         }
         // A server that recovers its data reports no position meanwhile.
         let timeout = cx.app.options.node_start_timeout
-            * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
-        let names = missing.iter().map(|one| one.text.as_str()).collect::<Vec<_>>().join(", ");
-        if moved.elapsed() > timeout {
+            * if missing.iter().any(|awaited| awaited.is_starting) { 5 } else { 2 };
+        let names =
+            missing.iter().map(|awaited| awaited.text.as_str()).collect::<Vec<_>>().join(", ");
+        if last_progress.elapsed() > timeout {
             return Err(cx.mark_stalled(format!(
                 "still not running after {} s without progress: {names}",
                 timeout.as_secs()
@@ -134,28 +137,31 @@ async fn not_running(
         cx.app.agent.is_unreachable(n.host.as_ref())
             || topology.cluster.has_own_failover() && cx.app.observed(&n.id).missing
     };
-    let counts =
+    let is_required =
         |n: &Node| !n.is_fenced() && (topology.cluster.is_sole_primary(&n.id) || !is_lost(n));
-    for (node, seen) in
-        topology.nodes.iter().zip(&observations).filter(|(n, seen)| counts(n) && wanted(n, seen))
+    for (node, observation) in topology
+        .nodes
+        .iter()
+        .zip(&observations)
+        .filter(|(n, observation)| is_required(n) && wanted(n, observation))
     {
-        let (status, why) = status::node_status(
+        let (status, reason) = status::node_status(
             node,
             topology.cluster.role_of(&node.id),
             DesiredState::Running,
-            seen,
+            observation,
             now,
         );
         if status != NodeStatus::Running {
             let text = format!(
                 "{} ({})",
                 node.name,
-                why.unwrap_or_else(|| format!("{status:?}").to_lowercase())
+                reason.unwrap_or_else(|| format!("{status:?}").to_lowercase())
             );
             missing.push(AwaitedNode {
                 text,
                 node: Some(node.id.clone()),
-                lag_bytes: seen.lag_bytes,
+                lag_bytes: observation.lag_bytes,
                 is_starting: status == NodeStatus::Seeding,
             });
         }
@@ -166,8 +172,8 @@ async fn not_running(
                 &topology.cluster,
                 &shards::latest_probes(&cx.app, &topology.nodes),
             )
-            .map(|why| AwaitedNode {
-                text: format!("the shards ({why})"),
+            .map(|reason| AwaitedNode {
+                text: format!("the shards ({reason})"),
                 ..AwaitedNode::default()
             }),
         );
@@ -184,7 +190,7 @@ pub async fn set_phase(
 ) -> Result<()> {
     let mut row = store::clusters::get(tx, cluster).await?;
     let interruption = row.setup.interrupted_by.as_deref().map(preconditions::interruption);
-    let phase = phase.or(interruption.as_deref().map(|why| (ClusterStatus::Failed, why)));
+    let phase = phase.or(interruption.as_deref().map(|reason| (ClusterStatus::Failed, reason)));
     row.phase = phase.map(|p| p.0);
     row.phase_reason = phase.map(|p| p.1.to_string());
     store::clusters::update(tx, &row).await

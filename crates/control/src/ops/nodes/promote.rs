@@ -117,29 +117,29 @@ impl Operation for Promote {
         .progress("Promoting a replica of {}", "Promoted a replica of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Check => check(cx, s).await,
-            Effect::Hold => hold(cx, s).await,
-            Effect::StopWrites => stop_writes(cx, s).await,
-            Effect::WaitForPosition => wait_for_position(cx, s).await,
-            Effect::Promote => promote(cx, s).await,
-            Effect::OpenEndpoint => open(cx, s).await,
-            Effect::Follow => follow(cx, s).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::BackUp if s.backs_up_later => {
-                new_primary::back_up_later(&cx.app, &s.cluster).await
+            Effect::Check => check(cx, state).await,
+            Effect::Hold => hold(cx, state).await,
+            Effect::StopWrites => stop_writes(cx, state).await,
+            Effect::WaitForPosition => wait_for_position(cx, state).await,
+            Effect::Promote => promote(cx, state).await,
+            Effect::OpenEndpoint => open(cx, state).await,
+            Effect::Follow => follow(cx, state).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::BackUp if state.backs_up_later => {
+                new_primary::back_up_later(&cx.app, &state.cluster).await
             }
             Effect::BackUp => {
-                s.backup = new_primary::back_up(
+                state.backup = new_primary::back_up(
                     cx,
-                    &s.cluster,
+                    &state.cluster,
                     "after the promotion",
-                    &mut s.backup_refused,
+                    &mut state.backup_refused,
                 )
                 .await?;
                 Ok(())
@@ -152,18 +152,18 @@ impl Operation for Promote {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-        cluster.primary = Some(s.node.clone());
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+        cluster.primary = Some(state.node.clone());
         store::clusters::update(tx, &cluster).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::StopWrites => {
-                let plan = topology::load(&cx.app, &s.cluster).await?.plan_of(&s.old)?;
+                let plan = topology::load(&cx.app, &state.cluster).await?.plan_of(&state.old)?;
                 call_agent(cx, ResumeWrites { plan }).await.map(drop)
             }
         }
@@ -175,30 +175,30 @@ impl Operation for Promote {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned
             && cx.has_passed(Steps::Record)
-            && cx.app.observed(&s.old).role != Some(NodeRole::Replica)
+            && cx.app.observed(&state.old).role != Some(NodeRole::Replica)
         {
-            let old = store::nodes::get(tx, &s.old).await?;
+            let old = store::nodes::get(tx, &state.old).await?;
             node_steps::record_fence(cx, tx, old).await?;
         }
         Ok(())
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let connections = s.sessions.as_ref().map(MovedSessions::describe);
+    fn output(&self, state: &State) -> impl Serialize {
+        let connections = state.sessions.as_ref().map(MovedSessions::describe);
         output::NodePromoted {
-            cluster: s.cluster.clone(),
-            node: s.node.clone(),
-            gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
-            backup: s.backup.clone(),
-            emptied: s.emptied.clone(),
-            backup_refused: s.backup_refused.clone(),
+            cluster: state.cluster.clone(),
+            node: state.node.clone(),
+            gap_seconds: new_primary::gap_seconds(state.held_at, state.opened_at),
+            backup: state.backup.clone(),
+            emptied: state.emptied.clone(),
+            backup_refused: state.backup_refused.clone(),
             planned: Some(output::PlannedPromotion {
-                lost_slots: s.lost_slots.clone(),
-                sessions: s.sessions.clone(),
+                lost_slots: state.lost_slots.clone(),
+                sessions: state.sessions.clone(),
                 connections,
             }),
             forced: None,
@@ -206,13 +206,13 @@ impl Operation for Promote {
     }
 }
 
-async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    is_ready_for(&cx.app, &topology, &s.node).await?;
-    prepare_stop(cx, PrepareStop { plan: topology.plan_of(&s.old)? }).await;
-    s.emptied = unlogged::warning(&cx.app, &topology).await?;
-    slots::wait_for_copies(&cx.app, &topology, &s.node).await?;
-    s.lost_slots = slots::lost_by_promotion(&cx.app, &topology).await;
+async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    is_ready_for(&cx.app, &topology, &state.node).await?;
+    prepare_stop(cx, PrepareStop { plan: topology.plan_of(&state.old)? }).await;
+    state.emptied = unlogged::warning(&cx.app, &topology).await?;
+    slots::wait_for_copies(&cx.app, &topology, &state.node).await?;
+    state.lost_slots = slots::lost_by_promotion(&cx.app, &topology).await;
     Ok(())
 }
 
@@ -230,14 +230,14 @@ pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) 
     let unknown = topology
         .primary_first()
         .find(|n| n.host.is_some() && app.observed(&n.id).state == EngineState::Unknown);
-    let why = |n: &Node| {
+    let describe = |n: &Node| {
         format!(
             "the state of {} is unknown: {}",
             n.name,
             app.observed(&n.id).detail.unwrap_or_default()
         )
     };
-    unknown.map_or(checked, |n| Err(Error::unavailable(ErrorCode::NodeUnknown, why(n))))
+    unknown.map_or(checked, |n| Err(Error::unavailable(ErrorCode::NodeUnknown, describe(n))))
 }
 
 /// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called
@@ -258,65 +258,67 @@ pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Resul
     )
 }
 
-async fn hold(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let verifiers = sessions::verifiers(&cx.app, topology.plan_of(&s.old)?).await;
-    s.held_at.get_or_insert(cx.app.now());
+async fn hold(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let verifiers = sessions::verifiers(&cx.app, topology.plan_of(&state.old)?).await;
+    state.held_at.get_or_insert(cx.app.now());
     routes::set_mode(cx, &topology, &RoutingMode::Hold).await?;
     if let Some(verifiers) = verifiers {
-        s.paused_on = sessions::pause(&cx.app, &s.cluster, verifiers).await;
+        state.paused_on = sessions::pause(&cx.app, &state.cluster, verifiers).await;
     }
     Ok(())
 }
 
 /// Stops writes, and closes the client connections that have not paused: an engine allows writes
 /// again after a while or after a restart, and this operation may be interrupted for longer.
-async fn stop_writes(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn stop_writes(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await?;
     // An engine may stop its server for this, which then starts with the cluster's version.
-    rolling_update::note_start(&cx.app, &s.cluster, &s.old).await?;
-    let stopped = call_agent(cx, StopWrites { plan: topology.plan_of(&s.old)? }).await?;
-    s.position = Some(stopped.position);
+    rolling_update::note_start(&cx.app, &state.cluster, &state.old).await?;
+    let stopped = call_agent(cx, StopWrites { plan: topology.plan_of(&state.old)? }).await?;
+    state.position = Some(stopped.position);
     Ok(())
 }
 
-async fn wait_for_position(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let position = s.position.clone().ok_or_else(|| Error::internal("no position was recorded"))?;
-    let plan = topology.plan_of(&s.node)?;
+async fn wait_for_position(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let position =
+        state.position.clone().ok_or_else(|| Error::internal("no position was recorded"))?;
+    let plan = topology.plan_of(&state.node)?;
     call_agent(cx, WaitForPosition { plan, position, timeout_ms: cx.app.options.catch_up_ms })
         .await
         .map(drop)
 }
 
-async fn promote(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let plan = topology.plan_of(&s.node)?;
-    call_agent(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
+async fn promote(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let plan = topology.plan_of(&state.node)?;
+    call_agent(cx, PromoteVerb { plan, replicas: topology.others(&state.node)? }).await.map(drop)
 }
 
 /// During an update, an old primary that does not start with the new version follows with the old
 /// one.
-async fn follow(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let Err(e) = new_primary::follow(cx, &s.cluster).await else { return Ok(()) };
+async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let Err(e) = new_primary::follow(cx, &state.cluster).await else { return Ok(()) };
     let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);
-    if !did_not_start || !rolling_update::turn_back(&cx.app, &s.cluster, &s.old).await? {
+    if !did_not_start || !rolling_update::turn_back(&cx.app, &state.cluster, &state.old).await? {
         return Err(e);
     }
-    tracing::warn!(node = %s.old, "the old primary gets its old version again: {e}");
-    call_agent(cx, StopNode { node: s.old.clone() }).await?;
-    rolling_update::note_return(&cx.app, &s.cluster, &s.old).await?;
-    new_primary::follow(cx, &s.cluster).await
+    tracing::warn!(node = %state.old, "the old primary gets its old version again: {e}");
+    call_agent(cx, StopNode { node: state.old.clone() }).await?;
+    rolling_update::note_return(&cx.app, &state.cluster, &state.old).await?;
+    new_primary::follow(cx, &state.cluster).await
 }
 
-async fn open(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let let_in = async {
-        new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
-        s.sessions = sessions::count(&cx.app, &s.cluster, &s.paused_on).await;
+async fn open(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let open_endpoint = async {
+        new_primary::open(cx, &topology, vec![state.old.clone()], &mut state.opened_at).await?;
+        state.sessions = sessions::count(&cx.app, &state.cluster, &state.paused_on).await;
         Ok(())
     };
-    let (opened, followed) = tokio::join!(let_in, new_primary::follow_early(cx, &topology, &s.old));
+    let (opened, followed) =
+        tokio::join!(open_endpoint, new_primary::follow_early(cx, &topology, &state.old));
     opened.and(followed)
 }

@@ -54,29 +54,29 @@ impl Operation for RemoveNode {
         .progress("Removing a node from {}", "Removed a node from {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = shards::load(app, &s.cluster).await?;
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        let topology = shards::load(app, &state.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
-        preconditions::require_hosts(app, topology.node(&s.node).ok()).await?;
-        destroy::allow_removal(app, &topology, &s.node, s.accepts_loss).await
+        preconditions::require_hosts(app, topology.node(&state.node).ok()).await?;
+        destroy::allow_removal(app, &topology, &state.node, state.accepts_loss).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Drain => drain(cx, s).await,
+            Effect::Drain => drain(cx, state).await,
             Effect::Remove => {
-                let topology = shards::load(&cx.app, &s.cluster).await?;
+                let topology = shards::load(&cx.app, &state.cluster).await?;
                 destroy::remove_node(
                     cx,
                     &topology,
-                    &s.node,
-                    s.accepts_loss,
-                    cold_start::leave_early(cx, &s.cluster, &s.node),
+                    &state.node,
+                    state.accepts_loss,
+                    cold_start::leave_early(cx, &state.cluster, &state.node),
                 )
                 .await
             }
-            Effect::CleanUp => clean_up(cx, s).await,
-            Effect::OpenEndpoint => open_endpoint(cx, s).await,
+            Effect::CleanUp => clean_up(cx, state).await,
+            Effect::OpenEndpoint => open_endpoint(cx, state).await,
         }
     }
 
@@ -85,50 +85,58 @@ impl Operation for RemoveNode {
         Db::Forget: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
-        addresses::release(tx, &s.cluster, &[], endpoints).await?;
-        if s.ends_read_only {
-            let cluster = store::clusters::get(tx, &s.cluster).await?;
+        let endpoints: &[&str] = if state.ends_read_only { &["ro"] } else { &[] };
+        addresses::release(tx, &state.cluster, &[], endpoints).await?;
+        if state.ends_read_only {
+            let cluster = store::clusters::get(tx, &state.cluster).await?;
             store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
         }
-        store::restores::forget_replaced_data(tx, &s.node).await?;
-        addresses::forget_node(tx, &s.cluster, &s.node).await
+        store::restores::forget_replaced_data(tx, &state.node).await?;
+        addresses::forget_node(tx, &state.cluster, &state.node).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Drain: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        cold_start::evacuate(cx, &topology::load(&cx.app, &s.cluster).await?, &s.node, false)
-            .await?;
-        open_endpoint(cx, s).await
+        cold_start::evacuate(
+            cx,
+            &topology::load(&cx.app, &state.cluster).await?,
+            &state.node,
+            false,
+        )
+        .await?;
+        open_endpoint(cx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::NodeOutput { cluster: state.cluster.clone(), node: state.node.clone() }
     }
 }
 
 /// The endpoints of a stopped cluster stay closed.
-async fn drain(cx: &StepContext<App>, s: &State) -> Result<()> {
-    cold_start::may_stop(cx, &s.cluster, &s.node, StopReason::Removal).await?;
-    cold_start::hand_over_jobs(cx, &s.cluster, &s.node).await?;
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    cold_start::evacuate(cx, &topology, &s.node, true).await?;
+async fn drain(cx: &StepContext<App>, state: &State) -> Result<()> {
+    cold_start::may_stop(cx, &state.cluster, &state.node, StopReason::Removal).await?;
+    cold_start::hand_over_jobs(cx, &state.cluster, &state.node).await?;
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    cold_start::evacuate(cx, &topology, &state.node, true).await?;
     match topology.cluster.desired_state {
-        DesiredState::Running => node_steps::lead_past_replica(cx, &s.cluster, &s.node).await,
+        DesiredState::Running => {
+            node_steps::lead_past_replica(cx, &state.cluster, &state.node).await
+        }
         DesiredState::Stopped | DesiredState::Deleted => Ok(()),
     }
 }
 
-async fn open_endpoint(cx: &StepContext<App>, s: &State) -> Result<()> {
-    routes::route_as_desired(cx, &topology::load(&cx.app, &s.cluster).await?).await
+async fn open_endpoint(cx: &StepContext<App>, state: &State) -> Result<()> {
+    routes::route_as_desired(cx, &topology::load(&cx.app, &state.cluster).await?).await
 }
 
-async fn clean_up(cx: &StepContext<App>, s: &State) -> Result<()> {
-    cold_start::forget(cx, &topology::load(&cx.app, &s.cluster).await?, s.peer.clone()).await
+async fn clean_up(cx: &StepContext<App>, state: &State) -> Result<()> {
+    cold_start::forget(cx, &topology::load(&cx.app, &state.cluster).await?, state.peer.clone())
+        .await
 }

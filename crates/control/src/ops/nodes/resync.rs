@@ -34,36 +34,38 @@ impl Operation for Resync {
         .progress("Resyncing {}", "Resynced {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        resync_node::require_hosts(app, &s.cluster, &s.nodes).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        resync_node::require_hosts(app, &state.cluster, &state.nodes).await
     }
 
     async fn effect(
         &self,
         Effect::Replicas: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        replicas(cx, s).await
+        replicas(cx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::NodesResynced {
-            cluster: s.cluster.clone(),
-            nodes: s.nodes.clone(),
-            rebuilt: s.rebuilt.clone(),
+            cluster: state.cluster.clone(),
+            nodes: state.nodes.clone(),
+            rebuilt: state.rebuilt.clone(),
         }
     }
 }
 
-async fn replicas(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    s.rebuilt.clear();
-    for node in &s.nodes {
-        let state =
-            resync_node::State { rewinds: s.rewinds, ..resync_node::State::new(&s.cluster, node) };
+async fn replicas(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    state.rebuilt.clear();
+    for node in &state.nodes {
+        let child_state = resync_node::State {
+            rewinds: state.rewinds,
+            ..resync_node::State::new(&state.cluster, node)
+        };
         let result =
-            child::<resync_node::ResyncNode>(cx, &format!("resync-{node}"), &state).await?;
-        s.rebuilt.push(serde_json::from_value(result).map_err(Error::internal)?);
+            child::<resync_node::ResyncNode>(cx, &format!("resync-{node}"), &child_state).await?;
+        state.rebuilt.push(serde_json::from_value(result).map_err(Error::internal)?);
     }
     Ok(())
 }

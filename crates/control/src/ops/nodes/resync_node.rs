@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
 
-const PRIMARY_ANSWERS: Duration = Duration::from_secs(2);
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -112,37 +112,37 @@ impl Operation for ResyncNode {
     const VERSION: i64 = 2;
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        require_hosts(app, &s.cluster, std::slice::from_ref(&s.node)).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        require_hosts(app, &state.cluster, std::slice::from_ref(&state.node)).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
                 placement::place_hostless(
                     &cx.app,
-                    &topology::load(&cx.app, &s.cluster).await?,
-                    |node| node.id == s.node,
+                    &topology::load(&cx.app, &state.cluster).await?,
+                    |node| node.id == state.node,
                 )
                 .await?;
-                cold_start::may_stop(cx, &s.cluster, &s.node, StopReason::Resync).await?;
-                cold_start::hand_over_jobs(cx, &s.cluster, &s.node).await?;
-                node_steps::lead_past_replica(cx, &s.cluster, &s.node).await
+                cold_start::may_stop(cx, &state.cluster, &state.node, StopReason::Resync).await?;
+                cold_start::hand_over_jobs(cx, &state.cluster, &state.node).await?;
+                node_steps::lead_past_replica(cx, &state.cluster, &state.node).await
             }
-            Effect::Stop => stop(cx, s).await,
-            Effect::PutAside => put_aside(cx, s).await,
-            Effect::Seed => seed(cx, s).await,
+            Effect::Stop => stop(cx, state).await,
+            Effect::PutAside => put_aside(cx, state).await,
+            Effect::Seed => seed(cx, state).await,
             Effect::WaitRunning => {
-                node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await
+                node_steps::wait_for(cx, &state.cluster, &|node, _| node.id == state.node).await
             }
-            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
             Effect::DropOld => {
-                let topology = topology::load(&cx.app, &s.cluster).await?;
+                let topology = topology::load(&cx.app, &state.cluster).await?;
                 destroy::dispose(
                     cx,
-                    topology.node(&s.node)?,
+                    topology.node(&state.node)?,
                     label("old", &cx.operation),
-                    &s.coverage_of_old_data(),
+                    &state.coverage_of_old_data(),
                 )
                 .await
             }
@@ -154,17 +154,17 @@ impl Operation for ResyncNode {
         Db::LetBack: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let mut node = store::nodes::get(tx, &s.node).await?;
-        s.was_fenced = node.is_fenced();
-        if s.was_fenced {
+        let mut node = store::nodes::get(tx, &state.node).await?;
+        state.was_fenced = node.is_fenced();
+        if state.was_fenced {
             node.phase = None;
         }
-        if s.rebuild.method == RebuildMethod::Copy {
-            let cluster = store::clusters::get(tx, &s.cluster).await?;
-            let doubt = unverified::doubt(tx, cluster.primary_of(&s.node)).await?;
-            s.was_unverified = node.unverified.take();
+        if state.rebuild.method == RebuildMethod::Copy {
+            let cluster = store::clusters::get(tx, &state.cluster).await?;
+            let doubt = unverified::doubt(tx, cluster.primary_of(&state.node)).await?;
+            state.was_unverified = node.unverified.take();
             node.unverified = doubt.map(|_| Box::new(UnverifiedData::new(cx.app.now())));
         }
         store::nodes::update(tx, &node).await
@@ -175,30 +175,30 @@ impl Operation for ResyncNode {
         UndoDb::LetBack: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let mut node = store::nodes::get(tx, &s.node).await?;
-        if s.was_fenced {
+        let mut node = store::nodes::get(tx, &state.node).await?;
+        if state.was_fenced {
             node.phase = Some(NodeStatus::Fenced);
         }
-        if s.rebuild.method == RebuildMethod::Copy {
-            node.unverified.clone_from(&s.was_unverified);
+        if state.rebuild.method == RebuildMethod::Copy {
+            node.unverified.clone_from(&state.was_unverified);
         }
         store::nodes::update(tx, &node).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        let plan = topology.plan_of(&s.node)?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        let plan = topology.plan_of(&state.node)?;
         match step {
-            UndoEffect::Drain => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::Drain => routes::route_by_role(cx, &state.cluster).await,
             // A fenced node was not running.
-            UndoEffect::Stop if topology.node(&s.node)?.is_fenced() => Ok(()),
+            UndoEffect::Stop if topology.node(&state.node)?.is_fenced() => Ok(()),
             UndoEffect::Stop => call_agent(cx, StartNode { plan }).await.map(drop),
             UndoEffect::PutAside => {
                 destroy::drop_own_copy(cx, plan, label("old", &cx.operation)).await
             }
-            UndoEffect::Seed => undo_seed(cx, &topology, s).await,
+            UndoEffect::Seed => undo_seed(cx, &topology, state).await,
         }
     }
 
@@ -207,19 +207,19 @@ impl Operation for ResyncNode {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned && cx.may_have_run(Steps::PutAside) {
-            let node = store::nodes::get(tx, &s.node).await?;
+            let node = store::nodes::get(tx, &state.node).await?;
             destroy::keep_aside(
                 &cx.app,
                 tx,
                 &node,
                 label("old", &cx.operation),
-                &s.coverage_of_old_data(),
+                &state.coverage_of_old_data(),
             )
             .await?;
-            if s.rewinds {
+            if state.rewinds {
                 destroy::keep_aside(
                     &cx.app,
                     tx,
@@ -233,8 +233,12 @@ impl Operation for ResyncNode {
         Ok(())
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        NodeRebuilt { cluster: s.cluster.clone(), node: s.node.clone(), rebuild: s.rebuild.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        NodeRebuilt {
+            cluster: state.cluster.clone(),
+            node: state.node.clone(),
+            rebuild: state.rebuild.clone(),
+        }
     }
 }
 
@@ -257,10 +261,10 @@ pub(super) async fn require_hosts(app: &App, cluster: &ClusterId, nodes: &[NodeI
 pub fn allow_rebuild(
     cluster: &Cluster,
     node: &Node,
-    seen: &NodeObservation,
+    observation: &NodeObservation,
     coverage: &Coverage,
 ) -> Result<()> {
-    if better_copy::is_writable_replica(cluster.role_of(&node.id), node, seen) {
+    if better_copy::is_writable_replica(cluster.role_of(&node.id), node, observation) {
         let sentence = format!(
             "{} is writable and may have writes of its own, which a resync would replace",
             node.name
@@ -268,46 +272,49 @@ pub fn allow_rebuild(
         return Err(Error::conflict(ErrorCode::NotAReplica, sentence)
             .with_hint(better_copy::how_to_save_writes(&node.name)));
     }
-    let Coverage::OnlyCopy(what) = coverage else { return Ok(()) };
-    let code = if seen.is_ahead { ErrorCode::BetterCandidate } else { ErrorCode::OnlyCopy };
-    Err(Error::conflict(code, format!("{} has {what}, which a resync would replace", node.name)))
+    let Coverage::OnlyCopy(unique_data) = coverage else { return Ok(()) };
+    let code = if observation.is_ahead { ErrorCode::BetterCandidate } else { ErrorCode::OnlyCopy };
+    Err(Error::conflict(
+        code,
+        format!("{} has {unique_data}, which a resync would replace", node.name),
+    ))
 }
 
-async fn stop(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    if s.coverage.is_none() {
-        let topology = shards::load(&cx.app, &s.cluster).await?;
-        let node = topology.node(&s.node)?;
+async fn stop(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    if state.coverage.is_none() {
+        let topology = shards::load(&cx.app, &state.cluster).await?;
+        let node = topology.node(&state.node)?;
         let coverage = destroy::coverage(&cx.app, &topology, node).await?;
         allow_rebuild(&topology.cluster, node, &cx.app.observed(&node.id), &coverage)?;
-        s.coverage = Some(coverage);
+        state.coverage = Some(coverage);
         if let Some(damage) = node.damage() {
             // Its pages may have writes that the rewind has missed, so the old data is kept.
-            s.rebuild = RebuildResult::copy(damage, Some(label("old", &cx.operation)));
-        } else if s.rewinds && !node.is_verified() {
-            s.rebuild = RebuildResult::copy("its last rewind was not verified", None);
+            state.rebuild = RebuildResult::copy(damage, Some(label("old", &cx.operation)));
+        } else if state.rewinds && !node.is_verified() {
+            state.rebuild = RebuildResult::copy("its last rewind was not verified", None);
         }
         // The verification of a second rewind would not find all that the first one has missed.
-        s.rewinds &= node.is_verified();
+        state.rewinds &= node.is_verified();
     }
-    call_agent(cx, StopNode { node: s.node.clone() }).await.map(drop)
+    call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop)
 }
 
-async fn put_aside(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let plan = topology.plan_of(&s.node)?;
+async fn put_aside(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let plan = topology.plan_of(&state.node)?;
     call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
     call_agent(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
         .await
         .map(drop)
 }
 
-async fn seed(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = shards::load(&cx.app, &s.cluster).await?;
-    let node = topology.node(&s.node)?;
-    if s.rewinds {
-        s.rebuild = rewind(cx, &topology, node).await?;
+async fn seed(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = shards::load(&cx.app, &state.cluster).await?;
+    let node = topology.node(&state.node)?;
+    if state.rewinds {
+        state.rebuild = rewind(cx, &topology, node).await?;
     }
-    if s.rebuild.method == RebuildMethod::Copy {
+    if state.rebuild.method == RebuildMethod::Copy {
         call_agent(cx, hosts::join_request(&cx.app, &topology, node).await?).await?;
     }
     Ok(())
@@ -363,22 +370,22 @@ async fn allow_rewind(
     }
 }
 
-async fn undo_seed(cx: &StepContext<App>, topology: &Topology, s: &State) -> Result<()> {
-    call_agent(cx, StopNode { node: s.node.clone() }).await?;
-    if s.rewinds && topology.node(&s.node)?.is_fenced() {
-        destroy::drop_own(cx, &s.node, label("rewind", &cx.operation)).await?;
+async fn undo_seed(cx: &StepContext<App>, topology: &Topology, state: &State) -> Result<()> {
+    call_agent(cx, StopNode { node: state.node.clone() }).await?;
+    if state.rewinds && topology.node(&state.node)?.is_fenced() {
+        destroy::drop_own(cx, &state.node, label("rewind", &cx.operation)).await?;
         // A complete rewind is not taken back, so what it has kept aside must expire.
         destroy::dispose(
             cx,
-            topology.node(&s.node)?,
+            topology.node(&state.node)?,
             label("old", &cx.operation),
             &Coverage::GivenUp,
         )
         .await?;
         // The loss of the primary may be the reason for the undo, and must not block it.
-        let plan = topology.plan(topology.primary_of(&s.node)?)?;
+        let plan = topology.plan(topology.primary_of(&state.node)?)?;
         if !matches!(
-            timeout(PRIMARY_ANSWERS, call_agent(cx, AllowRewind { plan, is_allowed: false })).await,
+            timeout(PRIMARY_TIMEOUT, call_agent(cx, AllowRewind { plan, is_allowed: false })).await,
             Ok(Ok(_))
         ) {
             tracing::info!("the primary may still allow rewinds; the next rewind ends that");

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 /// The timeout is longer than several elections take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until `hindrance` finds nothing, and returns the cluster as it is then.
+/// Waits until `find_obstacle` finds nothing, and returns the cluster as it is then.
 pub async fn wait_until(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -32,7 +32,7 @@ pub async fn wait_until(
     let mut pause = Duration::from_millis(10);
     loop {
         let topology = services::nodes::shards::load(&cx.app, cluster).await?;
-        let Some(why) = find_obstacle(
+        let Some(reason) = find_obstacle(
             &topology.cluster,
             &services::nodes::shards::latest_probes(&cx.app, &topology.nodes),
         ) else {
@@ -40,10 +40,10 @@ pub async fn wait_until(
         };
         if Instant::now() > deadline || cx.is_cancelled() {
             let list = ActionKind::ShowNodes.on(&topology.cluster.name);
-            let failure = Error::failed(ErrorCode::ShardDown, why);
+            let failure = Error::failed(ErrorCode::ShardDown, reason);
             return Err(failure.with_hint(format!("see {list}")).with_action(list));
         }
-        cx.progress(None, &format!("waiting, because {why}"));
+        cx.progress(None, &format!("waiting, because {reason}"));
         sleep(pause).await;
         pause = (pause * 2).min(Duration::from_millis(200));
     }
@@ -90,7 +90,7 @@ pub async fn forget(
     leaving: &[ClusterPeer],
 ) -> Result<()> {
     for node in
-        topology.nodes.iter().filter(|node| !leaving.iter().any(|gone| gone.node == node.id))
+        topology.nodes.iter().filter(|node| !leaving.iter().any(|peer| peer.node == node.id))
     {
         if let Err(e) = cx
             .app
@@ -115,7 +115,7 @@ pub async fn wait_until_readable(cx: &StepContext<App>, topology: &Topology) -> 
     let Topology { cluster, nodes, .. } =
         wait_until(cx, &topology.cluster.id, shards::down).await?;
     shards::unfinished_move(&cluster, &services::nodes::shards::latest_probes(&cx.app, &nodes))
-        .map_or(Ok(()), |why| Err(Error::conflict(ErrorCode::SlotsMoving, why)))
+        .map_or(Ok(()), |reason| Err(Error::conflict(ErrorCode::SlotsMoving, reason)))
 }
 
 /// The primary of each shard, for a backup to read from. Empty if the cluster has no shards.

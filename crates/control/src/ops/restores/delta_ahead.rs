@@ -43,16 +43,16 @@ pub(super) fn staged_label(cx: &StepContext<App>) -> String {
 
 pub(super) async fn prepare(
     cx: &StepContext<App>,
-    s: &mut in_place::State,
+    state: &mut in_place::State,
     topology: &Topology,
     has_safety_backup: bool,
 ) -> Result<Option<Staged>> {
     // What an interrupted attempt has left would count as used space.
-    destroy::drop_own(cx, &s.node, staged_label(cx)).await?;
+    destroy::drop_own(cx, &state.node, staged_label(cx)).await?;
     discard_comparisons(cx, topology).await;
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    let primary = topology.node(&s.node)?;
-    let support = workload(cx, s, topology, primary, &backup, has_safety_backup).await?.support;
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let primary = topology.node(&state.node)?;
+    let support = workload(cx, state, topology, primary, &backup, has_safety_backup).await?.support;
     if has_safety_backup && support.ahead.is_some_and(|ahead| ahead.has_incremental_backups) {
         match ensure_fresh_base(cx, topology, primary).await {
             Err(e) if cx.is_cancelled() => return Err(e),
@@ -66,7 +66,7 @@ pub(super) async fn prepare(
     // The primary comes last, so that few of its files change before the stop.
     let replicas = if support.restores_replicas { topology.replicas().collect() } else { vec![] };
     for replica in replicas {
-        match prepare_node(cx, s, topology, replica, &backup, has_safety_backup).await {
+        match prepare_node(cx, state, topology, replica, &backup, has_safety_backup).await {
             Err(e) if cx.is_cancelled() => return Err(e),
             Err(e) => tracing::warn!(
                 inside = e.internal_detail,
@@ -76,31 +76,33 @@ pub(super) async fn prepare(
             Ok(_) => {}
         }
     }
-    let preparation = prepare_node(cx, s, topology, primary, &backup, has_safety_backup).await?;
+    let preparation =
+        prepare_node(cx, state, topology, primary, &backup, has_safety_backup).await?;
     if preparation != Preparation::Stage {
         return Ok(None);
     }
-    let restored = in_place::restore(cx, s, topology, None).await;
+    let restored = in_place::restore(cx, state, topology, None).await;
     // A failed attempt must not leave the users behind either, as the next one may not stage.
-    let returning = std::mem::take(&mut s.returning);
+    let returning = std::mem::take(&mut state.returning);
     restored.map(|()| Some(Staged { returning }))
 }
 
 /// Returns the preparation that suits the node, and performs it if it is a comparison.
 async fn prepare_node(
     cx: &StepContext<App>,
-    s: &in_place::State,
+    state: &in_place::State,
     topology: &Topology,
     node: &Node,
     backup: &Backup,
     has_safety_backup: bool,
 ) -> Result<Preparation> {
     let preparation =
-        workload(cx, s, topology, node, backup, has_safety_backup).await?.preparation();
+        workload(cx, state, topology, node, backup, has_safety_backup).await?.preparation();
     if let Preparation::Compare { prefetch_bytes } = preparation {
-        let (repository, snapshot) = backups::good_copy(&cx.app, backup, Some(&s.storage)).await?;
+        let (repository, snapshot) =
+            backups::good_copy(&cx.app, backup, Some(&state.storage)).await?;
         let plan = topology.plan(node)?;
-        let is_replica = node.id != s.node;
+        let is_replica = node.id != state.node;
         call_agent(cx, CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes })
             .await?;
     }
@@ -109,7 +111,7 @@ async fn prepare_node(
 
 async fn workload(
     cx: &StepContext<App>,
-    s: &in_place::State,
+    state: &in_place::State,
     topology: &Topology,
     node: &Node,
     backup: &Backup,
@@ -117,12 +119,12 @@ async fn workload(
 ) -> Result<Workload> {
     let support =
         cx.app.agent.call(&CheckDelta { plan: topology.plan(node)?, facts: None }).await?;
-    let replay = wal_catalogue::resolve_replay(&cx.app, backup, s.until).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, backup, state.until).await?;
     Ok(Workload {
         log_bytes: replay.map_or(0, |replay| replay.bytes),
         nodes: topology.nodes.iter().filter(|other| other.host == node.host).count() as u64,
         has_safety_backup,
-        ..Workload::new(support, backup, &s.storage)
+        ..Workload::new(support, backup, &state.storage)
     })
 }
 
@@ -164,15 +166,16 @@ async fn ensure_fresh_base(
 
 async fn has_fresh_base(app: &App, topology: &Topology, primary: &Node) -> Result<bool> {
     let cluster = &topology.cluster.id;
-    let places = copies::preferred_storages(app, cluster).await?;
-    let Some(place) = places.first() else { return Ok(false) };
+    let preferred = copies::preferred_storages(app, cluster).await?;
+    let Some(storage) = preferred.first() else { return Ok(false) };
     let mut conn = app.store.read().await?;
-    let made = store::backups::of_cluster(&mut conn, cluster).await?;
+    let cluster_backups = store::backups::of_cluster(&mut conn, cluster).await?;
     let filter = RestoreFilter { target: Some(cluster.clone()), ..RestoreFilter::default() };
     let restores = store::restores::list(&mut conn, &filter, &Paging::default()).await?.items;
-    let storages = std::slice::from_ref(&place.id);
-    let choice = base_backup::choose(&made, storages, primary.name.as_str());
-    let base = choice.and_then(|choice| made.iter().find(|backup| backup.id == choice.backup));
+    let storages = std::slice::from_ref(&storage.id);
+    let choice = base_backup::choose(&cluster_backups, storages, primary.name.as_str());
+    let base =
+        choice.and_then(|choice| cluster_backups.iter().find(|backup| backup.id == choice.backup));
     Ok(base.is_some_and(|base| {
         let is_replaced =
             restores.iter().any(|restore| restore.finished_at >= Some(base.created_at));

@@ -17,7 +17,9 @@ use mainstay_drivers::{
     extract::{CopiedItem, ExtractAction, ExtractSpec},
     partial::RestoreSubset,
 };
-use mainstay_model::{open_enum::OpenObject, BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
+use mainstay_model::{
+    BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, open_enum::OpenObject, output,
+};
 use mainstay_operations::{LockMode, Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::{ApplyExtractAction, CopyExtract, PrepareNode, StageRestore};
 use serde::{Deserialize, Serialize};
@@ -67,38 +69,38 @@ impl Operation for Extract {
     /// operation.
     const LOCK: LockMode = LockMode::Shared;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Restore => restore(cx, s).await,
-            Effect::Copy => copy(cx, s).await,
-            Effect::Remove => remove(cx, s).await,
-            Effect::Publish => apply_action(cx, s, ExtractAction::Publish).await,
-            Effect::Finish => apply_action(cx, s, ExtractAction::Finish).await,
+            Effect::Restore => restore(cx, state).await,
+            Effect::Copy => copy(cx, state).await,
+            Effect::Remove => remove(cx, state).await,
+            Effect::Publish => apply_action(cx, state, ExtractAction::Publish).await,
+            Effect::Finish => apply_action(cx, state, ExtractAction::Finish).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Restore => remove(cx, s).await,
-            UndoEffect::Copy => apply_action(cx, s, ExtractAction::Withdraw).await,
+            UndoEffect::Restore => remove(cx, state).await,
+            UndoEffect::Copy => apply_action(cx, state, ExtractAction::Withdraw).await,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::DataExtracted {
-            backup: s.backup.clone(),
-            copied: s.copied.clone(),
-            restored: s.restored.clone().map(OpenObject::Known),
+            backup: state.backup.clone(),
+            copied: state.copied.clone(),
+            restored: state.restored.clone().map(OpenObject::Known),
         }
     }
 }
 
-async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
-    let plan = temporary_plan(cx, s).await?;
-    call_agent_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
-    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
+async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
+    let plan = temporary_plan(cx, state).await?;
+    call_agent_on(cx, state.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
     let restore = StageRestore {
         plan,
         repository,
@@ -109,31 +111,41 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    let subset = RestoreSubset { database: s.part.database.clone(), table: s.part.name.clone() };
-    s.restored = Some(partial::restore(cx, s.host.as_ref(), restore, subset).await?);
+    let subset =
+        RestoreSubset { database: state.part.database.clone(), table: state.part.name.clone() };
+    state.restored = Some(partial::restore(cx, state.host.as_ref(), restore, subset).await?);
     Ok(())
 }
 
-async fn remove(cx: &StepContext<App>, s: &State) -> Result<()> {
-    destroy::remove_own_node_on(cx, s.host.as_ref(), &s.node).await
+async fn remove(cx: &StepContext<App>, state: &State) -> Result<()> {
+    destroy::remove_own_node_on(cx, state.host.as_ref(), &state.node).await
 }
 
 /// A node without an address. It has the accounts of the target, so that owners have the same names
 /// on both sides.
-async fn temporary_plan(cx: &StepContext<App>, s: &State) -> Result<NodePlan> {
-    Ok(temporary_node(&topology::load(&cx.app, &s.target).await?, &s.node, &s.version, "extract"))
+async fn temporary_plan(cx: &StepContext<App>, state: &State) -> Result<NodePlan> {
+    Ok(temporary_node(
+        &topology::load(&cx.app, &state.target).await?,
+        &state.node,
+        &state.version,
+        "extract",
+    ))
 }
 
-async fn copy(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let plan = temporary_plan(cx, s).await?;
-    let target = topology::load(&cx.app, &s.target).await?.primary_plan()?;
-    let copy =
-        CopyExtract { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
-    s.copied = Some(call_agent(cx, copy).await?);
+async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let plan = temporary_plan(cx, state).await?;
+    let target = topology::load(&cx.app, &state.target).await?.primary_plan()?;
+    let copy = CopyExtract {
+        plan,
+        label: label("extract", &cx.operation),
+        target,
+        part: state.part.clone(),
+    };
+    state.copied = Some(call_agent(cx, copy).await?);
     Ok(())
 }
 
-async fn apply_action(cx: &StepContext<App>, s: &State, placing: ExtractAction) -> Result<()> {
-    let target = topology::load(&cx.app, &s.target).await?.primary_plan()?;
-    call_agent(cx, ApplyExtractAction { target, part: s.part.clone(), placing }).await.map(drop)
+async fn apply_action(cx: &StepContext<App>, state: &State, placing: ExtractAction) -> Result<()> {
+    let target = topology::load(&cx.app, &state.target).await?.primary_plan()?;
+    call_agent(cx, ApplyExtractAction { target, part: state.part.clone(), placing }).await.map(drop)
 }

@@ -78,22 +78,22 @@ impl<O: RestoresBackup> Operation for WithFreshBackup<O> {
     const VERSION: i64 = O::VERSION;
     const PREEMPTIBLE: bool = O::PREEMPTIBLE;
 
-    async fn check(&self, app: &App, s: &Self::State) -> Result<()> {
-        self.0.check(app, &s.then).await
+    async fn check(&self, app: &App, state: &Self::State) -> Result<()> {
+        self.0.check(app, &state.then).await
     }
 
     async fn effect(
         &self,
         step: ChainedSteps<Effect, EffectStep<O>>,
         cx: &StepContext<App>,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(Effect::BackUp) => match &s.backup_operation {
-                Some(operation) => require_backup(cx, operation, O::backup(&s.then)).await,
+            ChainedSteps::Own(Effect::BackUp) => match &state.backup_operation {
+                Some(operation) => require_backup(cx, operation, O::backup(&state.then)).await,
                 None => Ok(()),
             },
-            ChainedSteps::Then(step) => self.0.effect(step, cx, &mut s.then).await,
+            ChainedSteps::Then(step) => self.0.effect(step, cx, &mut state.then).await,
         }
     }
 
@@ -102,24 +102,24 @@ impl<O: RestoresBackup> Operation for WithFreshBackup<O> {
         step: ChainedSteps<Db, DbStep<O>>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         let ChainedSteps::Then(step) = step;
-        self.0.db(step, cx, tx, &mut s.then).await
+        self.0.db(step, cx, tx, &mut state.then).await
     }
 
     async fn undo(
         &self,
         step: ChainedSteps<UndoEffect, UndoEffectStep<O>>,
         cx: &StepContext<App>,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(UndoEffect::BackUp) => match &s.backup_operation {
+            ChainedSteps::Own(UndoEffect::BackUp) => match &state.backup_operation {
                 Some(operation) => group_barrier::cancel_and_wait(cx, operation).await.map(drop),
                 None => Ok(()),
             },
-            ChainedSteps::Then(step) => self.0.undo(step, cx, &mut s.then).await,
+            ChainedSteps::Then(step) => self.0.undo(step, cx, &mut state.then).await,
         }
     }
 
@@ -128,10 +128,10 @@ impl<O: RestoresBackup> Operation for WithFreshBackup<O> {
         step: ChainedSteps<UndoDb, UndoDbStep<O>>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
         let ChainedSteps::Then(step) = step;
-        self.0.undo_db(step, cx, tx, &mut s.then).await
+        self.0.undo_db(step, cx, tx, &mut state.then).await
     }
 
     async fn finished(
@@ -139,20 +139,20 @@ impl<O: RestoresBackup> Operation for WithFreshBackup<O> {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<()> {
-        self.0.finished(end, cx, tx, &mut s.then).await
+        self.0.finished(end, cx, tx, &mut state.then).await
     }
 
-    fn needs_step(&self, step: ChainedSteps<Steps, O::Steps>, s: &Self::State) -> bool {
+    fn needs_step(&self, step: ChainedSteps<Steps, O::Steps>, state: &Self::State) -> bool {
         match step {
-            ChainedSteps::Own(_) => s.backup_operation.is_some(),
-            ChainedSteps::Then(step) => self.0.needs_step(step, &s.then),
+            ChainedSteps::Own(_) => state.backup_operation.is_some(),
+            ChainedSteps::Then(step) => self.0.needs_step(step, &state.then),
         }
     }
 
-    fn output(&self, s: &Self::State) -> impl Serialize {
-        self.0.output(&s.then)
+    fn output(&self, state: &Self::State) -> impl Serialize {
+        self.0.output(&state.then)
     }
 }
 
@@ -181,7 +181,7 @@ async fn require_backup(
 /// Shows the progress of the other operation until that has ended or is stuck.
 async fn follow(cx: &StepContext<App>, operation: &OperationId) -> Result<OperationView> {
     // The backup may need this operation's place among those that run at once.
-    let _aside = cx.release_slot();
+    let _released_slot = cx.release_slot();
     let mut seconds = 0;
     loop {
         tokio::select! {

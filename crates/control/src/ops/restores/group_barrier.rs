@@ -141,8 +141,10 @@ fn require_not_failed(view: &OperationView) -> Result<()> {
 
 /// Whether the member has reached `step`. A restore to a new cluster has only the step `MEET`.
 fn has_reached(view: &OperationView, step: &str) -> bool {
-    let has_started =
-        |s: &StepView| (s.name == step || s.name == MEET) && s.status != StepStatus::Pending;
+    let has_started = |step_view: &StepView| {
+        (step_view.name == step || step_view.name == MEET)
+            && step_view.status != StepStatus::Pending
+    };
     view.status == ExecutionStatus::Succeeded || view.steps.iter().any(has_started)
 }
 
@@ -151,13 +153,13 @@ pub async fn allow_swap(tx: &mut Tx, group: &str) -> Result<()> {
     store::kv::put(tx, &key(group), SWAP).await
 }
 
-/// Reports once a second how many members are still running, until `done` ends.
+/// Reports once a second how many members are still running, until `work` ends.
 pub async fn report_progress_until<T>(
     cx: &StepContext<App>,
     members: &[OperationId],
-    done: impl Future<Output = T>,
+    work: impl Future<Output = T>,
 ) -> T {
-    tokio::pin!(done);
+    tokio::pin!(work);
     let mut seconds = 0u64;
     loop {
         let mut running = 0;
@@ -171,7 +173,7 @@ pub async fn report_progress_until<T>(
             &format!("{running} of {} members are still running ({seconds} s)", members.len()),
         );
         tokio::select! {
-            outcome = &mut done => return outcome,
+            outcome = &mut work => return outcome,
             () = tokio::time::sleep(Duration::from_secs(1)) => seconds += 1,
         }
     }

@@ -57,10 +57,10 @@ impl Operation for OpenBackup {
         .progress("Browsing a backup of {}", "Closed a backup of {}");
     const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Restore => restore(cx, s).await,
-            Effect::Open => open(cx, s).await,
+            Effect::Restore => restore(cx, state).await,
+            Effect::Open => open(cx, state).await,
             Effect::Remove => remove(cx).await,
         }
     }
@@ -74,8 +74,8 @@ impl Operation for OpenBackup {
         remove(cx).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::BackupOutput { backup: s.backup.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::BackupOutput { backup: state.backup.clone() }
     }
 }
 
@@ -98,13 +98,13 @@ fn temporary_node_id(operation: &OperationId) -> Result<NodeId> {
         .ok_or_else(|| Error::internal(format!("operation {operation} has an unusual ID")))
 }
 
-async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
+async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
     let (plan, label) =
-        opened(&topology::load(&cx.app, &s.cluster).await?, &s.version, &cx.operation)?;
+        opened(&topology::load(&cx.app, &state.cluster).await?, &state.version, &cx.operation)?;
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
-    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
     let restore = StageRestore {
         plan,
         repository,
@@ -115,20 +115,20 @@ async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    match s.subset.clone() {
+    match state.subset.clone() {
         Some(subset) => drop(partial::restore(cx, None, restore, subset).await?),
         None => drop(call_agent(cx, restore).await?),
     }
-    s.closes_at = Some(cx.app.now().plus_seconds(s.seconds as i64));
+    state.closes_at = Some(cx.app.now().plus_seconds(state.seconds as i64));
     Ok(())
 }
 
 /// After a restart of Mainstay it is open for the rest of the time.
-async fn open(cx: &StepContext<App>, s: &State) -> Result<()> {
+async fn open(cx: &StepContext<App>, state: &State) -> Result<()> {
     let (plan, label) =
-        opened(&topology::load(&cx.app, &s.cluster).await?, &s.version, &cx.operation)?;
-    let seconds = s.closes_at.map_or(0.0, |at| at.seconds_since(cx.app.now()).max(0.0)) as u64;
-    let _aside = cx.release_slot();
+        opened(&topology::load(&cx.app, &state.cluster).await?, &state.version, &cx.operation)?;
+    let seconds = state.closes_at.map_or(0.0, |at| at.seconds_since(cx.app.now()).max(0.0)) as u64;
+    let _released_slot = cx.release_slot();
     call_agent(cx, OpenStagedData { plan, label, seconds }).await.map(drop)
 }
 

@@ -76,11 +76,11 @@ impl Operation for RecoverCluster {
         &self,
         step: ChainedSteps<Effect, restore_new::Effect>,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(Effect::Adopt) => adopt(cx, s).await,
-            ChainedSteps::Then(step) => RestoreNew.effect(step, cx, &mut s.new).await,
+            ChainedSteps::Own(Effect::Adopt) => adopt(cx, state).await,
+            ChainedSteps::Then(step) => RestoreNew.effect(step, cx, &mut state.new).await,
         }
     }
 
@@ -89,11 +89,11 @@ impl Operation for RecoverCluster {
         step: ChainedSteps<Db, restore_new::Db>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(Db::Catalogue) => catalogue(cx, tx, s).await,
-            ChainedSteps::Then(step) => RestoreNew.db(step, cx, tx, &mut s.new).await,
+            ChainedSteps::Own(Db::Catalogue) => catalogue(cx, tx, state).await,
+            ChainedSteps::Then(step) => RestoreNew.db(step, cx, tx, &mut state.new).await,
         }
     }
 
@@ -101,10 +101,10 @@ impl Operation for RecoverCluster {
         &self,
         step: ChainedSteps<UndoEffect, restore_new::UndoEffect>,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         let ChainedSteps::Then(step) = step;
-        RestoreNew.undo(step, cx, &mut s.new).await
+        RestoreNew.undo(step, cx, &mut state.new).await
     }
 
     async fn finished(
@@ -112,59 +112,63 @@ impl Operation for RecoverCluster {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if !matches!(end, OperationOutcome::Stuck(_)) {
-            store::secrets::delete_owner(tx, &recovery_keys::key_owner(&s.new.restore)).await?;
+            store::secrets::delete_owner(tx, &recovery_keys::key_owner(&state.new.restore)).await?;
         }
-        RestoreNew.finished(end, cx, tx, &mut s.new).await
+        RestoreNew.finished(end, cx, tx, &mut state.new).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         let newest_first =
-            s.found.iter().filter(|_| !s.exactly).flat_map(|f| f.backups.iter().rev());
-        let newer = newest_first.take_while(|b| b.backup != s.new.backup);
-        let skipped = newer.filter_map(|b| {
-            Some(output::SkippedBackup { backup: b.backup.clone(), doubt: b.error.clone()? })
+            state.found.iter().filter(|_| !state.exactly).flat_map(|f| f.backups.iter().rev());
+        let newer = newest_first.take_while(|backup| backup.backup != state.new.backup);
+        let skipped = newer.filter_map(|backup| {
+            Some(output::SkippedBackup {
+                backup: backup.backup.clone(),
+                doubt: backup.error.clone()?,
+            })
         });
-        output::RestoredToNew { passed_over: skipped.collect(), ..s.new.output() }
+        output::RestoredToNew { passed_over: skipped.collect(), ..state.new.output() }
     }
 }
 
-async fn adopt(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let key = recovery_keys::key(&cx.app, &s.new.restore).await?;
-    let found = call_agent(
+async fn adopt(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let key = recovery_keys::key(&cx.app, &state.new.restore).await?;
+    let discovered = call_agent(
         cx,
-        AdoptRepository { repository: repository(cx, s).await?, recovery: key.clone() },
+        AdoptRepository { repository: repository(cx, state).await?, recovery: key.clone() },
     )
     .await?;
-    if !found.takes_keys {
-        repositories::keep_only_key(&cx.app, &s.cluster, &s.storage, &key).await?;
+    if !discovered.takes_keys {
+        repositories::keep_only_key(&cx.app, &state.cluster, &state.storage, &key).await?;
     }
-    if let Some(why) = &found.error {
-        let why = format!("the repository was opened, but its backups cannot be listed: {why}");
-        return Err(if found.unchecked {
-            Error::unavailable(ErrorCode::StorageUnreachable, why).with_hint("try again")
+    if let Some(reason) = &discovered.error {
+        let reason =
+            format!("the repository was opened, but its backups cannot be listed: {reason}");
+        return Err(if discovered.unchecked {
+            Error::unavailable(ErrorCode::StorageUnreachable, reason).with_hint("try again")
         } else {
-            Error::integrity(why)
+            Error::integrity(reason)
         });
     }
-    s.new.backup = choose(&found, s)?.backup.clone();
-    s.found = Some(found);
+    state.new.backup = choose(&discovered, state)?.backup.clone();
+    state.found = Some(discovered);
     Ok(())
 }
 
-async fn repository(cx: &StepContext<App>, s: &State) -> Result<RepositoryRef> {
+async fn repository(cx: &StepContext<App>, state: &State) -> Result<RepositoryRef> {
     let app = &cx.app;
-    let row = app.storage(&s.storage).await?;
+    let row = app.storage(&state.storage).await?;
     let keys = RepositoryKeys {
-        own: repositories::own_key(app, &s.cluster).await?,
+        own: repositories::own_key(app, &state.cluster).await?,
         recovery: recovery_keys::recovery_keys(app, &row.project).await?,
     };
     Ok(RepositoryRef {
         storage: storages::spec(&app.store, &row).await?,
-        project: s.project.clone(),
-        cluster: s.cluster.clone(),
+        project: state.project.clone(),
+        cluster: state.cluster.clone(),
         // Ignored: an existing repository keeps the chunking that it was made with.
         chunking: Chunking::ContentDefined,
         keys,
@@ -173,38 +177,40 @@ async fn repository(cx: &StepContext<App>, s: &State) -> Result<RepositoryRef> {
 
 /// The backup that was requested, or the latest complete one. If that one is suspicious, the user
 /// has to choose.
-fn choose<'a>(found: &'a DiscoveredRepository, s: &State) -> Result<&'a DiscoveredBackup> {
-    if !s.exactly {
+fn choose<'a>(discovered: &'a DiscoveredRepository, state: &State) -> Result<&'a DiscoveredBackup> {
+    if !state.exactly {
         let none =
             || Error::integrity("the repository has no complete backup; try another storage");
-        return suspicious::chosen(&found.backups, &found.name)?.ok_or_else(none);
+        return suspicious::chosen(&discovered.backups, &discovered.name)?.ok_or_else(none);
     }
-    let named = found.backups.iter().find(|b| b.backup == s.new.backup);
-    let named = named.ok_or_else(|| Error::not_found("backup", s.new.backup.as_str()))?;
+    let named = discovered.backups.iter().find(|backup| backup.backup == state.new.backup);
+    let named = named.ok_or_else(|| Error::not_found("backup", state.new.backup.as_str()))?;
     named.refuse_unchecked()?;
     match &named.error {
         None => Ok(named),
-        Some(why) => Err(Error::integrity(format!(
-            "backup {} is not complete: {why}; choose another one",
+        Some(reason) => Err(Error::integrity(format!(
+            "backup {} is not complete: {reason}; choose another one",
             named.backup
         ))),
     }
 }
 
-async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    let storage = store::storages::get(tx, &s.storage).await?;
-    let new = store::clusters::get(tx, &s.new.create.cluster).await?;
-    let found = s.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
-    let source = Cluster { id: s.cluster.clone(), name: ClusterName::parse(&found.name)?, ..new };
-    let mut doubts = suspicious::doubts(&found.backups);
-    for backup in found.backups.iter().filter(|b| b.error.is_none()) {
+async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    let storage = store::storages::get(tx, &state.storage).await?;
+    let new = store::clusters::get(tx, &state.new.create.cluster).await?;
+    let discovered =
+        state.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
+    let source =
+        Cluster { id: state.cluster.clone(), name: ClusterName::parse(&discovered.name)?, ..new };
+    let mut doubts = suspicious::doubts(&discovered.backups);
+    for backup in discovered.backups.iter().filter(|backup| backup.error.is_none()) {
         let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else {
             continue;
         };
         let mut row = backups::adopted(cx.app.now(), &source, kind, backup, &storage);
-        if let Some(why) = doubts.remove(&row.id) {
+        if let Some(reason) = doubts.remove(&row.id) {
             row.verification = Verification::Suspicious;
-            row.checks.push(Check::new(suspicious::SIZE_CHECK, false, why));
+            row.checks.push(Check::new(suspicious::SIZE_CHECK, false, reason));
         }
         match store::backups::get(tx, &row.id).await.optional()? {
             None => store::backups::insert(tx, &row).await?,
@@ -222,35 +228,37 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<
             }
         }
     }
-    wal_catalogue::sync_parts(tx, &s.cluster, &s.storage, found.wal_parts.clone()).await?;
-    store::kv::put(tx, &repositories::path_of(&s.cluster), s.project.as_str()).await?;
-    let mut new = store::clusters::get(tx, &s.new.create.cluster).await?;
-    new.setup.recovered_from = Some(s.cluster.clone());
+    wal_catalogue::sync_parts(tx, &state.cluster, &state.storage, discovered.wal_parts.clone())
+        .await?;
+    store::kv::put(tx, &repositories::path_of(&state.cluster), state.project.as_str()).await?;
+    let mut new = store::clusters::get(tx, &state.new.create.cluster).await?;
+    new.setup.recovered_from = Some(state.cluster.clone());
     store::clusters::update(tx, &new).await?;
-    if !s.exactly || s.replays_wal {
-        let mut inventory =
-            offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage));
+    if !state.exactly || state.replays_wal {
+        let mut inventory = offsite::inventory(tx, &state.cluster)
+            .await?
+            .within(std::slice::from_ref(&state.storage));
         inventory.backups.iter_mut().for_each(wal_catalogue::accept_unverified);
-        let chosen = found.backups.iter().find(|backup| backup.backup == s.new.backup);
+        let chosen = discovered.backups.iter().find(|backup| backup.backup == state.new.backup);
         inventory.lineage = chosen.map(histories::lineage_of).cloned().unwrap_or_default();
-        s.new.until = end_of_replay(&inventory, s)?;
+        state.new.until = end_of_replay(&inventory, state)?;
     }
-    let restore = store::restores::get(tx, &s.new.restore).await?;
+    let restore = store::restores::get(tx, &state.new.restore).await?;
     store::restores::update(
         tx,
-        &Restore { backup: s.new.backup.clone(), until: s.new.until, ..restore },
+        &Restore { backup: state.new.backup.clone(), until: state.new.until, ..restore },
     )
     .await
 }
 
 /// `None` if no WAL continues the backup. An error if the user has to choose.
-fn end_of_replay(inventory: &Inventory, s: &State) -> Result<Option<Time>> {
-    let chosen = &s.new.backup;
-    let ask = |why: String| Err(Error::conflict(ErrorCode::ChooseBackup, why));
+fn end_of_replay(inventory: &Inventory, state: &State) -> Result<Option<Time>> {
+    let chosen = &state.new.backup;
+    let choice_required = |reason: String| Err(Error::conflict(ErrorCode::ChooseBackup, reason));
     if let Some((recovery, rival)) =
-        inventory.left_out(RIVAL_SECONDS).first().filter(|_| !s.exactly)
+        inventory.left_out(RIVAL_SECONDS).first().filter(|_| !state.exactly)
     {
-        return ask(format!(
+        return choice_required(format!(
             "two histories compete: {} may have been a trial, and left out the data until {}. Choose \
              --backup {} --replay-wal for that data, or --backup {chosen} --replay-wal for the \
              history since that recovery",
@@ -265,8 +273,8 @@ fn end_of_replay(inventory: &Inventory, s: &State) -> Result<Option<Time>> {
             && !backup.is_good()
             && stretches.iter().any(|wal| wal.continues(backup))
     };
-    if s.replays_wal && inventory.backups.iter().any(is_refused) {
-        return ask(format!(
+    if state.replays_wal && inventory.backups.iter().any(is_refused) {
+        return choice_required(format!(
             "backup {chosen} is suspicious, so no WAL is replayed after it. Choose an earlier backup \
              with --replay-wal, or this one without"
         ));

@@ -145,24 +145,24 @@ pub(crate) async fn reseed_by_delta(
     let support = support(&cx.app, topology.primary_plan()?).await;
     let by_delta =
         support.restores_replicas && (old == OldData::Overwrite || support.shares_blocks());
-    let mut left = vec![];
+    let mut by_delta_replicas = vec![];
     if by_delta {
         probe::probe_cluster(&cx.app, topology).await?;
     }
     for replica in topology.replicas() {
         // All replicas were stopped, so one that follows was rebuilt before this step was
         // interrupted.
-        let seen = cx.app.observed(&replica.id);
+        let observation = cx.app.observed(&replica.id);
         let coverage = coverages.get(replica);
         if !by_delta || coverage != Coverage::Covered {
             copy(cx, topology, replica, old, &coverage).await?;
-        } else if seen.is_serving() && seen.link_up == Some(true) {
+        } else if observation.is_serving() && observation.link_up == Some(true) {
             drop_old(cx, replica, &coverage).await?;
         } else {
-            left.push((replica, reserve_wal(cx, topology, replica).await));
+            by_delta_replicas.push((replica, reserve_wal(cx, topology, replica).await));
         }
     }
-    for (replica, reserved) in left {
+    for (replica, reserved) in by_delta_replicas {
         let coverage = coverages.get(replica);
         match async { restore(cx, topology, reserved?, &coverage).await }.await {
             Ok(delta) => {
@@ -201,14 +201,14 @@ async fn restore(
     join: JoinNode,
     coverage: &Coverage,
 ) -> Result<DeltaBytes> {
-    let why = "after a restore, to rebuild the replicas".to_string();
+    let description = "after a restore, to rebuild the replicas".to_string();
     let days = Some(cx.app.options.final_backup_days);
     let id = child_backup::child(
         cx,
         &topology.cluster.id,
         "replicas",
         BackupKind::Scheduled,
-        why,
+        description,
         days,
         ReadPreference::Primary,
     )

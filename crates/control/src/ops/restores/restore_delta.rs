@@ -98,42 +98,45 @@ impl Operation for DeltaRestore {
         .progress("Restoring {}", "Restored {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        RestoreInPlace.check(app, &s.base).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        RestoreInPlace.check(app, &state.base).await
     }
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let safety = state.base.safety.clone();
         let backing = state.backing(safety.as_ref());
-        let s = &mut state.base;
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+        let base = &mut state.base;
+        let topology = topology::load(&cx.app, &base.cluster).await?;
         // The swap puts a directory aside, by which a repeated swap knows that it is done. It is
         // empty unless the data was staged.
         let aside = label("empty", &cx.operation);
         let shared = match step {
-            Effect::Check => return read_backups(cx, s, &topology, state.skip_safety_backup).await,
+            Effect::Check => {
+                return read_backups(cx, base, &topology, state.skip_safety_backup).await;
+            }
             Effect::Prepare => {
-                let done = delta_ahead::prepare(cx, s, &topology, !state.skip_safety_backup).await;
-                state.staged = done.map_err(|e| e.with_hint("no data was changed"))?;
+                let result =
+                    delta_ahead::prepare(cx, base, &topology, !state.skip_safety_backup).await;
+                state.staged = result.map_err(|e| e.with_hint("no data was changed"))?;
                 return Ok(());
             }
             Effect::SafetyBackup if state.staged.is_some() => {
-                return safety_backup(cx, s, &topology).await;
+                return safety_backup(cx, base, &topology).await;
             }
             Effect::SafetyBackup => {
-                safety_backup(cx, s, &topology).await?;
-                return require_space(cx, s, &topology).await;
+                safety_backup(cx, base, &topology).await?;
+                return require_space(cx, base, &topology).await;
             }
             Effect::Overwrite => {
                 if let Some(staged) = &state.staged {
-                    s.returning.clone_from(&staged.returning);
+                    base.returning.clone_from(&staged.returning);
                     return backing.allow_overwrite();
                 }
-                let done = in_place::restore(cx, s, &topology, Some(&backing)).await;
-                return done.map_err(|e| e.with_hint(recovery_hint(cx, s, &topology)));
+                let result = in_place::restore(cx, base, &topology, Some(&backing)).await;
+                return result.map_err(|e| e.with_hint(recovery_hint(cx, base, &topology)));
             }
             Effect::Swap => {
-                let plan = topology.plan_of(&s.node)?;
+                let plan = topology.plan_of(&base.node)?;
                 let label = match state.staged {
                     Some(_) => backing.allow_overwrite().map(|()| delta_ahead::staged_label(cx))?,
                     None => OVERWRITE_LABEL.into(),
@@ -142,17 +145,18 @@ impl Operation for DeltaRestore {
             }
             Effect::Reseed => {
                 let old = OldData::Overwrite;
-                s.reseeded = replicas::reseed_by_delta(cx, &topology, old, &s.coverages).await?;
+                base.reseeded =
+                    replicas::reseed_by_delta(cx, &topology, old, &base.coverages).await?;
                 // A replica that got a full copy has not used its comparison.
                 delta_ahead::discard_comparisons(cx, &topology).await;
                 return Ok(());
             }
             Effect::Start => {
-                destroy::drop_own(cx, &s.node, aside).await?;
+                destroy::drop_own(cx, &base.node, aside).await?;
                 in_place::Effect::Start
             }
             Effect::Hold => in_place::Effect::Hold,
-            Effect::Stop if topology.cluster.primary.as_ref() != Some(&s.node) => {
+            Effect::Stop if topology.cluster.primary.as_ref() != Some(&base.node) => {
                 return Err(Error::conflict(
                     ErrorCode::PrimaryChanged,
                     "another node has become the primary; run the restore again",
@@ -161,7 +165,7 @@ impl Operation for DeltaRestore {
             Effect::Stop => {
                 backing.allow_overwrite()?;
                 if state.skip_safety_backup {
-                    s.coverages.give_up(&topology);
+                    base.coverages.give_up(&topology);
                 }
                 in_place::Effect::Stop
             }
@@ -169,36 +173,44 @@ impl Operation for DeltaRestore {
             Effect::WaitRunning => in_place::Effect::WaitRunning,
             Effect::OpenEndpoint => in_place::Effect::OpenEndpoint,
         };
-        RestoreInPlace.effect(shared, cx, s).await
+        RestoreInPlace.effect(shared, cx, base).await
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Mark => RestoreInPlace.db(in_place::Db::Mark, cx, tx, &mut s.base).await,
-            Db::Record => record(cx, tx, s).await,
-            Db::Finish => node_steps::set_phase(tx, &s.base.cluster, None).await,
+            Db::Mark => RestoreInPlace.db(in_place::Db::Mark, cx, tx, &mut state.base).await,
+            Db::Record => record(cx, tx, state).await,
+            Db::Finish => node_steps::set_phase(tx, &state.base.cluster, None).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let shared = match step {
             UndoEffect::Prepare => {
-                let topology = topology::load(&cx.app, &s.base.cluster).await?;
+                let topology = topology::load(&cx.app, &state.base.cluster).await?;
                 let label = delta_ahead::staged_label(cx);
-                let dropped = destroy::drop_own(cx, &s.base.node, label).await;
+                let dropped = destroy::drop_own(cx, &state.base.node, label).await;
                 delta_ahead::discard_comparisons(cx, &topology).await;
                 // A silent host holds up the rollback only if it is known to have such data.
-                return if s.staged.is_some() { dropped } else { Ok(()) };
+                return if state.staged.is_some() { dropped } else { Ok(()) };
             }
             UndoEffect::Hold => in_place::UndoEffect::Hold,
             UndoEffect::Stop => in_place::UndoEffect::Stop,
-            UndoEffect::SafetyBackup if s.skip_safety_backup => return Ok(()),
+            UndoEffect::SafetyBackup if state.skip_safety_backup => return Ok(()),
             UndoEffect::SafetyBackup => {
-                let plan = topology::load(&cx.app, &s.base.cluster).await?.plan_of(&s.base.node)?;
+                let plan = topology::load(&cx.app, &state.base.cluster)
+                    .await?
+                    .plan_of(&state.base.node)?;
                 return replace_steps::start_restored(cx, plan).await;
             }
         };
-        RestoreInPlace.undo(shared, cx, &mut s.base).await
+        RestoreInPlace.undo(shared, cx, &mut state.base).await
     }
 
     async fn undo_db(
@@ -206,9 +218,9 @@ impl Operation for DeltaRestore {
         UndoDb::Mark: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        RestoreInPlace.undo_db(in_place::UndoDb::Mark, cx, tx, &mut s.base).await
+        RestoreInPlace.undo_db(in_place::UndoDb::Mark, cx, tx, &mut state.base).await
     }
 
     async fn finished(
@@ -216,25 +228,27 @@ impl Operation for DeltaRestore {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned
             && cx.has_passed(Steps::Start)
             && !cx.has_passed(Steps::Reseed)
         {
-            s.base.coverages.fence_unrebuilt(cx, tx, &s.base.cluster).await?;
+            state.base.coverages.fence_unrebuilt(cx, tx, &state.base.cluster).await?;
         }
-        if end == OperationOutcome::Abandoned && s.staged.is_some() && !cx.has_passed(Steps::Start)
+        if end == OperationOutcome::Abandoned
+            && state.staged.is_some()
+            && !cx.has_passed(Steps::Start)
         {
-            let node = store::nodes::get(tx, &s.base.node).await?;
+            let node = store::nodes::get(tx, &state.base.node).await?;
             for label in [delta_ahead::staged_label(cx), label("empty", &cx.operation)] {
                 destroy::keep_aside(&cx.app, tx, &node, label, &Coverage::Covered).await?;
             }
         }
-        in_place::record_outcome(end, cx, tx, &s.base).await?;
-        if matches!(end, OperationOutcome::Stuck(_)) && s.base.away_until.is_none() {
+        in_place::record_outcome(end, cx, tx, &state.base).await?;
+        if matches!(end, OperationOutcome::Stuck(_)) && state.base.away_until.is_none() {
             // Retention keeps the backup and the WAL of a running restore, and a retry needs them.
-            let row = store::restores::get(tx, &s.base.restore).await?;
+            let row = store::restores::get(tx, &state.base.restore).await?;
             store::restores::update(
                 tx,
                 &Restore { status: RestoreStatus::Running, finished_at: None, ..row },
@@ -244,14 +258,14 @@ impl Operation for DeltaRestore {
         Ok(())
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
-        step != Steps::SafetyBackup || !s.skip_safety_backup
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::SafetyBackup || !state.skip_safety_backup
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::RestoredInPlace {
-            restore: s.undoes.as_ref().unwrap_or(&s.base.restore).clone(),
-            ..s.base.output()
+            restore: state.undoes.as_ref().unwrap_or(&state.base.restore).clone(),
+            ..state.base.output()
         }
     }
 }
@@ -259,16 +273,16 @@ impl Operation for DeltaRestore {
 /// Damage must be found while clients are still served, and before any file is changed.
 async fn read_backups(
     cx: &StepContext<App>,
-    s: &mut in_place::State,
+    state: &mut in_place::State,
     topology: &Topology,
     skips_safety_backup: bool,
 ) -> Result<()> {
     placement::place_hostless(&cx.app, topology, |_| true).await?;
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    let read = read_copy(cx, &backup, Some(&s.storage), ScrubDepth::Data).await;
-    s.refused = Refused::by(&read, &s.storage, None);
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let read = read_copy(cx, &backup, Some(&state.storage), ScrubDepth::Data).await;
+    state.refused = Refused::by(&read, &state.storage, None);
     read.map_err(|e| e.with_hint("no data was changed"))?;
-    if let Some(replay) = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await? {
+    if let Some(replay) = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await? {
         for snapshot in replay.parts {
             call_agent(
                 cx,
@@ -281,7 +295,7 @@ async fn read_backups(
             .await?;
         }
     }
-    let newest = cx.app.last_good_backup(&s.cluster).await?;
+    let newest = cx.app.last_good_backup(&state.cluster).await?;
     if let Some(newest) = newest.filter(|newest| !skips_safety_backup && newest.id != backup.id) {
         // The storage notes what is damaged, and the safety backup stores that again.
         match read_copy(cx, &newest, None, ScrubDepth::Data).await {
@@ -310,26 +324,26 @@ async fn read_copy(
 /// The backup is the only way back, so nothing is overwritten unless it can be restored.
 async fn safety_backup(
     cx: &StepContext<App>,
-    s: &mut in_place::State,
+    state: &mut in_place::State,
     topology: &Topology,
 ) -> Result<()> {
-    let plan = topology.plan_of(&s.node)?;
+    let plan = topology.plan_of(&state.node)?;
     // The host may have rebooted since the operation began.
     call_agent(cx, StartNode { plan: plan.clone() }).await?;
     call_agent(cx, RefuseClients { plan }).await?;
-    let why = "before a restore overwrote the data".to_string();
+    let description = "before a restore overwrote the data".to_string();
     let days = Some(cx.app.options.final_backup_days.max(cx.app.options.replaced_data_days));
-    let made = child_backup::child(
+    let result = child_backup::child(
         cx,
-        &s.cluster,
+        &state.cluster,
         "safety",
         BackupKind::PreRestore,
-        why,
+        description,
         days,
         ReadPreference::Primary,
     )
     .await;
-    let id = made.map_err(|e| {
+    let id = result.map_err(|e| {
         let advice = without_safety_backup();
         e.with_hint(format!("no data was changed. Try again, {advice}"))
             .with_actions(advice.actions)
@@ -340,26 +354,26 @@ async fn safety_backup(
         read => read.map(|()| safety.metadata.as_ref().and_then(damage::damaged))?,
     };
     if let Some(damage) = damage {
-        let why = format!(
+        let message = format!(
             "no data was changed, as an undo could not restore the safety backup {id}: {damage}"
         );
         return Err(
-            Error::conflict(ErrorCode::NotRestorable, why).with_hint(without_safety_backup())
+            Error::conflict(ErrorCode::NotRestorable, message).with_hint(without_safety_backup())
         );
     }
-    s.safety = Some(id);
+    state.safety = Some(id);
     Ok(())
 }
 
 /// The safety backup may have taken space on the same disk.
 async fn require_space(
     cx: &StepContext<App>,
-    s: &in_place::State,
+    state: &in_place::State,
     topology: &Topology,
 ) -> Result<()> {
-    let plan = topology.plan_of(&s.node)?;
-    let backup = backups::get(&cx.app, &s.backup).await?;
-    let log_bytes = wal_catalogue::resolve_replay(&cx.app, &backup, s.until)
+    let plan = topology.plan_of(&state.node)?;
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let log_bytes = wal_catalogue::resolve_replay(&cx.app, &backup, state.until)
         .await?
         .map_or(0, |replay| replay.bytes);
     let disk = cx.app.agent.call(&CheckDelta { plan, facts: None }).await?;
@@ -371,10 +385,10 @@ async fn require_space(
     .map(drop)
 }
 
-fn recovery_hint(cx: &StepContext<App>, s: &in_place::State, topology: &Topology) -> Message {
+fn recovery_hint(cx: &StepContext<App>, state: &in_place::State, topology: &Topology) -> Message {
     let name = &topology.cluster.name;
     let operation = &cx.operation;
-    let (goal, backup) = s
+    let (goal, backup) = state
         .safety
         .as_ref()
         .map_or(("use another backup", "BACKUP"), |id| ("return to the old data", id.as_str()));
@@ -382,7 +396,7 @@ fn recovery_hint(cx: &StepContext<App>, s: &in_place::State, topology: &Topology
     let abandon = ActionKind::AbandonOperation.target(operation);
     let restore =
         ActionKind::RestoreDelta.on(name).target(backup).with_args("--skip-safety-backup");
-    let restore = Action { target: s.safety.as_ref().map(ToString::to_string), ..restore };
+    let restore = Action { target: state.safety.as_ref().map(ToString::to_string), ..restore };
     let advice = format!(
         "cluster {name} stays down. Remove the cause and run {retry}. To {goal}, run {abandon}, \
          then {restore}"
@@ -390,17 +404,17 @@ fn recovery_hint(cx: &StepContext<App>, s: &in_place::State, topology: &Topology
     Message::new(advice, [retry, abandon, restore])
 }
 
-async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    db_users::add(&cx.app, tx, &s.base.cluster, &mut s.base.returning).await?;
-    for id in std::iter::once(&s.base.restore).chain(&s.undoes) {
+async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    db_users::add(&cx.app, tx, &state.base.cluster, &mut state.base.returning).await?;
+    for id in std::iter::once(&state.base.restore).chain(&state.undoes) {
         let mut row = store::restores::get(tx, id).await?;
-        row.previous_backup.clone_from(&s.base.safety);
-        row.previous_until = s
+        row.previous_backup.clone_from(&state.base.safety);
+        row.previous_until = state
             .base
             .safety
             .as_ref()
             .map(|_| cx.app.now().plus_days(cx.app.options.replaced_data_days));
-        if *id != s.base.restore {
+        if *id != state.base.restore {
             row.status = if row.status == RestoreStatus::Undone {
                 RestoreStatus::Completed
             } else {
@@ -409,10 +423,10 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()>
         }
         store::restores::update(tx, &row).await?;
     }
-    replace_steps::begin_history(cx, tx, &s.base.cluster, s.base.replacement()).await?;
+    replace_steps::begin_history(cx, tx, &state.base.cluster, state.base.replacement()).await?;
     wal_catalogue::end_chain(
         tx,
-        &s.base.cluster,
+        &state.base.cluster,
         cx.app.now(),
         "the data was replaced by a restore",
     )

@@ -54,28 +54,39 @@ impl Operation for RestoreGroup {
     const KIND: &'static str = "restore_group";
     const WORDING: Wording = Wording::new("Restore group", "could not restore the group {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Beside => group_barrier::wait_for_all(cx, &operations(s), GATHER).await,
-            Effect::Swapped => group_barrier::wait_for_all(cx, &operations(s), MEET).await,
+            Effect::Beside => group_barrier::wait_for_all(cx, &operations(state), GATHER).await,
+            Effect::Swapped => group_barrier::wait_for_all(cx, &operations(state), MEET).await,
             Effect::Members => {
-                let all = try_join_all(s.restores.iter().map(|one| outcome(cx, one)));
-                group_barrier::report_progress_until(cx, &operations(s), all).await.map(drop)
+                let outcomes =
+                    try_join_all(state.restores.iter().map(|member| wait_for_member(cx, member)));
+                group_barrier::report_progress_until(cx, &operations(state), outcomes)
+                    .await
+                    .map(drop)
             }
         }
     }
 
-    async fn db(&self, step: Db, _: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        _: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::MaySwap => group_barrier::allow_swap(tx, &s.group).await,
-            Db::GoOn => group_barrier::decide_to_continue(tx, &s.group).await,
+            Db::MaySwap => group_barrier::allow_swap(tx, &state.group).await,
+            Db::GoOn => group_barrier::decide_to_continue(tx, &state.group).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             UndoEffect::Beside | UndoEffect::Swapped => {
-                try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop)
+                try_join_all(state.restores.iter().map(|member| roll_back_member(cx, member)))
+                    .await
+                    .map(drop)
             }
         }
     }
@@ -85,48 +96,52 @@ impl Operation for RestoreGroup {
         end: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match end {
             // A stuck operation may be retried: the members keep waiting.
             OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
-            | OperationOutcome::Abandoned => group_barrier::decide_to_abort(tx, &s.group).await,
+            | OperationOutcome::Abandoned => group_barrier::decide_to_abort(tx, &state.group).await,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::GroupRestored {
-            group_backup: s.backup.clone(),
-            restores: s.restores.iter().map(|r| r.restore.clone()).collect(),
+            group_backup: state.backup.clone(),
+            restores: state.restores.iter().map(|r| r.restore.clone()).collect(),
         }
     }
 }
 
-fn operations(s: &State) -> Vec<OperationId> {
-    s.restores.iter().map(|one| one.operation.clone()).collect()
+fn operations(state: &State) -> Vec<OperationId> {
+    state.restores.iter().map(|member| member.operation.clone()).collect()
 }
 
-async fn outcome(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
-    let view = cx.app.runner.wait(&one.operation).await?;
+async fn wait_for_member(cx: &StepContext<App>, member: &MemberRestore) -> Result<()> {
+    let view = cx.app.runner.wait(&member.operation).await?;
     if view.status == ExecutionStatus::Succeeded {
         return Ok(());
     }
-    let sentence =
-        format!("the restore into {} ({}) {}", one.target, one.operation, view.outcome_phrase());
+    let sentence = format!(
+        "the restore into {} ({}) {}",
+        member.target,
+        member.operation,
+        view.outcome_phrase()
+    );
     Err(Error::failed(ErrorCode::MemberFailed, Message::quoting(sentence, &view.actions())))
 }
 
-async fn turn_back(cx: &StepContext<App>, one: &MemberRestore) -> Result<()> {
-    let view = group_barrier::cancel_and_wait(cx, &one.operation).await?;
+async fn roll_back_member(cx: &StepContext<App>, member: &MemberRestore) -> Result<()> {
+    let view = group_barrier::cancel_and_wait(cx, &member.operation).await?;
     if view.status != ExecutionStatus::Stuck {
         return Ok(());
     }
     let sentence = format!(
         "the restore into {} ({}) {}; resolve that operation first, then retry this one",
-        one.target,
-        one.operation,
+        member.target,
+        member.operation,
         view.outcome_phrase()
     );
     Err(Error::failed(ErrorCode::MemberStuck, Message::quoting(sentence, &view.actions())))

@@ -173,116 +173,130 @@ impl Operation for RestoreInPlace {
         .progress("Restoring {}", "Restored {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
-            .await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_hosts(
+            app,
+            topology::load(app, &state.cluster).await?.primary_first(),
+        )
+        .await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
-            Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
+            Effect::SafetyBackup => safety_backup(cx, state, &topology).await,
             Effect::Restore => {
-                crate::services::hosts::placement::place_hostless(&cx.app, &topology, |_| true).await?;
-                restore(cx, s, &topology::load(&cx.app, &s.cluster).await?, None).await
+                crate::services::hosts::placement::place_hostless(&cx.app, &topology, |_| true)
+                    .await?;
+                restore(cx, state, &topology::load(&cx.app, &state.cluster).await?, None).await
             }
-            Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
-            Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
+            Effect::Gather => group_barrier::wait(cx, state.group.as_deref(), GATHER).await,
+            Effect::Meet => group_barrier::wait(cx, state.group.as_deref(), MEET).await,
             Effect::Hold => {
-                s.away_from.get_or_insert(cx.app.now());
+                state.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await?;
-                s.coverages.judge_members(cx, &topology).await?;
-                routes::check_address(cx, &s.cluster).await
+                state.coverages.judge_members(cx, &topology).await?;
+                routes::check_address(cx, &state.cluster).await
             }
             Effect::Stop => {
-                s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
-                replace_steps::stop(cx, &topology, &mut s.coverages).await
+                state.voters = voters(cx, &topology, std::slice::from_ref(&state.node)).await?;
+                replace_steps::stop(cx, &topology, &mut state.coverages).await
             }
-            Effect::Swap => swap(cx, s, &topology).await,
-            Effect::Start if !s.shards.is_empty() => {
-                shard_steps::form(cx, &topology, &s.shards).await
+            Effect::Swap => swap(cx, state, &topology).await,
+            Effect::Start if !state.shards.is_empty() => {
+                shard_steps::form(cx, &topology, &state.shards).await
             }
-            Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Start => {
+                replace_steps::start_restored(cx, topology.plan_of(&state.node)?).await
+            }
             Effect::Serve => {
-                replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await?;
-                s.away_until.get_or_insert(cx.app.now());
+                replace_steps::serve_replaced_data(cx, &state.cluster, state.replacement()).await?;
+                state.away_until.get_or_insert(cx.app.now());
                 Ok(())
             }
             Effect::Reseed => {
-                s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
-                match s.voters.is_empty() {
-                    true => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages)
-                        .await
-                        .map(|done| s.reseeded = done),
-                    false => create_cluster::seed_replicas(cx, &s.cluster).await,
+                state.voters = voters(cx, &topology, std::slice::from_ref(&state.node)).await?;
+                match state.voters.is_empty() {
+                    true => {
+                        replicas::reseed_by_delta(cx, &topology, OldData::Keep, &state.coverages)
+                            .await
+                            .map(|staged| state.reseeded = staged)
+                    }
+                    false => create_cluster::seed_replicas(cx, &state.cluster).await,
                 }
             }
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
             Effect::OpenEndpoint => {
                 // After any other restore, an undo can bring unverified data back.
-                if s.refresh {
+                if state.refresh {
                     copy_verification::discard(cx, &topology).await?;
                 }
-                routes::route_by_role(cx, &s.cluster).await
+                routes::route_by_role(cx, &state.cluster).await
             }
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence = "a backup is being restored; client connections are paused";
-                s.was_stopped = node_steps::set_wanted(tx, &s.cluster, DesiredState::Running)
-                    .await?
-                    == DesiredState::Stopped;
-                make_primaries(tx, s).await?;
+                state.was_stopped =
+                    node_steps::set_wanted(tx, &state.cluster, DesiredState::Running).await?
+                        == DesiredState::Stopped;
+                make_primaries(tx, state).await?;
                 replace_steps::mark(
                     cx,
                     tx,
-                    &s.cluster,
-                    &mut s.returning,
+                    &state.cluster,
+                    &mut state.returning,
                     (ClusterStatus::Restoring, sentence),
                 )
                 .await
             }
             Db::Finish => {
-                record_masking(tx, s).await?;
-                finish(cx, tx, s).await
+                record_masking(tx, state).await?;
+                finish(cx, tx, state).await
             }
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         if step == UndoEffect::Swap {
-            set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(from, _)| from)).await?;
+            set_release(cx, &state.cluster, state.upgrade.as_ref().map(|(from, _)| from)).await?;
         }
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        let plan = topology.plan_of(&s.node)?;
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        let plan = topology.plan_of(&state.node)?;
         let new = label("restored", &cx.operation);
         let old = label("previous", &cx.operation);
         match step {
-            UndoEffect::Meet => group_barrier::require_undoable(cx, s.group.as_deref()).await,
+            UndoEffect::Meet => group_barrier::require_undoable(cx, state.group.as_deref()).await,
             UndoEffect::Restore => {
-                if s.upgrade.is_some() {
+                if state.upgrade.is_some() {
                     // The agent has recorded the new version for the node.
                     call_agent(cx, ReclaimNode { plan }).await?;
                 }
-                for node in s.receivers() {
+                for node in state.receivers() {
                     destroy::drop_own(cx, &node, new.clone()).await?;
                 }
                 Ok(())
             }
-            UndoEffect::Hold if s.was_stopped => {
+            UndoEffect::Hold if state.was_stopped => {
                 routes::set_mode(cx, &topology, &RoutingMode::Closed).await
             }
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
-            UndoEffect::Stop if s.was_stopped => Ok(()),
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
+            UndoEffect::Stop if state.was_stopped => Ok(()),
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
-                for voter in voters(cx, &topology, &s.receivers()).await? {
+                for voter in voters(cx, &topology, &state.receivers()).await? {
                     destroy::drop_own_copy(cx, topology.plan_of(&voter)?, old.clone()).await?;
                 }
-                for node in s.receivers() {
+                for node in state.receivers() {
                     call_agent(
                         cx,
                         SwapBack {
@@ -298,7 +312,7 @@ impl Operation for RestoreInPlace {
             UndoEffect::Start => {
                 node_steps::stop_nodes(
                     cx,
-                    topology.nodes.iter().filter(|node| s.receivers().contains(&node.id)),
+                    topology.nodes.iter().filter(|node| state.receivers().contains(&node.id)),
                 )
                 .await
             }
@@ -310,12 +324,12 @@ impl Operation for RestoreInPlace {
         UndoDb::Mark: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if s.was_stopped {
-            node_steps::set_wanted(tx, &s.cluster, DesiredState::Stopped).await?;
+        if state.was_stopped {
+            node_steps::set_wanted(tx, &state.cluster, DesiredState::Stopped).await?;
         }
-        replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
+        replace_steps::unmark(cx, tx, &state.cluster, &state.returning).await
     }
 
     async fn finished(
@@ -323,24 +337,24 @@ impl Operation for RestoreInPlace {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned {
-            abandon(cx, tx, s).await?;
+            abandon(cx, tx, state).await?;
         }
-        record_outcome(end, cx, tx, s).await
+        record_outcome(end, cx, tx, state).await
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::SafetyBackup => !s.refresh,
-            Steps::Gather | Steps::Meet => s.group.is_some(),
+            Steps::SafetyBackup => !state.refresh,
+            Steps::Gather | Steps::Meet => state.group.is_some(),
             _ => true,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        s.output()
+    fn output(&self, state: &State) -> impl Serialize {
+        state.output()
     }
 }
 
@@ -348,27 +362,27 @@ pub(super) async fn record_outcome(
     end: OperationOutcome<'_>,
     cx: &StepContext<App>,
     tx: &mut Tx,
-    s: &State,
+    state: &State,
 ) -> Result<()> {
-    let row = store::restores::get(tx, &s.restore).await?;
-    store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
+    let row = store::restores::get(tx, &state.restore).await?;
+    store::restores::update(tx, &Restore { safety_backup: state.safety.clone(), ..row }).await?;
     restore_new::end_restore(
         end,
         cx,
         tx,
-        &s.restore,
-        &s.storage,
-        s.refused.as_ref(),
-        s.accepted.clone(),
+        &state.restore,
+        &state.storage,
+        state.refused.as_ref(),
+        state.accepted.clone(),
     )
     .await
 }
 
 /// Records what was moved aside so far. After the switch, `restore undo` still returns to the
 /// previous data.
-async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+async fn abandon(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     if cx.may_have_run(Steps::Restore) && !cx.has_passed(Steps::Swap) {
-        for id in s.receivers() {
+        for id in state.receivers() {
             let node = store::nodes::get(tx, &id).await?;
             destroy::keep_aside(
                 &cx.app,
@@ -384,16 +398,20 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
         return Ok(());
     }
     if cx.has_passed(Steps::Start) {
-        replace_steps::begin_history(cx, tx, &s.cluster, s.replacement()).await?;
+        replace_steps::begin_history(cx, tx, &state.cluster, state.replacement()).await?;
     }
-    if s.voters.is_empty() && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
-        s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+    if state.voters.is_empty() && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+        state.coverages.fence_unrebuilt(cx, tx, &state.cluster).await?;
     }
-    finish(cx, tx, s).await
+    finish(cx, tx, state).await
 }
 
 /// Backs up the current data. If the database does not run, its data files are kept instead.
-async fn safety_backup(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn safety_backup(
+    cx: &StepContext<App>,
+    state: &mut State,
+    topology: &Topology,
+) -> Result<()> {
     probe::probe_cluster(&cx.app, topology).await?;
     let cluster = shards::as_seen(&cx.app, topology.cluster.clone());
     let is_readable = match cluster.is_sharded() {
@@ -402,7 +420,7 @@ async fn safety_backup(cx: &StepContext<App>, s: &mut State, topology: &Topology
             &shards::latest_probes(&cx.app, &topology.nodes),
         )
         .is_none(),
-        false => cx.app.observed(&s.node).is_serving(),
+        false => cx.app.observed(&state.node).is_serving(),
     };
     if !is_readable {
         cx.progress(
@@ -415,7 +433,7 @@ async fn safety_backup(cx: &StepContext<App>, s: &mut State, topology: &Topology
     let days = Some(cx.app.options.final_backup_days);
     let id = child_backup::child(
         cx,
-        &s.cluster,
+        &state.cluster,
         "safety",
         BackupKind::PreRestore,
         description,
@@ -423,30 +441,30 @@ async fn safety_backup(cx: &StepContext<App>, s: &mut State, topology: &Topology
         ReadPreference::Primary,
     )
     .await?;
-    s.safety = Some(id);
+    state.safety = Some(id);
     Ok(())
 }
 
 /// Restores the backup next to the node's data, or over that data if `overwrites` is set.
 pub(super) async fn restore(
     cx: &StepContext<App>,
-    s: &mut State,
+    state: &mut State,
     topology: &Topology,
     overwrites: Option<&OverwritePermit<'_>>,
 ) -> Result<()> {
-    let plan = restored_plan(s, topology, &s.node)?;
-    let backup = backups::get(&cx.app, &s.backup).await?;
+    let plan = restored_plan(state, topology, &state.node)?;
+    let backup = backups::get(&cx.app, &state.backup).await?;
     masking::require_host_for(&cx.app, topology, &backup.cluster)?;
     cold::require_host_for(&cx.app, topology, &backup)?;
-    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
-    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
-    s.emptied = cold::emptied_by_restore(&cx.app, &backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
+    state.emptied = cold::emptied_by_restore(&cx.app, &backup).await?;
     let restored = if overwrites.is_some() {
         OVERWRITE_LABEL.into()
     } else {
         label("restored", &cx.operation)
     };
-    let accept_differences = s.accepted.is_some();
+    let accept_differences = state.accepted.is_some();
     let mut checks = vec![];
     let source_node = copy_basis::beside(&cx.app, topology, &backup).await?;
     let verb = StageRestore {
@@ -459,37 +477,40 @@ pub(super) async fn restore(
         accept_differences,
         slots: None,
     };
-    for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
-        let plan = restored_plan(s, topology, &node)?;
+    for (node, slots) in shard_steps::receivers(&state.node, &state.shards) {
+        let plan = restored_plan(state, topology, &node)?;
         call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
         let restore = StageRestore { plan, slots, ..verb.clone() };
-        let done = match overwrites {
+        let staged = match overwrites {
             Some(permit) => destroy::overwrite(cx, restore, permit).await,
             // A success clears the doubt about this copy of the backup, so all of it has to be
             // read.
             None if backup.may_have_intact_copy() => call_agent(cx, restore).await,
             None => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
         };
-        s.refused = Refused::by(&done, &s.storage, s.until);
-        let done = done?;
-        s.delta = done.delta;
-        checks.extend(done.checks);
+        state.refused = Refused::by(&staged, &state.storage, state.until);
+        let staged = staged?;
+        state.delta = staged.delta;
+        checks.extend(staged.checks);
     }
-    s.notes = restore_new::findings(checks, &mut s.accepted);
-    s.returning = db_users::returning(&cx.app, &backup, s.until, &topology.accounts).await?;
-    s.notes
-        .extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
-    s.notes.extend(s.refresh.then(|| {
+    state.notes = restore_new::findings(checks, &mut state.accepted);
+    state.returning =
+        db_users::returning(&cx.app, &backup, state.until, &topology.accounts).await?;
+    state.notes.extend(plan::restores::db_users::returning(
+        topology.cluster.name.as_str(),
+        &state.returning,
+    ));
+    state.notes.extend(state.refresh.then(|| {
         format!("the data is that of backup {}, from {}", backup.id, backup.data_as_of())
     }));
-    s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, verb.label).await?);
+    state.notes.extend(restore_new::run_script(cx, topology, &backup, plan, verb.label).await?);
     Ok(())
 }
 
 /// The node's plan with the version and settings of the restored data.
-fn restored_plan(s: &State, topology: &Topology, node: &NodeId) -> Result<NodePlan> {
+fn restored_plan(state: &State, topology: &Topology, node: &NodeId) -> Result<NodePlan> {
     let plan = topology.plan_of(node)?;
-    Ok(match &s.upgrade {
+    Ok(match &state.upgrade {
         Some((_, to)) => {
             NodePlan { version: to.version.clone(), settings: to.settings.clone(), ..plan }
         }
@@ -513,19 +534,19 @@ async fn set_release(
     store::commit(tx).await
 }
 
-async fn swap(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<()> {
-    set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(_, to)| to)).await?;
+async fn swap(cx: &StepContext<App>, state: &State, topology: &Topology) -> Result<()> {
+    set_release(cx, &state.cluster, state.upgrade.as_ref().map(|(_, to)| to)).await?;
     let aside = label("previous", &cx.operation);
-    for voter in voters(cx, topology, &s.receivers()).await? {
+    for voter in voters(cx, topology, &state.receivers()).await? {
         let plan = topology.plan_of(&voter)?;
         call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
         call_agent(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
     }
-    for node in s.receivers() {
+    for node in state.receivers() {
         call_agent(
             cx,
             SwapData {
-                plan: restored_plan(s, topology, &node)?,
+                plan: restored_plan(state, topology, &node)?,
                 label: label("restored", &cx.operation),
                 aside: aside.clone(),
             },
@@ -537,13 +558,13 @@ async fn swap(cx: &StepContext<App>, s: &State, topology: &Topology) -> Result<(
 
 /// The nodes that got the data are the primaries of their shards, whichever the engine has elected
 /// meanwhile.
-async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+async fn make_primaries(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     let shards = cluster
         .setup
         .shards
         .iter()
-        .zip(&s.shards)
+        .zip(&state.shards)
         .map(|(shard, (node, _))| Shard { primary: node.clone(), ..shard.clone() });
     cluster.set_shards(shards.collect());
     store::clusters::update(tx, &cluster).await
@@ -567,22 +588,30 @@ async fn voters(
 }
 
 /// After a refresh, the copy has none of the data that an earlier version masked.
-async fn record_masking(tx: &mut Tx, s: &State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let Some(copy) = cluster.setup.copy.as_mut().filter(|_| s.refresh) else { return Ok(()) };
-    copy.masking_revision = s.masking_revision;
+async fn record_masking(tx: &mut Tx, state: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    let Some(copy) = cluster.setup.copy.as_mut().filter(|_| state.refresh) else { return Ok(()) };
+    copy.masking_revision = state.masking_revision;
     store::clusters::update(tx, &cluster).await
 }
 
-async fn finish(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let mut row = store::restores::get(tx, &s.restore).await?;
+async fn finish(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    let mut row = store::restores::get(tx, &state.restore).await?;
     row.previous_label = Some(label("previous", &cx.operation));
-    row.previous_node = Some(s.node.clone());
-    row.previous_voters.clone_from(&s.voters);
-    row.previous_until =
-        Some(cx.app.now().plus_days(if s.refresh { 0 } else { cx.app.options.replaced_data_days }));
+    row.previous_node = Some(state.node.clone());
+    row.previous_voters.clone_from(&state.voters);
+    row.previous_until = Some(cx.app.now().plus_days(if state.refresh {
+        0
+    } else {
+        cx.app.options.replaced_data_days
+    }));
     store::restores::update(tx, &row).await?;
-    wal_catalogue::end_chain(tx, &s.cluster, cx.app.now(), "the data was replaced by a restore")
-        .await?;
-    node_steps::set_phase(tx, &s.cluster, None).await
+    wal_catalogue::end_chain(
+        tx,
+        &state.cluster,
+        cx.app.now(),
+        "the data was replaced by a restore",
+    )
+    .await?;
+    node_steps::set_phase(tx, &state.cluster, None).await
 }

@@ -105,40 +105,47 @@ impl Operation for RestoreNew {
             .progress("Restoring to the new cluster {}", "Restored to the new cluster {}");
     const VERSION: i64 = 2;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => s.create.placing.find_ports(&cx.app).await,
-            Effect::PrepareNode => create_cluster::prepare(cx, &s.create.cluster).await,
-            Effect::Restore => restore(cx, s).await,
-            Effect::SwapIn => swap_in(cx, s).await,
-            Effect::Start => start(cx, s).await,
-            Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
-            Effect::OpenEndpoint => create_cluster::open_endpoint(cx, &s.create).await,
+            Effect::FindPorts => state.create.placing.find_ports(&cx.app).await,
+            Effect::PrepareNode => create_cluster::prepare(cx, &state.create.cluster).await,
+            Effect::Restore => restore(cx, state).await,
+            Effect::SwapIn => swap_in(cx, state).await,
+            Effect::Start => start(cx, state).await,
+            Effect::Meet => group_barrier::wait(cx, state.group.as_deref(), MEET).await,
+            Effect::OpenEndpoint => create_cluster::open_endpoint(cx, &state.create).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::TakeAddresses => {
-                s.is_copy = store::clusters::get(tx, &s.create.cluster).await?.setup.copy.is_some();
-                create_cluster::take(&cx.app, tx, &mut s.create).await
+                state.is_copy =
+                    store::clusters::get(tx, &state.create.cluster).await?.setup.copy.is_some();
+                create_cluster::take(&cx.app, tx, &mut state.create).await
             }
             Db::RecordAddresses => {
-                inherit_users(&cx.app, tx, s).await?;
-                create_cluster::record(tx, &s.create).await
+                inherit_users(&cx.app, tx, state).await?;
+                create_cluster::record(tx, &state.create).await
             }
             Db::Ready => {
-                postpone_expiry(tx, &s.create.cluster, cx.app.now()).await?;
-                create_cluster::ready(tx, &s.create).await
+                postpone_expiry(tx, &state.create.cluster, cx.app.now()).await?;
+                create_cluster::ready(tx, &state.create).await
             }
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::PrepareNode => create_cluster::remove_nodes(cx, &s.create).await,
-            UndoEffect::Meet => group_barrier::require_undoable(cx, s.group.as_deref()).await,
-            UndoEffect::OpenEndpoint => routes::close(cx, &s.create.cluster).await,
+            UndoEffect::PrepareNode => create_cluster::remove_nodes(cx, &state.create).await,
+            UndoEffect::Meet => group_barrier::require_undoable(cx, state.group.as_deref()).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &state.create.cluster).await,
         }
     }
 
@@ -147,29 +154,38 @@ impl Operation for RestoreNew {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if s.cloned_node.is_some() {
+        if state.cloned_node.is_some() {
             // The backup was not read, so the outcome says nothing about it.
-            record_end(end, cx, tx, &s.restore, None).await?;
+            record_end(end, cx, tx, &state.restore, None).await?;
         } else {
-            let refused = s.refused.as_ref();
-            end_restore(end, cx, tx, &s.restore, &s.storage, refused, s.accepted.clone()).await?;
+            let refused = state.refused.as_ref();
+            end_restore(
+                end,
+                cx,
+                tx,
+                &state.restore,
+                &state.storage,
+                refused,
+                state.accepted.clone(),
+            )
+            .await?;
         }
         match end {
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
-            | OperationOutcome::Abandoned => create_cluster::forget(tx, &s.create).await,
+            | OperationOutcome::Abandoned => create_cluster::forget(tx, &state.create).await,
             OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
-        step != Steps::Meet || s.group.is_some()
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::Meet || state.group.is_some()
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        s.output()
+    fn output(&self, state: &State) -> impl Serialize {
+        state.output()
     }
 }
 
@@ -264,11 +280,11 @@ impl State {
 
 /// Gives the new cluster the source's database users, with new passwords. On a masked copy they are
 /// disabled, as it is meant for other people.
-async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
-    let backup = store::backups::get(tx, &s.backup).await?;
-    let cluster = store::clusters::get(tx, &s.create.cluster).await?;
+async fn inherit_users(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
+    let backup = store::backups::get(tx, &state.backup).await?;
+    let cluster = store::clusters::get(tx, &state.create.cluster).await?;
     let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
-    let until = if s.cloned_node.is_some() { Some(app.now()) } else { s.until };
+    let until = if state.cloned_node.is_some() { Some(app.now()) } else { state.until };
     let users = db_users::of_backup(app, tx, &backup, until, &accounts).await?;
     let is_masked = cluster.is_masked();
     db_users::add(
@@ -295,26 +311,26 @@ const LABEL: &str = "restored";
 const VERIFIED_LATER: &str =
     "the data is verified in the background; backups and new replicas of the copy wait for that";
 
-pub(crate) async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.create.cluster).await?;
-    if let Some(node) = &s.cloned_node {
-        let staging = clones::stage(cx, topology.primary_plan()?, LABEL, &s.backup, node);
+pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.create.cluster).await?;
+    if let Some(node) = &state.cloned_node {
+        let staging = clones::stage(cx, topology.primary_plan()?, LABEL, &state.backup, node);
         let staged = Box::pin(staging).await?;
-        s.emptied = damage::emptied_by_restore(&staged.facts);
-        s.delta = staged.delta;
-        s.notes = findings(staged.checks, &mut s.accepted);
-        s.notes.push(VERIFIED_LATER.into());
+        state.emptied = damage::emptied_by_restore(&staged.facts);
+        state.delta = staged.delta;
+        state.notes = findings(staged.checks, &mut state.accepted);
+        state.notes.push(VERIFIED_LATER.into());
         return Ok(());
     }
-    let backup = backups::get(&cx.app, &s.backup).await?;
+    let backup = backups::get(&cx.app, &state.backup).await?;
     masking::require_host_for(&cx.app, &topology, &backup.cluster)?;
     cold::require_host_for(&cx.app, &topology, &backup)?;
-    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&s.storage)).await?;
-    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, s.until).await?;
-    s.emptied = cold::emptied_by_restore(&cx.app, &backup).await?;
-    s.shards = slot_map::for_restore(&topology.cluster, backup.metadata.as_ref());
+    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
+    let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
+    state.emptied = cold::emptied_by_restore(&cx.app, &backup).await?;
+    state.shards = slot_map::for_restore(&topology.cluster, backup.metadata.as_ref());
     let plan = topology.primary_plan()?;
-    let accept_differences = s.accepted.is_some();
+    let accept_differences = state.accepted.is_some();
     let mut checks = vec![];
     let verb = StageRestore {
         plan,
@@ -327,20 +343,20 @@ pub(crate) async fn restore(cx: &StepContext<App>, s: &mut State) -> Result<()> 
         slots: None,
     };
     let source_node = copy_basis::beside(&cx.app, &topology, &backup).await?;
-    for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
+    for (node, slots) in shard_steps::receivers(&state.node, &state.shards) {
         let restore = StageRestore { plan: topology.plan_of(&node)?, slots, ..verb.clone() };
-        let done = match &source_node {
+        let restored = match &source_node {
             Some(basis) => delta::restore_beside(cx, restore, basis).await,
             None => call_agent(cx, restore).await,
         };
-        s.refused = Refused::by(&done, &s.storage, s.until);
-        let done = done?;
-        s.delta = done.delta;
-        checks.extend(done.checks);
+        state.refused = Refused::by(&restored, &state.storage, state.until);
+        let restored = restored?;
+        state.delta = restored.delta;
+        checks.extend(restored.checks);
     }
-    s.notes = findings(checks, &mut s.accepted);
-    s.notes.extend(topology.cluster.setup.copy.as_ref().map(|_| data_age(&backup)));
-    s.notes.extend(run_script(cx, &topology, &backup, verb.plan, LABEL.into()).await?);
+    state.notes = findings(checks, &mut state.accepted);
+    state.notes.extend(topology.cluster.setup.copy.as_ref().map(|_| data_age(&backup)));
+    state.notes.extend(run_script(cx, &topology, &backup, verb.plan, LABEL.into()).await?);
     Ok(())
 }
 
@@ -350,14 +366,14 @@ pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -
     if let Some(differences) = accepted {
         *differences = checks
             .iter()
-            .filter(|c| c.failed())
-            .map(|c| format!("{}: {}", c.name, c.detail))
+            .filter(|check| check.failed())
+            .map(|check| format!("{}: {}", check.name, check.detail))
             .collect();
     }
     checks
         .into_iter()
-        .filter(|c| c.name == COLLATIONS_CHECK && !c.ok || c.name == "replay")
-        .map(|c| c.detail)
+        .filter(|check| check.name == COLLATIONS_CHECK && !check.ok || check.name == "replay")
+        .map(|check| check.detail)
         .collect()
 }
 
@@ -395,7 +411,7 @@ pub(crate) async fn run_script(
                 "{}, so make a new backup first if the script needs newer tables",
                 data_age(backup)
             ))),
-        done => done,
+        result => result,
     }
 }
 
@@ -410,8 +426,8 @@ fn data_age(backup: &Backup) -> String {
 /// The name for the new node's empty directory, which the restored data replaces.
 const EMPTY: &str = "before-restore";
 
-pub(crate) async fn swap_in(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.create.cluster).await?;
+pub(crate) async fn swap_in(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.create.cluster).await?;
     for node in topology.primaries() {
         call_agent(
             cx,
@@ -424,14 +440,14 @@ pub(crate) async fn swap_in(cx: &StepContext<App>, s: &State) -> Result<()> {
 
 /// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the
 /// switch is done.
-pub(crate) async fn start(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.create.cluster).await?;
+pub(crate) async fn start(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.create.cluster).await?;
     for node in topology.primaries() {
         destroy::drop_own(cx, &node.id, EMPTY.into()).await?;
     }
-    if s.shards.is_empty() {
+    if state.shards.is_empty() {
         replace_steps::start_restored(cx, topology.primary_plan()?).await
     } else {
-        shard_steps::form(cx, &topology, &s.shards).await
+        shard_steps::form(cx, &topology, &state.shards).await
     }
 }

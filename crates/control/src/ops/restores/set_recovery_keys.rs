@@ -43,9 +43,9 @@ impl Operation for SetRecoveryKeys {
         &self,
         Effect::Bring: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        apply_keys(cx, s).await
+        apply_keys(cx, state).await
     }
 
     async fn db(
@@ -53,36 +53,36 @@ impl Operation for SetRecoveryKeys {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        recovery_keys::note_applied(tx, &s.project, &s.mark, cx.app.now()).await
+        recovery_keys::note_applied(tx, &state.project, &state.mark, cx.app.now()).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::RecoveryKeysSet { project: s.project.clone(), repositories: s.repositories }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::RecoveryKeysSet { project: state.project.clone(), repositories: state.repositories }
     }
 }
 
-async fn apply_keys(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    s.mark = recovery_keys::current_mark(&cx.app, &s.project).await?;
-    s.repositories = 0;
-    let wanted = recovery_keys::recovery_keys(&cx.app, &s.project).await?;
+async fn apply_keys(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    state.mark = recovery_keys::current_mark(&cx.app, &state.project).await?;
+    state.repositories = 0;
+    let wanted = recovery_keys::recovery_keys(&cx.app, &state.project).await?;
     let mut failed: Vec<(String, Error)> = Vec::new();
     let mut targets = Vec::new();
-    for repository in repositories(&cx.app, &s.project).await? {
+    for repository in repositories(&cx.app, &state.project).await? {
         targets.push((
             RepositoryKeys { own: repository.keys.own.clone(), recovery: wanted.clone() },
             repository,
         ));
     }
     // Mainstay's own backups are in the project's storages, but do not get its keys.
-    for repository in self_backup::repositories(&cx.app, &s.project).await? {
+    for repository in self_backup::repositories(&cx.app, &state.project).await? {
         targets.push((repository.keys.clone(), repository));
     }
     for (keys, repository) in targets {
         let storage = repository.storage.name.clone();
         match call_agent(cx, EnsureKeys { repository, keys }).await {
-            Ok(_) => s.repositories += 1,
+            Ok(_) => state.repositories += 1,
             // The repository was deleted with its backups.
             Err(e) if e.kind == ErrorKind::NotFound => {}
             Err(e) => failed.push((storage, e)),
@@ -118,9 +118,9 @@ pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<R
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
-    let mut all = Vec::new();
+    let mut references = Vec::new();
     for (backup, storage) in backup_by_repository.into_values() {
-        all.push(repositories::repository_of(app, &backup, &storage).await?);
+        references.push(repositories::repository_of(app, &backup, &storage).await?);
     }
-    Ok(all)
+    Ok(references)
 }

@@ -51,39 +51,47 @@ impl Operation for UndeleteCluster {
         Wording::new("Restore cluster", "could not restore {} from the recycle bin")
             .progress("Restoring {}", "Restored {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let create = &mut s.restore.create;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let create = &mut state.restore.create;
         match step {
             Effect::FindPorts => create.placing.find_ports(&cx.app).await,
             Effect::PrepareNodes => create_cluster::prepare(cx, &create.cluster).await,
-            Effect::Restore => restore_new::restore(cx, &mut s.restore).await,
-            Effect::SwapIn => restore_new::swap_in(cx, &s.restore).await,
-            Effect::Start => restore_new::start(cx, &s.restore).await,
+            Effect::Restore => restore_new::restore(cx, &mut state.restore).await,
+            Effect::SwapIn => restore_new::swap_in(cx, &state.restore).await,
+            Effect::Start => restore_new::start(cx, &state.restore).await,
             Effect::SeedReplicas => create_cluster::seed_replicas(cx, &create.cluster).await,
             Effect::OpenEndpoint => create_cluster::open_endpoint(cx, create).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::TakeAddresses => {
-                let create = &mut s.restore.create;
-                create.placing.nodes = store::nodes::of_cluster(tx, &s.was.id)
+                let create = &mut state.restore.create;
+                create.placing.nodes = store::nodes::of_cluster(tx, &state.was.id)
                     .await?
                     .into_iter()
                     .map(|n| (n.id, None))
                     .collect();
-                create.placing.take_again(&cx.app, tx, &s.was, create.default_port).await
+                create.placing.take_again(&cx.app, tx, &state.was, create.default_port).await
             }
-            Db::RecordAddresses => create_cluster::record(tx, &s.restore.create).await,
-            Db::Ready => ready(cx, tx, s).await,
+            Db::RecordAddresses => create_cluster::record(tx, &state.restore.create).await,
+            Db::Ready => ready(cx, tx, state).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::PrepareNodes => create_cluster::remove_nodes(cx, &s.restore.create).await,
-            UndoEffect::OpenEndpoint => routes::close(cx, &s.restore.create.cluster).await,
+            UndoEffect::PrepareNodes => {
+                create_cluster::remove_nodes(cx, &state.restore.create).await
+            }
+            UndoEffect::OpenEndpoint => routes::close(cx, &state.restore.create.cluster).await,
         }
     }
 
@@ -92,22 +100,22 @@ impl Operation for UndeleteCluster {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         restore_new::end_restore(
             end,
             cx,
             tx,
-            &s.restore.restore,
-            &s.restore.storage,
-            s.restore.refused.as_ref(),
+            &state.restore.restore,
+            &state.restore.storage,
+            state.restore.refused.as_ref(),
             None,
         )
         .await?;
         match end {
             OperationOutcome::Failed(_)
             | OperationOutcome::Cancelled
-            | OperationOutcome::Abandoned => return_to_bin(tx, s).await,
+            | OperationOutcome::Abandoned => return_to_bin(tx, state).await,
             OperationOutcome::Succeeded => {
                 cx.app.signals.schedules_changed.notify_one();
                 Ok(())
@@ -116,10 +124,10 @@ impl Operation for UndeleteCluster {
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let restore_new::State { restore, create, .. } = &s.restore;
+    fn output(&self, state: &State) -> impl Serialize {
+        let restore_new::State { restore, create, .. } = &state.restore;
         let address = create.placing.read_write.as_ref().map(ToString::to_string);
-        let address_before = s.was.read_write.to_string();
+        let address_before = state.was.read_write.to_string();
         output::ClusterUndeleted {
             restore: restore.clone(),
             cluster: create.cluster.clone(),
@@ -129,10 +137,10 @@ impl Operation for UndeleteCluster {
     }
 }
 
-async fn ready(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    create_cluster::ready(tx, &s.restore.create).await?;
-    let cluster = store::clusters::get(tx, &s.was.id).await?;
-    if cluster.name != s.was.name {
+async fn ready(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    create_cluster::ready(tx, &state.restore.create).await?;
+    let cluster = store::clusters::get(tx, &state.was.id).await?;
+    if cluster.name != state.was.name {
         rename(tx, &cluster).await?;
     }
     wake_schedules(tx, &cluster.id, cx.app.now()).await
@@ -164,14 +172,18 @@ async fn wake_schedules(tx: &mut Tx, cluster: &ClusterId, now: Time) -> Result<(
 }
 
 /// Returns the cluster to the recycle bin. Node numbers are not used again.
-async fn return_to_bin(tx: &mut Tx, s: &State) -> Result<()> {
+async fn return_to_bin(tx: &mut Tx, state: &State) -> Result<()> {
     let nodes: Vec<NodeId> =
-        store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| n.id).collect();
+        store::nodes::of_cluster(tx, &state.was.id).await?.into_iter().map(|n| n.id).collect();
     for node in &nodes {
         store::nodes::delete(tx, node).await?;
     }
-    addresses::release(tx, &s.was.id, &nodes, &[]).await?;
-    let now = store::clusters::get(tx, &s.was.id).await?;
-    let back = Cluster { next_node: now.next_node, generation: now.generation, ..(*s.was).clone() };
-    store::clusters::update(tx, &back).await
+    addresses::release(tx, &state.was.id, &nodes, &[]).await?;
+    let current = store::clusters::get(tx, &state.was.id).await?;
+    let in_bin = Cluster {
+        next_node: current.next_node,
+        generation: current.generation,
+        ..(*state.was).clone()
+    };
+    store::clusters::update(tx, &in_bin).await
 }

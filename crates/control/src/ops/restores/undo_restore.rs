@@ -84,28 +84,31 @@ impl Operation for UndoRestore {
         .progress("Undoing the restore of {}", "Undid the restore of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
-            .await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_hosts(
+            app,
+            topology::load(app, &state.cluster).await?.primary_first(),
+        )
+        .await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        let plan = topology.plan_of(&s.node)?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        let plan = topology.plan_of(&state.node)?;
         match step {
             Effect::Hold => {
                 replace_steps::hold(cx, &topology).await?;
-                s.coverages.judge_members(cx, &topology).await
+                state.coverages.judge_members(cx, &topology).await
             }
-            Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
+            Effect::Stop => replace_steps::stop(cx, &topology, &mut state.coverages).await,
             Effect::Swap => {
-                for plan in s.plans(&topology)? {
+                for plan in state.plans(&topology)? {
                     call_agent(
                         cx,
                         SwapBack {
                             plan,
                             label: label("undone", &cx.operation),
-                            aside: s.aside.clone(),
+                            aside: state.aside.clone(),
                         },
                     )
                     .await?;
@@ -115,58 +118,66 @@ impl Operation for UndoRestore {
             Effect::Start if topology.cluster.is_sharded() => {
                 cold_start::start_all(cx, &topology).await
             }
-            Effect::Start if s.voters.is_empty() => replace_steps::start_restored(cx, plan).await,
+            Effect::Start if state.voters.is_empty() => {
+                replace_steps::start_restored(cx, plan).await
+            }
             Effect::Start => {
-                cold_start::start(cx, &topology, topology.node(&s.node)?).await?;
+                cold_start::start(cx, &topology, topology.node(&state.node)?).await?;
                 call_agent(cx, EnsureAccounts { plan }).await.map(drop)
             }
             Effect::Serve => {
                 if topology.cluster.is_sharded() {
-                    shard_steps::wait_until_settled(cx, &s.cluster).await?;
+                    shard_steps::wait_until_settled(cx, &state.cluster).await?;
                 }
-                replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await
+                replace_steps::serve_replaced_data(cx, &state.cluster, state.replacement()).await
             }
-            Effect::Reseed if s.voters.is_empty() => {
-                replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages)
+            Effect::Reseed if state.voters.is_empty() => {
+                replicas::reseed_by_delta(cx, &topology, OldData::Keep, &state.coverages)
                     .await
                     .map(drop)
             }
             Effect::Reseed => cold_start::start_all(cx, &topology).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence = "a restore is being undone; client connections are paused";
                 replace_steps::mark(
                     cx,
                     tx,
-                    &s.cluster,
-                    &mut s.returning,
+                    &state.cluster,
+                    &mut state.returning,
                     (ClusterStatus::Restoring, sentence),
                 )
                 .await
             }
-            Db::Finish => finish(cx, tx, s).await,
+            Db::Finish => finish(cx, tx, state).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
-                for plan in s.plans(&topology)? {
+                for plan in state.plans(&topology)? {
                     call_agent(
                         cx,
                         SwapData {
                             plan,
                             label: label("undone", &cx.operation),
-                            aside: s.aside.clone(),
+                            aside: state.aside.clone(),
                         },
                     )
                     .await?;
@@ -182,9 +193,9 @@ impl Operation for UndoRestore {
         UndoDb::Mark: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
+        replace_steps::unmark(cx, tx, &state.cluster, &state.returning).await
     }
 
     async fn finished(
@@ -192,7 +203,7 @@ impl Operation for UndoRestore {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end != OperationOutcome::Abandoned
             || !cx.may_have_run(Steps::Swap)
@@ -202,33 +213,33 @@ impl Operation for UndoRestore {
         }
         if !cx.has_passed(Steps::Start) {
             let coverage = Coverage::Unknown("the undo of a restore was abandoned halfway".into());
-            for id in std::iter::once(&s.node).chain(&s.voters) {
+            for id in std::iter::once(&state.node).chain(&state.voters) {
                 let node = store::nodes::get(tx, id).await?;
                 destroy::keep_aside(&cx.app, tx, &node, label("undone", &cx.operation), &coverage)
                     .await?;
             }
             return wal_catalogue::end_chain(
                 tx,
-                &s.cluster,
+                &state.cluster,
                 cx.app.now(),
                 "the undo of a restore was abandoned",
             )
             .await;
         }
-        replace_steps::begin_history(cx, tx, &s.cluster, s.replacement()).await?;
-        if s.voters.is_empty() && !cx.has_passed(Steps::Reseed) {
-            s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+        replace_steps::begin_history(cx, tx, &state.cluster, state.replacement()).await?;
+        if state.voters.is_empty() && !cx.has_passed(Steps::Reseed) {
+            state.coverages.fence_unrebuilt(cx, tx, &state.cluster).await?;
         }
-        finish(cx, tx, s).await
+        finish(cx, tx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::RestoreUndone { restore: s.restore.clone(), cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::RestoreUndone { restore: state.restore.clone(), cluster: state.cluster.clone() }
     }
 }
 
-async fn finish(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let mut row = store::restores::get(tx, &s.restore).await?;
+async fn finish(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    let mut row = store::restores::get(tx, &state.restore).await?;
     row.status = match row.status {
         RestoreStatus::Undone => RestoreStatus::Completed,
         _ => RestoreStatus::Undone,
@@ -236,6 +247,6 @@ async fn finish(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
     row.previous_label = Some(label("undone", &cx.operation));
     row.previous_until = Some(cx.app.now().plus_days(cx.app.options.replaced_data_days));
     store::restores::update(tx, &row).await?;
-    wal_catalogue::end_chain(tx, &s.cluster, cx.app.now(), "a restore was undone").await?;
-    node_steps::set_phase(tx, &s.cluster, None).await
+    wal_catalogue::end_chain(tx, &state.cluster, cx.app.now(), "a restore was undone").await?;
+    node_steps::set_phase(tx, &state.cluster, None).await
 }

@@ -49,9 +49,9 @@ impl Operation for RekeyStorage {
         &self,
         Effect::Look: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        check_storage(cx, s).await
+        check_storage(cx, state).await
     }
 
     async fn db(
@@ -59,10 +59,10 @@ impl Operation for RekeyStorage {
         Db::Switch: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.clusters = switch(&cx.app, tx, &s.old, &s.new).await?;
-        let row = store::storages::get(tx, &s.new).await?;
+        state.clusters = switch(&cx.app, tx, &state.old, &state.new).await?;
+        let row = store::storages::get(tx, &state.new).await?;
         own_history::note_storage_changed(&cx.app, tx, &row).await
     }
 
@@ -71,34 +71,34 @@ impl Operation for RekeyStorage {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Succeeded) {
             // Applies the storage's limits to the operations that wait for it.
-            cx.app.write_queue.set_limit(&store::storages::get(tx, &s.new).await?);
+            cx.app.write_queue.set_limit(&store::storages::get(tx, &state.new).await?);
             cx.app.signals.control_plane_changed.notify_one();
         }
         Ok(())
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::StorageRekeyed {
-            storage: s.new.clone(),
-            before: s.old.clone(),
-            clusters: s.clusters,
+            storage: state.new.clone(),
+            before: state.old.clone(),
+            clusters: state.clusters,
         }
     }
 }
 
-async fn check_storage(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let storage = new_spec(&cx.app, s).await?;
+async fn check_storage(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let storage = new_spec(&cx.app, state).await?;
     let name = storage.name.clone();
     let report = call_agent(cx, CheckStorage { storage }).await?;
     match report.rows.iter().find(|row| Check::failed(row)) {
         None => Ok(()),
-        Some(bad) => Err(Error::failed(
+        Some(failed) => Err(Error::failed(
             ErrorCode::StorageUnwell,
-            format!("storage {name} failed the check \"{}\": {}", bad.name, bad.detail),
+            format!("storage {name} failed the check \"{}\": {}", failed.name, failed.detail),
         )),
     }
 }
@@ -160,16 +160,16 @@ pub(crate) async fn switch(
     }
     rename_copies(tx, old, &before).await?;
     crate::services::backups::cluster_storages::substitute(tx, old, new).await?;
-    let mut concerned = std::collections::BTreeSet::new();
+    let mut affected = std::collections::BTreeSet::new();
     for mut schedule in store::schedules::of_storage(tx, &row.project, old).await? {
-        schedule.storages.iter_mut().filter(|s| *s == old).for_each(|s| *s = new.clone());
+        schedule.storages.iter_mut().filter(|id| *id == old).for_each(|id| *id = new.clone());
         if let Some(days) = schedule.copy_retention.remove(old) {
             schedule.copy_retention.insert(new.clone(), days);
         }
         match &schedule.owner {
-            ScheduleOwner::Cluster { cluster, .. } => drop(concerned.insert(cluster.clone())),
+            ScheduleOwner::Cluster { cluster, .. } => drop(affected.insert(cluster.clone())),
             ScheduleOwner::Group { group, .. } => {
-                concerned.extend(store::groups::get(tx, group).await?.members)
+                affected.extend(store::groups::get(tx, group).await?.members)
             }
         }
         store::schedules::update(tx, &schedule).await?;
@@ -177,12 +177,12 @@ pub(crate) async fn switch(
     for id in store::wal::archiving_clusters(tx).await? {
         let Ok(mut cluster) = store::clusters::get(tx, &id).await else { continue };
         if let Some(log) = cluster.pitr.as_mut().filter(|log| log.storages.contains(old)) {
-            log.storages.iter_mut().filter(|s| *s == old).for_each(|s| *s = new.clone());
-            concerned.insert(id);
+            log.storages.iter_mut().filter(|id| *id == old).for_each(|id| *id = new.clone());
+            affected.insert(id);
             store::clusters::update(tx, &cluster).await?;
         }
     }
-    Ok(concerned.len() as u64)
+    Ok(affected.len() as u64)
 }
 
 /// Copies repeat the name of their storage.
@@ -208,11 +208,11 @@ async fn rename_copies(tx: &mut Tx, old: &StorageId, row: &StorageRow) -> Result
 /// lost.
 pub(crate) async fn new_spec(
     app: &App,
-    s: &State,
+    state: &State,
 ) -> Result<mainstay_drivers::storage::StorageSpec> {
-    let row = app.storage(&s.old).await?;
+    let row = app.storage(&state.old).await?;
     Ok(mainstay_drivers::storage::StorageSpec {
-        edition: s.edition,
+        edition: state.edition,
         holds_backups: false,
         ..storages::spec(&app.store, &row).await?
     })

@@ -99,86 +99,87 @@ impl Operation for RepairStorage {
     const KIND: &'static str = "repair_storage";
     const WORDING: Wording = Wording::new("Repair storage", "could not repair the storage");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Repair => repair_all(cx, s).await,
-            Effect::Conclude => report_remaining_damage(s),
+            Effect::Repair => repair_all(cx, state).await,
+            Effect::Conclude => report_remaining_damage(state),
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let lost: Vec<BackupId> = s.lost.iter().map(|(id, _)| id.clone()).collect();
-        let (parts, repaired): (Vec<_>, Vec<_>) = s
+    fn output(&self, state: &State) -> impl Serialize {
+        let lost: Vec<BackupId> = state.lost.iter().map(|(id, _)| id.clone()).collect();
+        let (parts, repaired): (Vec<_>, Vec<_>) = state
             .damaged
             .iter()
             .filter(|id| !lost.contains(id))
             .cloned()
-            .partition(|id| s.parts.contains(id));
+            .partition(|id| state.parts.contains(id));
         let summary = output::StorageRepair {
-            damaged_files: s.files.iter().cloned().collect(),
+            damaged_files: state.files.iter().cloned().collect(),
             repaired,
             repaired_wal_parts: parts.len(),
         };
-        output::StorageRepaired { storage: s.storage.clone(), summary, lost }
+        output::StorageRepaired { storage: state.storage.clone(), summary, lost }
     }
 }
 
-async fn repair_all(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    s.lost = vec![];
-    s.failures = vec![];
+async fn repair_all(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    state.lost = vec![];
+    state.failures = vec![];
     wait_for_own_copy(cx).await?;
     let ids = store::clusters::ids(&mut *cx.app.store.read().await?).await?;
     for id in ids {
         let cluster = cx.app.cluster(&id).await?;
-        if !damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::All).await?.is_empty() {
-            let repaired = repair(cx, &cluster, s).await;
-            note_failure(s, &cluster, repaired)?;
+        if !damage::in_storage(&cx.app, &id, &state.storage, SnapshotFilter::All).await?.is_empty()
+        {
+            let repaired = repair(cx, &cluster, state).await;
+            note_failure(state, &cluster, repaired)?;
         }
-        copy_missing(cx, &cluster, s).await?;
+        copy_missing(cx, &cluster, state).await?;
         for snapshot in
-            damage::in_storage(&cx.app, &id, &s.storage, SnapshotFilter::Damaged).await?
+            damage::in_storage(&cx.app, &id, &state.storage, SnapshotFilter::Damaged).await?
         {
             match describe_loss(&cx.app, &cluster, &snapshot).await? {
-                Some(description) => s.lost.push((snapshot.backup, description)),
-                None => drop(s.damaged.remove(&snapshot.backup)),
+                Some(description) => state.lost.push((snapshot.backup, description)),
+                None => drop(state.damaged.remove(&snapshot.backup)),
             }
         }
     }
     let mut tx = cx.app.store.begin_write().await?;
-    damage::update_health(&mut tx, &s.storage).await?;
+    damage::update_health(&mut tx, &state.storage).await?;
     store::commit(tx).await
 }
 
 /// Records a permanent failure, so that the repair can go on with the rest.
-fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
+fn note_failure(state: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
     match result {
         Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => {
             return Err(e);
         }
-        Err(e) => s.failures.push(format!("cluster {}: {}", cluster.name, e.message)),
+        Err(e) => state.failures.push(format!("cluster {}: {}", cluster.name, e.message)),
         Ok(()) => {}
     }
     Ok(())
 }
 
-async fn repair(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+async fn repair(cx: &StepContext<App>, cluster: &Cluster, state: &mut State) -> Result<()> {
     let app = &cx.app;
-    let storage = s.storage.clone();
+    let storage = state.storage.clone();
     let list_damaged = || damage::in_storage(app, &cluster.id, &storage, SnapshotFilter::Damaged);
-    s.note(&list_damaged().await?);
+    state.note(&list_damaged().await?);
     let scrubbed = scrub(cx, cluster, &storage, SnapshotFilter::All, ScrubDepth::Data).await?;
     count_as_scrub(app, cluster, &storage, scrubbed.damaged.is_empty()).await?;
     let damaged_before = list_damaged().await?;
     if scrubbed.damaged_files.is_empty() && damaged_before.is_empty() {
         return Ok(());
     }
-    s.files.extend(scrubbed.damaged_files);
-    s.note(&damaged_before);
+    state.files.extend(scrubbed.damaged_files);
+    state.note(&damaged_before);
     for snapshot in &damaged_before {
-        acquit(app, snapshot).await?;
+        clear_failed_test(app, snapshot).await?;
     }
     let repaired = repair_repository(cx, cluster, &storage).await;
-    note_failure(s, cluster, repaired)?;
+    note_failure(state, cluster, repaired)?;
     let still_damaged = list_damaged().await?;
     for snapshot in &still_damaged {
         let copied = if snapshot.part_of.is_some() {
@@ -186,7 +187,7 @@ async fn repair(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Resu
         } else {
             copy_backup(cx, snapshot).await
         };
-        note_failure(s, cluster, copied)?;
+        note_failure(state, cluster, copied)?;
     }
     // The damaged packs that the new copies have replaced are removed.
     if list_damaged().await?.len() < still_damaged.len() {
@@ -213,10 +214,14 @@ async fn count_as_scrub(
         &ScrubRecord { at: app.now(), good_at, error: None, found_damage: false, ..last },
     )
     .await?;
-    let all = store::scrubs::all(&mut tx).await?;
+    let scrub_records = store::scrubs::all(&mut tx).await?;
     store::commit(tx).await?;
-    alerts::settle(app, &[AlertKind::CopyUnreadable], &plan::storages::scrub::conditions(&all))
-        .await
+    alerts::settle(
+        app,
+        &[AlertKind::CopyUnreadable],
+        &plan::storages::scrub::conditions(&scrub_records),
+    )
+    .await
 }
 
 async fn scrub(
@@ -260,7 +265,7 @@ async fn repair_repository(
         .map(drop)
 }
 
-async fn acquit(app: &App, damaged: &SnapshotHealth) -> Result<()> {
+async fn clear_failed_test(app: &App, damaged: &SnapshotHealth) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     if let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? {
         damage::clear_failed_test(&mut tx, &mut backup, &damaged.storage).await?;
@@ -270,10 +275,10 @@ async fn acquit(app: &App, damaged: &SnapshotHealth) -> Result<()> {
 }
 
 /// Makes the copies that were never stored here, or were lost together with the storage's content.
-async fn copy_missing(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
-    let all = cx.app.cluster_backups(&cluster.id).await?;
-    for backup in all {
-        let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else {
+async fn copy_missing(cx: &StepContext<App>, cluster: &Cluster, state: &mut State) -> Result<()> {
+    let cluster_backups = cx.app.cluster_backups(&cluster.id).await?;
+    for backup in cluster_backups {
+        let Some(copy) = backup.copies.iter().find(|copy| copy.storage == state.storage) else {
             continue;
         };
         let is_missing = copy.status == BackupStatus::Failed && copy.snapshot.is_none();
@@ -281,9 +286,9 @@ async fn copy_missing(cx: &StepContext<App>, cluster: &Cluster, s: &mut State) -
             && backup.is_restorable()
             && copy.expires_at.is_none_or(|end| end > cx.app.now())
         {
-            let copied = copy_from_another(cx, backup.id.clone(), &s.storage).await;
-            s.damaged.extend(copied.is_ok().then_some(backup.id));
-            note_failure(s, cluster, copied)?;
+            let copied = copy_from_another(cx, backup.id.clone(), &state.storage).await;
+            state.damaged.extend(copied.is_ok().then_some(backup.id));
+            note_failure(state, cluster, copied)?;
         }
     }
     Ok(())
@@ -416,30 +421,35 @@ async fn describe_loss(
 }
 
 /// An error that lists the remaining damage and the failures, if there are any.
-fn report_remaining_damage(s: &State) -> Result<()> {
-    let failures = s.failures.join("; ");
-    if s.lost.is_empty() {
+fn report_remaining_damage(state: &State) -> Result<()> {
+    let failures = state.failures.join("; ");
+    if state.lost.is_empty() {
         let incomplete = Error::failed(
             ErrorCode::CopyUnreadable,
             format!("the repair is incomplete: {failures}"),
         );
         return if failures.is_empty() { Ok(()) } else { Err(incomplete) };
     }
-    let mut lost: Vec<String> =
-        s.lost.iter().take(MAX_NAMED_LOSSES).map(|(_, description)| description.clone()).collect();
+    let mut lost: Vec<String> = state
+        .lost
+        .iter()
+        .take(MAX_NAMED_LOSSES)
+        .map(|(_, description)| description.clone())
+        .collect();
     lost.extend(
-        (s.lost.len() > MAX_NAMED_LOSSES)
-            .then(|| format!("and {} more", s.lost.len() - MAX_NAMED_LOSSES)),
+        (state.lost.len() > MAX_NAMED_LOSSES)
+            .then(|| format!("and {} more", state.lost.len() - MAX_NAMED_LOSSES)),
     );
-    let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
-    let why =
+    let repaired =
+        state.damaged.iter().filter(|id| state.lost.iter().all(|(lost, _)| lost != *id)).count();
+    let failure_note =
         if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
     let delete = ActionKind::DeleteBackup.action();
     let sentence = format!(
-        "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores \
+        "{repaired} of {} could be repaired. Still damaged: {}.{failure_note} Make a new backup; it stores \
          the damaged data again if the database still has it. Then repeat the repair, and delete \
          the backups that are good in no storage with {delete}",
-        pluralize(repaired + s.lost.len(), "damaged item"),
+        pluralize(repaired + state.lost.len(), "damaged item"),
         lost.join("; "),
     );
     Err(Error::integrity(sentence).with_action(delete))

@@ -44,9 +44,9 @@ impl Operation for UndeleteStorage {
         &self,
         Effect::Undelete: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        undelete(cx, s).await
+        undelete(cx, state).await
     }
 
     async fn db(
@@ -54,25 +54,25 @@ impl Operation for UndeleteStorage {
         Db::Reopen: Db,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        reopen(tx, s).await
+        reopen(tx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::StorageUndeleted {
-            storage: s.storage.clone(),
-            as_of: s.as_of,
-            objects: s.done.objects,
+            storage: state.storage.clone(),
+            as_of: state.as_of,
+            objects: state.done.objects,
         }
     }
 }
 
-async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let row = cx.app.storage(&s.storage).await?;
-    s.done = call_agent(
+async fn undelete(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let row = cx.app.storage(&state.storage).await?;
+    state.done = call_agent(
         cx,
-        UndeleteObjects { storage: storages::spec(&cx.app.store, &row).await?, as_of: s.as_of },
+        UndeleteObjects { storage: storages::spec(&cx.app.store, &row).await?, as_of: state.as_of },
     )
     .await?;
     if let Err(e) = recheck(cx, &row).await {
@@ -85,14 +85,14 @@ async fn undelete(cx: &StepContext<App>, s: &mut State) -> Result<()> {
             row.name
         );
     }
-    if s.done.skipped.is_empty() {
+    if state.done.skipped.is_empty() {
         return Ok(());
     }
     let message = format!(
         "new repositories were made in {} after the deletion, so the old ones there can only be read with `mainstay recover --as-of`; \
          {} objects of other repositories came back",
-        s.done.skipped.join(", "),
-        s.done.objects
+        state.done.skipped.join(", "),
+        state.done.objects
     );
     Err(Error::failed(ErrorCode::StorageRefused, message))
 }
@@ -103,11 +103,11 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
     let mut clusters = app.live_clusters().await?;
     clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
     for cluster in clusters.iter().filter(|cluster| cluster.project == row.project) {
-        let which = SnapshotFilter::Damaged;
-        if damage::in_storage(app, &cluster.id, &row.id, which).await?.is_empty() {
+        let filter = SnapshotFilter::Damaged;
+        if damage::in_storage(app, &cluster.id, &row.id, filter).await?.is_empty() {
             continue;
         }
-        let scrub = Scrub::new(app, &cluster.id, &row.id, which, ScrubDepth::Data).await?;
+        let scrub = Scrub::new(app, &cluster.id, &row.id, filter, ScrubDepth::Data).await?;
         let report = call_agent(cx, scrub.verb.clone()).await?;
         scrub.record(app, &report).await?;
     }
@@ -116,8 +116,8 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
 
 /// Reopens the storage and its other editions in the same place. Without a last check, the next one
 /// is due at once.
-async fn reopen(tx: &mut Tx, s: &State) -> Result<()> {
-    let row = store::storages::get(tx, &s.storage).await?;
+async fn reopen(tx: &mut Tx, state: &State) -> Result<()> {
+    let row = store::storages::get(tx, &state.storage).await?;
     let place = serde_json::to_value(location::place_of(&row)?.with_as_of(None)?)
         .map_err(Error::internal)?;
     for other in store::storages::list(tx, &row.project)

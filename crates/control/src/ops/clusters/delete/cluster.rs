@@ -80,57 +80,63 @@ impl Operation for DeleteCluster {
     const WORDING: Wording =
         Wording::new("Delete cluster", "could not delete {}").progress("Deleting {}", "Deleted {}");
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let nodes = app.cluster_nodes(&s.cluster).await?;
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        let nodes = app.cluster_nodes(&state.cluster).await?;
         preconditions::require_hosts(app, &nodes).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::FinalBackup => {
-                s.backup = Some(final_backup::make(cx, &s.cluster).await?);
+                state.backup = Some(final_backup::make(cx, &state.cluster).await?);
                 Ok(())
             }
-            Effect::CloseEndpoint => routes::close(cx, &s.cluster).await,
-            Effect::RemoveNodes => remove_nodes(cx, s).await,
-            Effect::RemoveBackups => remove_backups(cx, s).await,
+            Effect::CloseEndpoint => routes::close(cx, &state.cluster).await,
+            Effect::RemoveNodes => remove_nodes(cx, state).await,
+            Effect::RemoveBackups => remove_backups(cx, state).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Mark if s.final_backup && s.backup.is_none() => Err(Error::conflict(
+            Db::Mark if state.final_backup && state.backup.is_none() => Err(Error::conflict(
                 ErrorCode::NoFinalBackup,
                 "the cluster is not deleted, as its final backup was skipped",
             )),
             Db::Mark => {
-                if !s.keep_backups {
-                    backups::require_none_in_use(tx, &s.cluster).await?;
+                if !state.keep_backups {
+                    backups::require_none_in_use(tx, &state.cluster).await?;
                 }
-                s.nodes = store::nodes::of_cluster(tx, &s.cluster)
+                state.nodes = store::nodes::of_cluster(tx, &state.cluster)
                     .await?
                     .into_iter()
                     .map(|n| n.id)
                     .collect();
-                s.wanted_before =
-                    Some(node_steps::set_wanted(tx, &s.cluster, DesiredState::Deleted).await?);
+                state.wanted_before =
+                    Some(node_steps::set_wanted(tx, &state.cluster, DesiredState::Deleted).await?);
                 node_steps::set_phase(
                     tx,
-                    &s.cluster,
+                    &state.cluster,
                     Some((ClusterStatus::Deleting, "being deleted")),
                 )
                 .await
             }
-            Db::Forget => forget(cx, tx, s).await,
+            Db::Forget => forget(cx, tx, state).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             // Where clients were disconnected for the final backup, its undo lets them in again.
-            UndoEffect::CloseEndpoint if s.final_backup => Ok(()),
-            UndoEffect::CloseEndpoint => reopen(cx, s).await,
-            UndoEffect::FinalBackup => final_backup::open(cx, &s.cluster).await,
+            UndoEffect::CloseEndpoint if state.final_backup => Ok(()),
+            UndoEffect::CloseEndpoint => reopen(cx, state).await,
+            UndoEffect::FinalBackup => final_backup::open(cx, &state.cluster).await,
         }
     }
 
@@ -139,11 +145,19 @@ impl Operation for DeleteCluster {
         UndoDb::Mark: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(DesiredState::Running))
-            .await?;
-        if s.final_backup { Ok(()) } else { node_steps::set_phase(tx, &s.cluster, None).await }
+        node_steps::set_wanted(
+            tx,
+            &state.cluster,
+            state.wanted_before.unwrap_or(DesiredState::Running),
+        )
+        .await?;
+        if state.final_backup {
+            Ok(())
+        } else {
+            node_steps::set_phase(tx, &state.cluster, None).await
+        }
     }
 
     /// A cluster stays if its deletion is abandoned before anything was deleted.
@@ -152,7 +166,7 @@ impl Operation for DeleteCluster {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned
             && cx.may_have_run(Steps::Mark)
@@ -161,150 +175,161 @@ impl Operation for DeleteCluster {
         {
             node_steps::set_wanted(
                 tx,
-                &s.cluster,
-                s.wanted_before.unwrap_or(DesiredState::Running),
+                &state.cluster,
+                state.wanted_before.unwrap_or(DesiredState::Running),
             )
             .await?;
         }
         Ok(())
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::FinalBackup => s.final_backup,
-            Steps::RemoveBackups => !s.keep_backups,
+            Steps::FinalBackup => state.final_backup,
+            Steps::RemoveBackups => !state.keep_backups,
             _ => true,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
+    fn output(&self, state: &State) -> impl Serialize {
         output::ClusterDeleted {
-            cluster: s.cluster.clone(),
-            backup: s.backup.clone(),
-            stays: s.stays.clone(),
+            cluster: state.cluster.clone(),
+            backup: state.backup.clone(),
+            stays: state.stays.clone(),
             destroyed_machines: vec![],
-            kept_machines: s.kept_machines.clone(),
+            kept_machines: state.kept_machines.clone(),
         }
     }
 }
 
 /// The endpoint of a stopped cluster stays closed.
-async fn reopen(cx: &StepContext<App>, s: &State) -> Result<()> {
-    match s.wanted_before {
+async fn reopen(cx: &StepContext<App>, state: &State) -> Result<()> {
+    match state.wanted_before {
         Some(DesiredState::Stopped) => {
-            routes::set_mode(cx, &topology::load(&cx.app, &s.cluster).await?, &RoutingMode::Closed)
-                .await
+            routes::set_mode(
+                cx,
+                &topology::load(&cx.app, &state.cluster).await?,
+                &RoutingMode::Closed,
+            )
+            .await
         }
-        _ => routes::route_by_role(cx, &s.cluster).await,
+        _ => routes::route_by_role(cx, &state.cluster).await,
     }
 }
 
-async fn remove_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let cluster = cx.app.cluster(&s.cluster).await?;
-    destroy::remove_cluster_nodes(cx, &cluster, &s.nodes).await
+async fn remove_nodes(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let cluster = cx.app.cluster(&state.cluster).await?;
+    destroy::remove_cluster_nodes(cx, &cluster, &state.nodes).await
 }
 
-async fn remove_backups(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    if s.keep_backups {
+async fn remove_backups(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    if state.keep_backups {
         return Ok(());
     }
-    match &s.backup {
-        Some(last) => delete_snapshots::delete_all_but(cx, &s.cluster, last, &mut s.stays).await,
-        None => delete_snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await,
+    match &state.backup {
+        Some(last) => {
+            delete_snapshots::delete_all_but(cx, &state.cluster, last, &mut state.stays).await
+        }
+        None => delete_snapshots::delete_repositories(cx, &state.cluster, &mut state.stays).await,
     }
 }
 
 /// Removes the earlier backups and the WAL archive from the list.
-async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let now = cx.app.now();
-    let mut earlier = store::backups::of_cluster(tx, &s.cluster).await?;
-    earlier.retain(|b| Some(&b.id) != s.backup.as_ref());
+    let mut earlier = store::backups::of_cluster(tx, &state.cluster).await?;
+    earlier.retain(|b| Some(&b.id) != state.backup.as_ref());
     for backup in &earlier {
-        match &s.backup {
-            Some(_) => undeletable::forget(tx, backup, &s.stays, now).await?,
+        match &state.backup {
+            Some(_) => undeletable::forget(tx, backup, &state.stays, now).await?,
             None => store::backups::delete(tx, &backup.id).await?,
         }
     }
-    let cluster = store::clusters::get(tx, &s.cluster).await?;
+    let cluster = store::clusters::get(tx, &state.cluster).await?;
     let name = cluster.name.as_str();
-    if s.backup.is_none() {
-        if !undeletable::forget_all(tx, &s.cluster, name, &s.stays, now).await? {
-            store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;
+    if state.backup.is_none() {
+        if !undeletable::forget_all(tx, &state.cluster, name, &state.stays, now).await? {
+            store::secrets::delete_owner(tx, &repositories::keys_owner(&state.cluster)).await?;
         }
-        return store::wal::delete_of_cluster(tx, &s.cluster).await;
+        return store::wal::delete_of_cluster(tx, &state.cluster).await;
     }
-    for part in store::wal::parts(tx, &s.cluster).await? {
-        if let Some(why) = s.stays.get(&part.storage) {
-            store::undeletable_objects::put(tx, &undeletable::of_part(&part, name, why, now))
+    for part in store::wal::parts(tx, &state.cluster).await? {
+        if let Some(reason) = state.stays.get(&part.storage) {
+            store::undeletable_objects::put(tx, &undeletable::of_part(&part, name, reason, now))
                 .await?;
         }
     }
-    store::wal::delete_of_cluster(tx, &s.cluster).await?;
+    store::wal::delete_of_cluster(tx, &state.cluster).await?;
     if cluster.pitr.is_some() {
         // If the cluster is restored from the recycle bin, WAL archiving starts again.
         let archive = WalArchiveState {
             chain: Some(wal_catalogue::new_chain(now)),
             ..WalArchiveState::default()
         };
-        store::wal::put_archive_state(tx, &s.cluster, &archive).await?;
+        store::wal::put_archive_state(tx, &state.cluster, &archive).await?;
     }
     Ok(())
 }
 
-async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    if s.keep_backups {
-        wal_catalogue::end_chain(tx, &s.cluster, cx.app.now(), "the cluster was deleted").await?;
+async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    if state.keep_backups {
+        wal_catalogue::end_chain(tx, &state.cluster, cx.app.now(), "the cluster was deleted")
+            .await?;
     } else {
-        forget_backups(cx, tx, s).await?;
+        forget_backups(cx, tx, state).await?;
     }
-    for node in &s.nodes {
+    for node in &state.nodes {
         store::nodes::delete(tx, node).await?;
     }
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     cluster.primary = None;
     cluster.deleted_at = Some(cx.app.now());
-    cluster.bin = into_bin(cx, tx, s).await?;
+    cluster.bin = move_to_bin(cx, tx, state).await?;
     // A cluster in the recycle bin keeps the addresses of its endpoints, so that clients find it
     // again.
     let endpoints: &[&str] = if cluster.bin.is_some() { &[] } else { &["rw", "ro"] };
-    addresses::release(tx, &s.cluster, &s.nodes, endpoints).await?;
+    addresses::release(tx, &state.cluster, &state.nodes, endpoints).await?;
     let undelete = ActionKind::UndeleteCluster.action().short();
-    let why = match &cluster.bin {
+    let reason = match &cluster.bin {
         Some(_) => format!("it is in the recycle bin; {undelete} restores it"),
-        None if s.keep_backups => "it had no backup to restore it from".into(),
+        None if state.keep_backups => "it had no backup to restore it from".into(),
         None => "its backups were deleted too".into(),
     };
     cluster.phase = Some(ClusterStatus::Deleted);
-    cluster.phase_reason = Some(why);
+    cluster.phase_reason = Some(reason);
     store::clusters::update(tx, &cluster).await
 }
 
 /// Puts the cluster into the recycle bin and pauses its schedules. `None` if there is no backup to
 /// restore it from.
-async fn into_bin(
+async fn move_to_bin(
     cx: &StepContext<App>,
     tx: &mut Tx,
-    s: &State,
+    state: &State,
 ) -> Result<Option<RecycleBinEntry>> {
-    if store::backups::of_cluster(tx, &s.cluster).await?.is_empty()
-        && store::wal::parts(tx, &s.cluster).await?.is_empty()
+    if store::backups::of_cluster(tx, &state.cluster).await?.is_empty()
+        && store::wal::parts(tx, &state.cluster).await?.is_empty()
     {
-        forget_backup_settings(tx, &s.cluster).await?;
-        store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
+        forget_backup_settings(tx, &state.cluster).await?;
+        store::secrets::delete_owner(tx, state.cluster.as_str()).await?;
         return Ok(None);
     }
-    for mut schedule in store::schedules::of_cluster(tx, &s.cluster).await? {
+    for mut schedule in store::schedules::of_cluster(tx, &state.cluster).await? {
         schedule.next_at = None;
         store::schedules::update(tx, &schedule).await?;
     }
-    let days = s.bin_days.or(s.final_backup.then_some(cx.app.options.final_backup_days));
+    let days = state.bin_days.or(state.final_backup.then_some(cx.app.options.final_backup_days));
     let until = days.map(|days| cx.app.now().plus_days(days));
-    if let Some(id) = &s.backup {
+    if let Some(id) = &state.backup {
         let mut last = store::backups::get(tx, id).await?;
         last.expires_at = until;
         store::backups::update(tx, &last).await?;
     }
-    let shards = Some(store::clusters::get(tx, &s.cluster).await?.setup.shards.len() as u32)
+    let shards = Some(store::clusters::get(tx, &state.cluster).await?.setup.shards.len() as u32)
         .filter(|shards| *shards > 0);
-    Ok(Some(RecycleBinEntry { until, nodes: u32::try_from(s.nodes.len()).unwrap_or(1), shards }))
+    Ok(Some(RecycleBinEntry {
+        until,
+        nodes: u32::try_from(state.nodes.len()).unwrap_or(1),
+        shards,
+    }))
 }

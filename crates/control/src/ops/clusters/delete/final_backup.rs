@@ -31,8 +31,8 @@ use mainstay_operations::StepContext;
 use mainstay_rpc::verbs::{EnsureAccounts, RefuseClients};
 use mainstay_store as store;
 
-/// Adds the two ways out to an error: `first_try`, and to do without a final backup.
-fn with_ways_out(error: Error, first_try: &str) -> Error {
+/// Adds two remedies to an error: `first_try`, and skipping the final backup.
+fn with_remedies(error: Error, first_try: &str) -> Error {
     let skip = ActionKind::OptionSkipFinalBackup.action();
     let hint = format!("{first_try}, or delete the cluster without a final backup ({skip})");
     error.with_hint(hint).with_action(skip)
@@ -45,41 +45,42 @@ pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<B
         stop(cx, &topology).await?;
     } else {
         if topology.cluster.has_own_failover() {
-            // After a power failure nobody else does, as it is being deleted.
+            // After a power failure, no task starts a cluster that is being deleted.
             start_primary(cx, &topology).await?;
         }
         source_node::wait_for_primary(cx, &topology).await?;
-        may_make(&cx.app, &topology)?;
+        require_readable_primary(&cx.app, &topology)?;
         close(cx, &topology).await?;
     }
     let name = &topology.cluster.name;
     let failed = |e: Error| {
-        let what = format!(
+        let context = format!(
             "the final backup failed, so {name} is not deleted and clients can connect again"
         );
-        with_ways_out(e.context(what), "try again")
+        with_remedies(e.context(context), "try again")
     };
     back_up(cx, cluster, is_cold).await.map_err(failed)
 }
 
-/// An error unless the primary can be read, by its last probe.
-fn may_make(app: &App, topology: &Topology) -> Result<()> {
-    let is_down =
-        |seen: &NodeObservation| !seen.is_serving() && seen.state != EngineState::Starting;
-    let Some((primary, seen)) = topology
+/// Fails unless the last probe shows that the primary can be read.
+fn require_readable_primary(app: &App, topology: &Topology) -> Result<()> {
+    let is_down = |observation: &NodeObservation| {
+        !observation.is_serving() && observation.state != EngineState::Starting
+    };
+    let Some((primary, observation)) = topology
         .primaries()
         .map(|node| (node, app.observed(&node.id)))
-        .find(|(_, seen)| is_down(seen))
+        .find(|(_, observation)| is_down(observation))
     else {
         return topology.primary().map(drop);
     };
-    let why = seen.detail.unwrap_or_else(|| "its database does not run".into());
+    let reason = observation.detail.unwrap_or_else(|| "its database does not run".into());
     let skip = ActionKind::OptionSkipFinalBackup.action();
     let message = format!(
-        "no final backup can be made of {}: {why}; or delete the cluster without a final backup ({skip})",
+        "no final backup can be made of {}: {reason}; or delete the cluster without a final backup ({skip})",
         primary.name
     );
-    let message = Message::quoting(message, &seen.actions);
+    let message = Message::quoting(message, &observation.actions);
     Err(Error::conflict(ErrorCode::NoFinalBackup, message).with_action(skip))
 }
 
@@ -87,11 +88,11 @@ fn may_make(app: &App, topology: &Topology) -> Result<()> {
 pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
     let topology = shards::load(app, cluster).await?;
     probe::probe_cluster(app, &topology).await?;
-    may_make(app, &topology)
+    require_readable_primary(app, &topology)
 }
 
-/// Into all usual storages. If one of them fails, nothing is deleted, unless it is an off-site
-/// storage of the cluster's list.
+/// Backs up into all usual storages. If one of them fails, nothing is deleted, unless it is an
+/// off-site storage of the cluster's list.
 async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> Result<BackupId> {
     let days = cx.app.options.final_backup_days;
     let description = "final backup before the cluster was deleted".to_string();
@@ -124,7 +125,7 @@ async fn close_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()
 async fn stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     cold::check(&cx.app, topology, false)
         .await
-        .map_err(|e| with_ways_out(e.context("no final backup can be made"), "correct that"))?;
+        .map_err(|e| with_remedies(e.context("no final backup can be made"), "correct that"))?;
     close_endpoint(cx, topology).await?;
     node_steps::stop_nodes(cx, topology.replicas_first()).await
 }

@@ -57,15 +57,21 @@ impl Operation for PurgeCluster {
         &self,
         Effect::RemoveBackups: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        delete_snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await
+        delete_snapshots::delete_repositories(cx, &state.cluster, &mut state.stays).await
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Take => take_from_bin(cx, tx, s).await,
-            Db::Forget => forget(cx, tx, s).await,
+            Db::Take => take_from_bin(cx, tx, state).await,
+            Db::Forget => forget(cx, tx, state).await,
         }
     }
 
@@ -74,54 +80,64 @@ impl Operation for PurgeCluster {
         UndoDb::Take: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-        cluster.bin.clone_from(&s.bin);
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+        cluster.bin.clone_from(&state.bin);
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterPurged { cluster: s.cluster.clone(), stays: s.stays.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterPurged { cluster: state.cluster.clone(), stays: state.stays.clone() }
     }
 }
 
-async fn take_from_bin(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let is_expired = |b: &RecycleBinEntry| b.until.is_some_and(|t| t <= cx.app.now());
-    let pinned = store::backups::of_cluster(tx, &s.cluster).await?.iter().any(|b| b.pinned);
-    if s.due_only && pinned {
+async fn take_from_bin(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    let is_expired = |entry: &RecycleBinEntry| entry.until.is_some_and(|t| t <= cx.app.now());
+    let pinned =
+        store::backups::of_cluster(tx, &state.cluster).await?.iter().any(|backup| backup.pinned);
+    if state.due_only && pinned {
         return Err(Error::conflict(
             ErrorCode::BackupPinned,
             format!("a backup of the deleted cluster {} is pinned", cluster.name),
         ));
     }
-    if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(is_expired) {
+    if cluster.deleted_at.is_none()
+        || state.due_only && !cluster.bin.as_ref().is_some_and(is_expired)
+    {
         return Err(not_in_bin(cluster.name.as_str()));
     }
-    backups::require_none_in_use(tx, &s.cluster).await?;
-    s.bin = cluster.bin.take();
+    backups::require_none_in_use(tx, &state.cluster).await?;
+    state.bin = cluster.bin.take();
     store::clusters::update(tx, &cluster).await
 }
 
 pub(crate) fn not_in_bin(cluster: &str) -> Error {
     let list = ActionKind::ShowRecycleBin.action().short();
-    let why = format!("cluster {cluster} is not in the recycle bin; {list} lists deleted clusters");
-    Error::conflict(ErrorCode::NotInBin, why).with_action(list)
+    let message =
+        format!("cluster {cluster} is not in the recycle bin; {list} lists deleted clusters");
+    Error::conflict(ErrorCode::NotInBin, message).with_action(list)
 }
 
-async fn forget(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    for backup in store::backups::of_cluster(tx, &s.cluster).await? {
+async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    for backup in store::backups::of_cluster(tx, &state.cluster).await? {
         store::backups::delete(tx, &backup.id).await?;
     }
-    forget_backup_settings(tx, &s.cluster).await?;
-    store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
-    addresses::release(tx, &s.cluster, &[], &["rw", "ro"]).await?;
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    if !undeletable::forget_all(tx, &s.cluster, cluster.name.as_str(), &s.stays, cx.app.now())
-        .await?
+    forget_backup_settings(tx, &state.cluster).await?;
+    store::secrets::delete_owner(tx, state.cluster.as_str()).await?;
+    addresses::release(tx, &state.cluster, &[], &["rw", "ro"]).await?;
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    if !undeletable::forget_all(
+        tx,
+        &state.cluster,
+        cluster.name.as_str(),
+        &state.stays,
+        cx.app.now(),
+    )
+    .await?
     {
-        store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;
+        store::secrets::delete_owner(tx, &repositories::keys_owner(&state.cluster)).await?;
     }
     cluster.phase_reason = Some("its backups were deleted too".into());
     store::clusters::update(tx, &cluster).await

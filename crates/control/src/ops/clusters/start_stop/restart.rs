@@ -75,15 +75,15 @@ impl Operation for RestartCluster {
         Wording::new("Restart", "could not restart {}").progress("Restarting {}", "Restarted {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Replicas => replicas(cx, s).await,
-            Effect::HandOver => hand_over(cx, s).await,
-            Effect::Primary => restart_primaries(cx, s).await,
+            Effect::Replicas => replicas(cx, state).await,
+            Effect::HandOver => hand_over(cx, state).await,
+            Effect::Primary => restart_primaries(cx, state).await,
         }
     }
 
@@ -92,28 +92,28 @@ impl Operation for RestartCluster {
         Db::NotePrimary: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let cluster = store::clusters::get(tx, &s.cluster).await?;
+        let cluster = store::clusters::get(tx, &state.cluster).await?;
         if cluster.is_sharded() {
             let shards =
                 crate::services::nodes::shards::as_seen(&cx.app, cluster).setup.shards.into_iter();
-            s.shards = shards
+            state.shards = shards
                 .map(|shard| {
                     (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))
                 })
                 .collect();
             return Ok(());
         }
-        let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
+        let nodes = store::nodes::of_cluster(tx, &state.cluster).await?;
         let next = nodes
             .into_iter()
             .filter(|n| !n.is_fenced() && n.is_verified())
             .map(|n| n.id)
             .find(|n| Some(n) != cluster.primary.as_ref());
         // Where all nodes are primaries, the others serve meanwhile as they are.
-        s.next = next.filter(|_| !cluster.is_multi_primary());
-        s.primary = cluster.primary;
+        state.next = next.filter(|_| !cluster.is_multi_primary());
+        state.primary = cluster.primary;
         Ok(())
     }
 
@@ -121,70 +121,82 @@ impl Operation for RestartCluster {
         &self,
         UndoEffect::HandOver: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        hand_back(cx, s).await
+        hand_back(cx, state).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
-async fn restart(cx: &StepContext<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
-    let state =
-        restart_node::State { takes_own_user: true, ..restart_node::State::new(&s.cluster, node) };
-    child::<restart_node::RestartNode>(cx, &format!("{why}-{node}"), &state).await.map(drop)
+async fn restart(
+    cx: &StepContext<App>,
+    state: &State,
+    key_prefix: &str,
+    node: &NodeId,
+) -> Result<()> {
+    let child_state = restart_node::State {
+        takes_own_user: true,
+        ..restart_node::State::new(&state.cluster, node)
+    };
+    child::<restart_node::RestartNode>(cx, &format!("{key_prefix}-{node}"), &child_state)
+        .await
+        .map(drop)
 }
 
-async fn replicas(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn replicas(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
-    let primary =
-        topology.nodes.iter().zip(&observations).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
-    s.primary_first = s.next.is_some()
+    let primary = topology
+        .nodes
+        .iter()
+        .zip(&observations)
+        .find(|(n, _)| Some(&n.id) == state.primary.as_ref());
+    state.primary_first = state.next.is_some()
         && primary.is_some_and(|(_, observation)| {
             observation.pending_settings.iter().any(|w| w.primary_first)
         });
-    restart_replicas(cx, s, &topology, "restart").await?;
-    keep_unlogged_rows(cx, s, &topology).await;
-    if let Some(next) = s.next.as_ref().filter(|_| !s.primary_first)
-        && let Some(why) = slot_loss_reason(cx, &topology, next).await
+    restart_replicas(cx, state, &topology, "restart").await?;
+    keep_unlogged_rows(cx, state, &topology).await;
+    if let Some(next) = state.next.as_ref().filter(|_| !state.primary_first)
+        && let Some(reason) = slot_loss_reason(cx, &topology, next).await
     {
-        cx.progress(None, &format!("no replica is promoted during the restart: {why}"));
-        s.next = None;
+        cx.progress(None, &format!("no replica is promoted during the restart: {reason}"));
+        state.next = None;
     }
     Ok(())
 }
 
 async fn restart_replicas(
     cx: &StepContext<App>,
-    s: &State,
+    state: &State,
     topology: &Topology,
-    why: &str,
+    key_prefix: &str,
 ) -> Result<()> {
     let is_primary = |id: &NodeId| {
-        Some(id) == s.primary.as_ref() || s.shards.iter().any(|(primary, _)| primary == id)
+        Some(id) == state.primary.as_ref() || state.shards.iter().any(|(primary, _)| primary == id)
     };
     for node in topology.nodes.iter().filter(|n| !is_primary(&n.id) && !n.is_fenced()) {
-        restart(cx, s, why, &node.id).await?;
+        restart(cx, state, key_prefix, &node.id).await?;
     }
     Ok(())
 }
 
 /// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no
 /// replica takes over.
-async fn keep_unlogged_rows(cx: &StepContext<App>, s: &mut State, topology: &Topology) {
-    if s.next.is_none() {
+async fn keep_unlogged_rows(cx: &StepContext<App>, state: &mut State, topology: &Topology) {
+    if state.next.is_none() {
         return;
     }
-    let why = match unlogged::find(&cx.app, topology).await {
+    let reason = match unlogged::find(&cx.app, topology).await {
         Ok(tables) if tables.is_empty() => return,
         Ok(_) => "its unlogged tables would be empty".into(),
         Err(e) => format!("it is unknown whether the primary has unlogged tables: {e}"),
     };
-    cx.progress(None, &format!("no replica is promoted during the restart, because {why}"));
-    s.next = None;
+    cx.progress(None, &format!("no replica is promoted during the restart, because {reason}"));
+    state.next = None;
 }
 
 /// Why a promotion would cost a consumer its replication slot.
@@ -199,30 +211,30 @@ async fn slot_loss_reason(
     }
 }
 
-async fn hand_over(cx: &StepContext<App>, s: &State) -> Result<()> {
-    match (&s.next, &s.primary) {
-        (Some(next), Some(old)) if !s.primary_first => {
-            promote(cx, s, "hand-over", next, old).await?
+async fn hand_over(cx: &StepContext<App>, state: &State) -> Result<()> {
+    match (&state.next, &state.primary) {
+        (Some(next), Some(old)) if !state.primary_first => {
+            promote(cx, state, "hand-over", next, old).await?
         }
         _ => return Ok(()),
     }
-    if rolling_update::has_turned_back(&cx.app, &s.cluster).await? {
-        let why = "the old primary did not start with the new version after the promotion; its log says why";
-        return Err(Error::failed(ErrorCode::StartFailed, why));
+    if rolling_update::has_turned_back(&cx.app, &state.cluster).await? {
+        let message = "the old primary did not start with the new version after the promotion; its log says why";
+        return Err(Error::failed(ErrorCode::StartFailed, message));
     }
     Ok(())
 }
 
 /// Promotes the first primary again, unless its data is not verified.
-pub(crate) async fn hand_back(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+pub(crate) async fn hand_back(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     let current = &topology.primary()?.id;
-    match &s.primary {
+    match &state.primary {
         Some(first) if topology.node(first).is_ok_and(|node| !node.is_verified()) => Ok(()),
         Some(first) if first != current && !topology.cluster.is_sharded() => {
             // It may have just started, and cannot be promoted before it replicates.
-            node_steps::wait_running(cx, &s.cluster).await?;
-            promote(cx, s, "hand-back", first, current).await
+            node_steps::wait_running(cx, &state.cluster).await?;
+            promote(cx, state, "hand-back", first, current).await
         }
         _ => Ok(()),
     }
@@ -230,37 +242,41 @@ pub(crate) async fn hand_back(cx: &StepContext<App>, s: &State) -> Result<()> {
 
 async fn promote(
     cx: &StepContext<App>,
-    s: &State,
+    state: &State,
     key: &str,
     node: &NodeId,
     old: &NodeId,
 ) -> Result<()> {
-    let state = promote::State::new(&s.cluster, node, old);
-    child::<promote::Promote>(cx, key, &state).await.map(drop)
+    let child_state = promote::State::new(&state.cluster, node, old);
+    child::<promote::Promote>(cx, key, &child_state).await.map(drop)
 }
 
-async fn restart_primaries(cx: &StepContext<App>, s: &State) -> Result<()> {
-    for (primary, next) in &s.shards {
+async fn restart_primaries(cx: &StepContext<App>, state: &State) -> Result<()> {
+    for (primary, next) in &state.shards {
         if let Some(next) = next {
-            in_shard::as_child(cx, &s.cluster, next).await?;
+            in_shard::as_child(cx, &state.cluster, next).await?;
         }
-        restart(cx, s, "restart", primary).await?;
+        restart(cx, state, "restart", primary).await?;
         // The primaries stay spread over the hosts.
         if next.is_some() {
-            in_shard::as_child(cx, &s.cluster, primary).await?;
+            in_shard::as_child(cx, &state.cluster, primary).await?;
         }
     }
-    let Some(node) = &s.primary else { return Ok(()) };
-    restart(cx, s, "restart", node).await?;
-    if s.primary_first { lower_replica_limits(cx, s, node).await } else { Ok(()) }
+    let Some(node) = &state.primary else { return Ok(()) };
+    restart(cx, state, "restart", node).await?;
+    if state.primary_first { lower_replica_limits(cx, state, node).await } else { Ok(()) }
 }
 
 /// How long a replica may take to replay what its primary wrote when it started.
 const REPLAY_MS: u64 = 60_000;
 
 /// Restarts the replicas once more, after they have replayed the primary's lower limit.
-async fn lower_replica_limits(cx: &StepContext<App>, s: &State, primary: &NodeId) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn lower_replica_limits(
+    cx: &StepContext<App>,
+    state: &State,
+    primary: &NodeId,
+) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
     let position = topology
         .nodes
@@ -279,5 +295,5 @@ async fn lower_replica_limits(cx: &StepContext<App>, s: &State, primary: &NodeId
                 .await?;
         }
     }
-    restart_replicas(cx, s, &topology, "lower").await
+    restart_replicas(cx, state, &topology, "lower").await
 }

@@ -65,53 +65,54 @@ impl Operation for RestartNode {
         .progress("Restarting a node of {}", "Restarted a node of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = topology::load(app, &s.cluster).await?;
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        let topology = topology::load(app, &state.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
-        preconditions::require_hosts(app, [topology.node(&s.node)?]).await
+        preconditions::require_hosts(app, [topology.node(&state.node)?]).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
-                cold_start::may_stop(cx, &s.cluster, &s.node, StopReason::Restart).await?;
+                cold_start::may_stop(cx, &state.cluster, &state.node, StopReason::Restart).await?;
                 // If the user cannot be created, the restart ends before the node is stopped.
-                take_own_user(cx, s).await?;
-                node_steps::lead_past(cx, &s.cluster, &s.node).await
+                take_own_user(cx, state).await?;
+                node_steps::lead_past(cx, &state.cluster, &state.node).await
             }
-            Effect::Stop => call_agent(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            Effect::Stop => call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop),
             Effect::Start => {
-                take_own_user(cx, s).await?;
-                rolling_update::note_start(&cx.app, &s.cluster, &s.node).await?;
-                start(cx, s).await?;
-                rolling_update::note_running(&cx.app, &s.cluster).await?;
-                check_settings(cx, s).await
+                take_own_user(cx, state).await?;
+                rolling_update::note_start(&cx.app, &state.cluster, &state.node).await?;
+                start(cx, state).await?;
+                rolling_update::note_running(&cx.app, &state.cluster).await?;
+                check_settings(cx, state).await
             }
-            Effect::WaitRunning => wait_running(cx, s).await,
-            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            Effect::WaitRunning => wait_running(cx, state).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Drain => routes::route_by_role(cx, &s.cluster).await,
-            UndoEffect::Stop => start_as_before(cx, s).await,
+            UndoEffect::Drain => routes::route_by_role(cx, &state.cluster).await,
+            UndoEffect::Stop => start_as_before(cx, state).await,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::NodeOutput { cluster: state.cluster.clone(), node: state.node.clone() }
     }
 }
 
 /// Clients of a primary do not wait until its replicas have connected again.
-async fn wait_running(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let is_primary = topology.cluster.is_sole_primary(&s.node) && !topology.cluster.is_sharded();
+async fn wait_running(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let is_primary =
+        topology.cluster.is_sole_primary(&state.node) && !topology.cluster.is_sharded();
     if is_primary {
-        node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await?;
-        routes::route_by_role(cx, &s.cluster).await?;
-        reconnect_replicas(cx, &topology, &s.node).await?;
+        node_steps::wait_for(cx, &state.cluster, &|node, _| node.id == state.node).await?;
+        routes::route_by_role(cx, &state.cluster).await?;
+        reconnect_replicas(cx, &topology, &state.node).await?;
     }
     let can_follow = |observation: &NodeObservation| {
         is_primary
@@ -119,8 +120,8 @@ async fn wait_running(cx: &StepContext<App>, s: &State) -> Result<()> {
             && observation.apply_error.is_none()
             && !observation.is_ahead
     };
-    node_steps::wait_for(cx, &s.cluster, &|node, observation| {
-        !s.is_alone || node.id == s.node || can_follow(observation)
+    node_steps::wait_for(cx, &state.cluster, &|node, observation| {
+        !state.is_alone || node.id == state.node || can_follow(observation)
     })
     .await
 }
@@ -132,13 +133,13 @@ async fn reconnect_replicas(
     topology: &Topology,
     primary: &NodeId,
 ) -> Result<()> {
-    let seen_primary = cx.app.observed(primary);
-    let Some(position) = &seen_primary.position else { return Ok(()) };
+    let primary_observation = cx.app.observed(primary);
+    let Some(position) = &primary_observation.position else { return Ok(()) };
     for replica in topology.replicas() {
         let observation = cx.app.observed(&replica.id);
         let has_other_history =
             observation.position.as_ref().is_some_and(|own| own.history != position.history);
-        let has_crashed_since = seen_primary.crash.as_ref().map(|crash| crash.at)
+        let has_crashed_since = primary_observation.crash.as_ref().map(|crash| crash.at)
             > cx.app.probes.connected_at(&replica.id);
         if observation.link_up == Some(false) && has_other_history && !has_crashed_since {
             call_agent(
@@ -156,10 +157,10 @@ async fn reconnect_replicas(
 
 /// An error if the node did not start with its new settings and runs with the previous ones. The
 /// task `settings` then makes the previous ones the cluster's settings again.
-async fn check_settings(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn check_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
-    let observation = topology.nodes.iter().zip(observations).find(|(n, _)| n.id == s.node);
+    let observation = topology.nodes.iter().zip(observations).find(|(n, _)| n.id == state.node);
     let refused = observation
         .and_then(|(_, observation)| observation.refused)
         .filter(|r| r.refused.settings == topology.cluster.settings);
@@ -172,26 +173,26 @@ async fn check_settings(cx: &StepContext<App>, s: &State) -> Result<()> {
     }
 }
 
-async fn take_own_user(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let node = topology.node(&s.node)?;
+async fn take_own_user(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let node = topology.node(&state.node)?;
     let protocol = min_protocol(SwitchOsUser::NAME);
-    if s.takes_own_user && cx.app.agent.require_protocol(node.host.as_ref(), protocol).is_ok() {
+    if state.takes_own_user && cx.app.agent.require_protocol(node.host.as_ref(), protocol).is_ok() {
         call_agent(cx, SwitchOsUser { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }
 
 /// During an update, that is with the old version: the new one may be why the restart failed.
-async fn start_as_before(cx: &StepContext<App>, s: &State) -> Result<()> {
-    if rolling_update::turn_back(&cx.app, &s.cluster, &s.node).await? {
-        call_agent(cx, StopNode { node: s.node.clone() }).await?;
-        rolling_update::note_return(&cx.app, &s.cluster, &s.node).await?;
+async fn start_as_before(cx: &StepContext<App>, state: &State) -> Result<()> {
+    if rolling_update::turn_back(&cx.app, &state.cluster, &state.node).await? {
+        call_agent(cx, StopNode { node: state.node.clone() }).await?;
+        rolling_update::note_return(&cx.app, &state.cluster, &state.node).await?;
     }
-    start(cx, s).await
+    start(cx, state).await
 }
 
-async fn start(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    cold_start::start(cx, &topology, topology.node(&s.node)?).await
+async fn start(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    cold_start::start(cx, &topology, topology.node(&state.node)?).await
 }

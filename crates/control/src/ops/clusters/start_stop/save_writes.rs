@@ -96,12 +96,12 @@ pub(super) async fn from_stopped(
         return Ok(());
     }
     cold::check(app, topology, false).await?;
-    let places = copies::preferred_storages(app, &cluster.id).await?;
+    let storages = copies::preferred_storages(app, &cluster.id).await?;
     let new = child_backup::Child {
         kind: BackupKind::Scheduled,
         description: DESCRIPTION.into(),
         days: Some(DEFAULT_RETENTION_DAYS),
-        storages: places.into_iter().take(1).map(|row| row.id).collect(),
+        storages: storages.into_iter().take(1).map(|row| row.id).collect(),
         optional: vec![],
     };
     let backup = child_backup::child_of_stopped(cx, &cluster.id, "stopped", new).await?;
@@ -125,9 +125,9 @@ async fn lacks_backup(app: &App, cluster: &Cluster) -> Result<bool> {
         Some(UnsavedStop { remedy: StopRemedy::BackUp, .. }) => true,
         // The WAL that waits for its storage is of no use without a base backup.
         Some(UnsavedStop { remedy: StopRemedy::CheckStorage, .. }) => {
-            let all = WalCatalogue::load(&mut conn, &cluster.id).await?;
-            let chain = all.archive.as_ref().and_then(|archive| archive.chain.as_ref());
-            pitr::awaited(&all.bases, &all.parts, chain).is_some()
+            let catalogue = WalCatalogue::load(&mut conn, &cluster.id).await?;
+            let chain = catalogue.archive.as_ref().and_then(|archive| archive.chain.as_ref());
+            pitr::awaited(&catalogue.bases, &catalogue.parts, chain).is_some()
         }
         _ => false,
     })

@@ -60,19 +60,19 @@ impl Operation for StartCluster {
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = topology::load(app, &s.cluster).await?;
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        let topology = topology::load(app, &state.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, needed_nodes(app, &topology).await?).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
-            Effect::StartPrimary => start_primary(cx, &topology, s).await,
+            Effect::StartPrimary => start_primary(cx, &topology, state).await,
             Effect::OpenEndpoint => open_endpoint(cx, &topology).await,
             Effect::StartReplicas => start_replicas(cx, &topology).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
         }
     }
 
@@ -81,17 +81,17 @@ impl Operation for StartCluster {
         Db::Want: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.set_wanted(tx, DesiredState::Running).await
+        state.set_wanted(tx, DesiredState::Running).await
     }
 
     /// A cluster that was already meant to run keeps serving with the nodes that run.
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        if s.wanted_before == Some(DesiredState::Running) {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        if state.wanted_before == Some(DesiredState::Running) {
             return Ok(());
         }
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
             UndoEffect::StartPrimary if topology.cluster.is_sharded() => {
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
@@ -106,13 +106,13 @@ impl Operation for StartCluster {
         UndoDb::Want: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.reset_wanted(tx).await
+        state.reset_wanted(tx).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
@@ -124,14 +124,19 @@ async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a N
         return Ok(topology.primaries().collect());
     }
     let is_served = topology.nodes.iter().any(|node| multi_primary::serves(app, node));
-    let needs_all =
-        cluster.is_multi_primary() && !is_served && !multi_primary::needs_quorum(app, cluster).await?;
+    let needs_all = cluster.is_multi_primary()
+        && !is_served
+        && !multi_primary::needs_quorum(app, cluster).await?;
     Ok(topology.primary_first().filter(|_| needs_all).collect())
 }
 
 /// If the primary cannot start, the cluster stays wanted and its replicas are started, so that one
 /// of them can take over.
-async fn start_primary(cx: &StepContext<App>, topology: &Topology, s: &mut State) -> Result<()> {
+async fn start_primary(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    state: &mut State,
+) -> Result<()> {
     if topology.cluster.setup.is_start_due {
         align_fences(cx, topology).await?;
     }
@@ -141,7 +146,7 @@ async fn start_primary(cx: &StepContext<App>, topology: &Topology, s: &mut State
     if started.as_ref().is_err_and(|e| {
         e.code == ErrorCode::HeldBack || has_successor && IS_BROKEN.contains(&e.code)
     }) {
-        s.wanted_before = Some(DesiredState::Running);
+        state.wanted_before = Some(DesiredState::Running);
         cold_start::start_replicas_if_possible(cx, topology).await?;
     }
     started
@@ -179,7 +184,7 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
         .iter()
         .zip(observations)
         .filter(|(node, _)| node.phase.is_none())
-        .partition(|(_, seen)| seen.is_serving());
+        .partition(|(_, observation)| observation.is_serving());
     let (primaries, replicas): (Vec<_>, Vec<_>) = serving
         .into_iter()
         .partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
@@ -204,7 +209,9 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
     // A node without a process is started with the current accounts.
     cluster.setup.missed_accounts = others
         .into_iter()
-        .filter(|(_, seen)| matches!(seen.state, EngineState::Unknown | EngineState::Starting))
+        .filter(|(_, observation)| {
+            matches!(observation.state, EngineState::Unknown | EngineState::Starting)
+        })
         .map(|(node, _)| node.id.clone())
         .collect();
     store::clusters::update(&mut tx, &cluster).await?;

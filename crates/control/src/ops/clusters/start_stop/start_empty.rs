@@ -58,43 +58,49 @@ impl Operation for StartEmpty {
     const WORDING: Wording = Wording::new("Start empty", "could not start {} without its data")
         .progress("Starting an empty database in {}", "Started an empty database in {}");
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::Check => {
-                refuse_with_data(&cx.app, &topology::load(&cx.app, &s.cluster).await?).await
+                refuse_with_data(&cx.app, &topology::load(&cx.app, &state.cluster).await?).await
             }
-            Effect::Prepare => prepare(cx, &s.cluster).await,
-            Effect::StartPrimary => create_cluster::start_primary(cx, &s.cluster).await,
-            Effect::SeedReplicas => create_cluster::seed_replicas(cx, &s.cluster).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            Effect::Prepare => prepare(cx, &state.cluster).await,
+            Effect::StartPrimary => create_cluster::start_primary(cx, &state.cluster).await,
+            Effect::SeedReplicas => create_cluster::seed_replicas(cx, &state.cluster).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
-                node_steps::set_wanted(tx, &s.cluster, DesiredState::Running).await?;
-                node_steps::end_interruption(tx, &s.cluster).await?;
+                node_steps::set_wanted(tx, &state.cluster, DesiredState::Running).await?;
+                node_steps::end_interruption(tx, &state.cluster).await?;
                 wal_catalogue::end_chain(
                     tx,
-                    &s.cluster,
+                    &state.cluster,
                     cx.app.now(),
                     "the cluster was started without its data",
                 )
                 .await?;
                 node_steps::set_phase(
                     tx,
-                    &s.cluster,
+                    &state.cluster,
                     Some((ClusterStatus::Restoring, "an empty database is being created")),
                 )
                 .await
             }
             Db::Finish => {
                 let now = cx.app.now();
-                histories::begin(tx, &s.cluster, &cx.operation, Replacement::Unrelated, now)
+                histories::begin(tx, &state.cluster, &cx.operation, Replacement::Unrelated, now)
                     .await?;
-                node_steps::set_phase(tx, &s.cluster, None).await
+                node_steps::set_phase(tx, &state.cluster, None).await
             }
         }
     }
@@ -104,17 +110,17 @@ impl Operation for StartEmpty {
         end: OperationOutcome<'_>,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned {
-            node_steps::set_phase(tx, &s.cluster, None).await
+            node_steps::set_phase(tx, &state.cluster, None).await
         } else {
             Ok(())
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }
 
@@ -140,12 +146,12 @@ pub(crate) async fn refuse_with_data(app: &App, topology: &Topology) -> Result<(
     let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).needs_data()) else {
         return Ok(());
     };
-    let why = match app.agent.is_unreachable(node.host.as_ref()) {
+    let message = match app.agent.is_unreachable(node.host.as_ref()) {
         true => format!("{} may have data, as its host does not answer", node.name),
         false => format!(
             "{} has data; only a cluster whose data is lost can be started empty",
             node.name
         ),
     };
-    Err(Error::conflict(ErrorCode::HasData, why))
+    Err(Error::conflict(ErrorCode::HasData, message))
 }

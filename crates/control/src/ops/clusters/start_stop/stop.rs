@@ -57,13 +57,13 @@ impl Operation for StopCluster {
         Wording::new("Stop", "could not stop {}").progress("Stopping {}", "Stopped {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        let was_stopped = s.wanted_before == Some(DesiredState::Stopped);
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        let was_stopped = state.wanted_before == Some(DesiredState::Stopped);
         match step {
             Effect::SaveWrites => ignore_backup_failure(
                 cx,
@@ -84,26 +84,26 @@ impl Operation for StopCluster {
         Db::Want: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.set_wanted(tx, DesiredState::Stopped).await?;
-        if s.wanted_before == Some(DesiredState::Stopped) {
+        state.set_wanted(tx, DesiredState::Stopped).await?;
+        if state.wanted_before == Some(DesiredState::Stopped) {
             return Ok(());
         }
-        LastWrites::clear(tx, &s.cluster).await
+        LastWrites::clear(tx, &state.cluster).await
     }
 
     /// A cluster that was stopped before stays stopped.
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let was_stopped = s.wanted_before == Some(DesiredState::Stopped);
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let was_stopped = state.wanted_before == Some(DesiredState::Stopped);
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
             UndoEffect::SaveWrites if was_stopped => {
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
             }
             _ if was_stopped => Ok(()),
             UndoEffect::SaveWrites => Ok(()),
-            UndoEffect::CloseEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::CloseEndpoint => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::StopReplicas => cold_start::start_replicas_if_possible(cx, &topology).await,
             UndoEffect::StopPrimary => cold_start::start_primary(cx, &topology).await,
         }
@@ -114,12 +114,12 @@ impl Operation for StopCluster {
         UndoDb::Want: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        s.reset_wanted(tx).await
+        state.reset_wanted(tx).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }

@@ -39,20 +39,26 @@ impl Operation for FinalizeUpgrade {
             .progress("Finalizing the upgrade of {}", "Finalized the upgrade of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let plan = topology::load(&cx.app, &s.cluster).await?.primary_plan()?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
         match step {
             Effect::Check => call_agent(cx, CheckFeatureLevel { plan }).await.map(drop),
             Effect::Raise => call_agent(cx, RaiseFeatureLevel { plan }).await.map(drop),
         }
     }
 
-    async fn db(&self, step: Db, _cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        change(tx, &s.cluster, |setup| match step {
+    async fn db(
+        &self,
+        step: Db,
+        _cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
+        change(tx, &state.cluster, |setup| match step {
             Db::Commit => {
                 if let Some(pending) = &mut setup.pending_upgrade {
                     pending.can_return = false;
@@ -63,7 +69,7 @@ impl Operation for FinalizeUpgrade {
         .await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterOutput { cluster: s.cluster.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ClusterOutput { cluster: state.cluster.clone() }
     }
 }

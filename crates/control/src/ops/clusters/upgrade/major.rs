@@ -92,27 +92,27 @@ impl Operation for UpgradeCluster {
         Wording::new("Upgrade", "could not upgrade {}").progress("Upgrading {}", "Upgraded {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
-            Effect::Rehearse => rehearse(cx, s).await,
+            Effect::Rehearse => rehearse(cx, state).await,
             Effect::Lock => {
-                let _aside = cx.release_slot();
+                let _released_slot = cx.release_slot();
                 cx.lock_exclusive().await
             }
-            Effect::Check => check(cx, s, &topology).await,
+            Effect::Check => check(cx, state, &topology).await,
             Effect::Hold => {
-                s.away_from.get_or_insert(cx.app.now());
+                state.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await
             }
-            Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
-            Effect::Upgrade => upgrade(cx, s, &topology).await,
+            Effect::Stop => replace_steps::stop(cx, &topology, &mut state.coverages).await,
+            Effect::Upgrade => upgrade(cx, state, &topology).await,
             Effect::Swap => {
-                let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
+                let plan = plan_with(topology.plan_of(&state.node)?, &state.to);
                 call_agent(
                     cx,
                     SwapData {
@@ -124,48 +124,59 @@ impl Operation for UpgradeCluster {
                 .await
                 .map(drop)
             }
-            Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Start => {
+                replace_steps::start_restored(cx, topology.plan_of(&state.node)?).await
+            }
             Effect::Serve => {
-                replace_steps::serve_replaced_data(cx, &s.cluster, Replacement::Upgrade).await?;
-                s.away_until.get_or_insert(cx.app.now());
+                replace_steps::serve_replaced_data(cx, &state.cluster, Replacement::Upgrade)
+                    .await?;
+                state.away_until.get_or_insert(cx.app.now());
                 Ok(())
             }
-            Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            Effect::Reseed => replicas::reseed(cx, &topology, &state.coverages).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
             Effect::DropOlder => drop_older(cx, &topology).await,
             Effect::BackUp => {
-                let why = format!("after the upgrade to version {}", s.to.version);
-                s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
+                let description = format!("after the upgrade to version {}", state.to.version);
+                state.backup =
+                    child_backup::of_new_data(cx, &state.cluster, description, &mut state.warnings)
+                        .await;
                 Ok(())
             }
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
                 node_steps::set_phase(
                     tx,
-                    &s.cluster,
-                    Some((ClusterStatus::Updating, phase_reason(s).as_str())),
+                    &state.cluster,
+                    Some((ClusterStatus::Updating, phase_reason(state).as_str())),
                 )
                 .await
             }
-            Db::Record => record(tx, &s.cluster, &s.to).await,
-            Db::Finish => keep(cx, tx, &s.cluster, replaced_data(cx, s)).await,
+            Db::Record => record(tx, &state.cluster, &state.to).await,
+            Db::Finish => keep(cx, tx, &state.cluster, replaced_data(cx, state)).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         let upgraded = label("upgraded", &cx.operation);
         match step {
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
-            UndoEffect::Upgrade => destroy::drop_own(cx, &s.node, upgraded).await,
+            UndoEffect::Upgrade => destroy::drop_own(cx, &state.node, upgraded).await,
             UndoEffect::Swap => {
-                let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
+                let plan = plan_with(topology.plan_of(&state.node)?, &state.from);
                 call_agent(
                     cx,
                     SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) },
@@ -173,7 +184,9 @@ impl Operation for UpgradeCluster {
                 .await
                 .map(drop)
             }
-            UndoEffect::Start => call_agent(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            UndoEffect::Start => {
+                call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop)
+            }
         }
     }
 
@@ -182,11 +195,11 @@ impl Operation for UpgradeCluster {
         step: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match step {
-            UndoDb::Mark => node_steps::set_phase(tx, &s.cluster, None).await,
-            UndoDb::Record => record(tx, &s.cluster, &s.from).await,
+            UndoDb::Mark => node_steps::set_phase(tx, &state.cluster, None).await,
+            UndoDb::Record => record(tx, &state.cluster, &state.from).await,
         }
     }
 
@@ -197,50 +210,55 @@ impl Operation for UpgradeCluster {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let Some(now) = store::clusters::get(tx, &s.cluster).await.optional()? else {
+        let Some(now) = store::clusters::get(tx, &state.cluster).await.optional()? else {
             return Ok(());
         };
         if end == OperationOutcome::Abandoned
             && cx.may_have_run(Steps::Upgrade)
             && !cx.has_passed(Steps::Finish)
         {
-            abandon(cx, tx, s, now.version == s.to.version).await?;
+            abandon(cx, tx, state, now.version == state.to.version).await?;
         }
-        let mut row = store::clusters::get(tx, &s.cluster).await?;
+        let mut row = store::clusters::get(tx, &state.cluster).await?;
         row.setup.planned_upgrade = None;
         store::clusters::update(tx, &row).await
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
-        step != Steps::Rehearse || s.rehearsal.is_some()
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::Rehearse || state.rehearsal.is_some()
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
-        let version = s.to.version.clone();
+    fn output(&self, state: &State) -> impl Serialize {
+        let away_seconds = state.away_until.zip(state.away_from).map(|(u, f)| u.seconds_since(f));
+        let version = state.to.version.clone();
         output::MajorUpgrade {
-            cluster: s.cluster.clone(),
+            cluster: state.cluster.clone(),
             version,
             away_seconds,
-            warnings: s.warnings.clone(),
-            backup: s.backup.clone(),
+            warnings: state.warnings.clone(),
+            backup: state.backup.clone(),
         }
     }
 }
 
 /// Records what was moved aside so far.
-async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &State, is_recorded: bool) -> Result<()> {
-    let node = store::nodes::get(tx, &s.node).await?;
+async fn abandon(
+    cx: &StepContext<App>,
+    tx: &mut Tx,
+    state: &State,
+    is_recorded: bool,
+) -> Result<()> {
+    let node = store::nodes::get(tx, &state.node).await?;
     destroy::keep_aside(&cx.app, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
         .await?;
     if cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
-        s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+        state.coverages.fence_unrebuilt(cx, tx, &state.cluster).await?;
     }
     if is_recorded {
-        replace_steps::begin_history(cx, tx, &s.cluster, Replacement::Upgrade).await?;
-        keep(cx, tx, &s.cluster, replaced_data(cx, s)).await
+        replace_steps::begin_history(cx, tx, &state.cluster, Replacement::Upgrade).await?;
+        keep(cx, tx, &state.cluster, replaced_data(cx, state)).await
     } else if cx.may_have_run(Steps::Swap) {
         let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());
         destroy::keep_aside(&cx.app, tx, &node, label("previous", &cx.operation), &coverage).await
@@ -249,31 +267,31 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, s: &State, is_recorded: boo
     }
 }
 
-fn replaced_data<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
+fn replaced_data<'a>(cx: &StepContext<App>, state: &'a State) -> PreUpgradeData<'a> {
     PreUpgradeData {
-        release: &s.from,
-        node: &s.node,
+        release: &state.from,
+        node: &state.node,
         label: label("previous", &cx.operation),
-        since: s.away_from,
+        since: state.away_from,
     }
 }
 
-fn phase_reason(s: &State) -> String {
-    format!("being upgraded to version {}; client connections are paused", s.to.version)
+fn phase_reason(state: &State) -> String {
+    format!("being upgraded to version {}; client connections are paused", state.to.version)
 }
 
-async fn rehearse(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let Some(rehearsal) = &s.rehearsal else { return Ok(()) };
-    let done = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
+async fn rehearse(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let Some(rehearsal) = &state.rehearsal else { return Ok(()) };
+    let result = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
     // Its other warnings are about the temporary instance, or come again.
-    s.broken =
-        serde_json::from_value::<output::UpgradeRehearsal>(done).map_err(Error::internal)?.broken;
+    state.broken =
+        serde_json::from_value::<output::UpgradeRehearsal>(result).map_err(Error::internal)?.broken;
     Ok(())
 }
 
 /// The primary, its version and its settings may have changed until this operation locked the
 /// cluster.
-async fn check(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
+async fn check(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
     running(&topology.cluster)?;
     let primary = topology.primary()?;
     // The upgraded data would have neither the mark nor a node to be compared with.
@@ -283,24 +301,25 @@ async fn check(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Res
             .with_hint("wait until its status is running, or promote a verified replica"));
     }
     let node = primary.id.clone();
-    let verb = PlanUpgrade { plan: topology.plan_of(&node)?, version: Some(s.to.version.clone()) };
-    let found = cx.app.agent.call(&verb).await?;
-    if found.restart_only {
+    let verb =
+        PlanUpgrade { plan: topology.plan_of(&node)?, version: Some(state.to.version.clone()) };
+    let planned = cx.app.agent.call(&verb).await?;
+    if planned.restart_only {
         let sentence = format!(
             "cluster {} has version {} by now",
             topology.cluster.name, topology.cluster.version
         );
         return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
     }
-    s.node = node;
-    s.from = release_of(&topology.cluster);
-    s.to = VersionConfig { version: found.version, settings: found.settings };
+    state.node = node;
+    state.from = release_of(&topology.cluster);
+    state.to = VersionConfig { version: planned.version, settings: planned.settings };
     Ok(())
 }
 
-async fn upgrade(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> Result<()> {
-    let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
-    let to = plan_with(plan.clone(), &s.to);
+async fn upgrade(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
+    let plan = plan_with(topology.plan_of(&state.node)?, &state.from);
+    let to = plan_with(plan.clone(), &state.to);
     let verb = StageUpgrade {
         plan,
         to,
@@ -308,11 +327,11 @@ async fn upgrade(cx: &StepContext<App>, s: &mut State, topology: &Topology) -> R
         label: label("upgraded", &cx.operation),
         restore_test: None,
     };
-    let done = call_agent(cx, verb).await?;
-    s.warnings = rehearse::warnings(&done.checks)
+    let staged = call_agent(cx, verb).await?;
+    state.warnings = rehearse::warnings(&staged.checks)
         .into_iter()
         .map(String::from)
-        .chain(s.broken.clone())
+        .chain(state.broken.clone())
         .collect();
     Ok(())
 }

@@ -112,18 +112,18 @@ impl Operation for UpdateCluster {
         Wording::new("Update", "could not upgrade {}").progress("Updating {}", "Updated {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
     async fn effect(
         &self,
         Effect::Restart: Effect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let state = restart::State::new(&s.cluster);
-        child::<restart::RestartCluster>(cx, "restart", &state).await.map(drop)
+        let child_state = restart::State::new(&state.cluster);
+        child::<restart::RestartCluster>(cx, "restart", &child_state).await.map(drop)
     }
 
     async fn db(
@@ -131,39 +131,39 @@ impl Operation for UpdateCluster {
         Db::Record: Db,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let cluster = store::clusters::get(tx, &s.cluster).await?;
-        if release_of(&cluster) != s.from {
+        let cluster = store::clusters::get(tx, &state.cluster).await?;
+        if release_of(&cluster) != state.from {
             return Err(Error::conflict(
                 ErrorCode::ClusterChanged,
                 "the cluster was changed by another request; reload and retry",
             ));
         }
-        s.pending_before = cluster.pending_upgrade().cloned().map(Box::new);
-        let pending = s.pending.clone().or_else(|| s.pending_before.clone());
+        state.pending_before = cluster.pending_upgrade().cloned().map(Box::new);
+        let pending = state.pending.clone().or_else(|| state.pending_before.clone());
         let update = RollingUpdate {
-            from: s.from.clone(),
+            from: state.from.clone(),
             primary: cluster.primary,
             started: BTreeSet::new(),
-            is_one_way: s.is_one_way,
+            is_one_way: state.is_one_way,
         };
-        let update = s.goes_back.then(|| Box::new(update));
-        change(tx, &s.cluster, |setup| {
+        let update = state.goes_back.then(|| Box::new(update));
+        change(tx, &state.cluster, |setup| {
             setup.rolling_update = update;
             setup.pending_upgrade = pending;
         })
         .await?;
-        record(tx, &s.cluster, &s.to).await
+        record(tx, &state.cluster, &state.to).await
     }
 
     async fn undo(
         &self,
         UndoEffect::Restart: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if s.goes_back { return_to_old_version(cx, s).await } else { Ok(()) }
+        if state.goes_back { return_to_old_version(cx, state).await } else { Ok(()) }
     }
 
     async fn undo_db(
@@ -171,14 +171,14 @@ impl Operation for UpdateCluster {
         UndoDb::Record: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        if s.keeps_new_version(&store::clusters::get(tx, &s.cluster).await?) {
+        if state.keeps_new_version(&store::clusters::get(tx, &state.cluster).await?) {
             return Ok(());
         }
-        let pending = s.pending_before.clone();
-        change(tx, &s.cluster, |setup| setup.pending_upgrade = pending).await?;
-        record(tx, &s.cluster, &s.from).await
+        let pending = state.pending_before.clone();
+        change(tx, &state.cluster, |setup| setup.pending_upgrade = pending).await?;
+        record(tx, &state.cluster, &state.from).await
     }
 
     async fn finished(
@@ -186,12 +186,12 @@ impl Operation for UpdateCluster {
         end: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Stuck(_)) {
             return Ok(());
         }
-        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        let mut cluster = store::clusters::get(tx, &state.cluster).await?;
         cluster.setup.rolling_update = None;
         if matches!(end, OperationOutcome::Succeeded) {
             let waiting = cluster.pending_upgrade().filter(|pending| pending.level.is_some());
@@ -201,20 +201,20 @@ impl Operation for UpdateCluster {
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::MinorUpgrade { cluster: s.cluster.clone(), version: s.to.version.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::MinorUpgrade { cluster: state.cluster.clone(), version: state.to.version.clone() }
     }
 }
 
 /// Restarts the nodes that run the new version, as replicas where that is possible.
-async fn return_to_old_version(cx: &StepContext<App>, s: &State) -> Result<()> {
-    if s.keeps_new_version(&topology::load(&cx.app, &s.cluster).await?.cluster) {
+async fn return_to_old_version(cx: &StepContext<App>, state: &State) -> Result<()> {
+    if state.keeps_new_version(&topology::load(&cx.app, &state.cluster).await?.cluster) {
         return Ok(());
     }
     let mut tx = cx.app.store.begin_write().await?;
-    record(&mut tx, &s.cluster, &s.from).await?;
+    record(&mut tx, &state.cluster, &state.from).await?;
     store::commit(tx).await?;
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     let Some(update) = &topology.cluster.setup.rolling_update else { return Ok(()) };
     let started = topology
         .nodes
@@ -223,25 +223,29 @@ async fn return_to_old_version(cx: &StepContext<App>, s: &State) -> Result<()> {
         .map(|node| &node.id);
     let (primaries, replicas): (Vec<&NodeId>, Vec<&NodeId>) =
         started.partition(|node| topology.cluster.is_sole_primary(node));
-    restart_all(cx, s, &replicas).await?;
+    restart_all(cx, state, &replicas).await?;
     if !topology.cluster.is_multi_primary() {
         restart::hand_back(
             cx,
-            &restart::State { primary: update.primary.clone(), ..restart::State::new(&s.cluster) },
+            &restart::State {
+                primary: update.primary.clone(),
+                ..restart::State::new(&state.cluster)
+            },
         )
         .await?;
     }
-    restart_all(cx, s, &primaries).await?;
+    restart_all(cx, state, &primaries).await?;
     // An agent restarts a node with the version that it was last given, which may be the new one
     // also for a node that never ran it.
-    let state = start::State { cluster: s.cluster.clone(), wanted_before: None };
-    child::<start::StartCluster>(cx, "start-back", &state).await.map(drop)
+    let child_state = start::State { cluster: state.cluster.clone(), wanted_before: None };
+    child::<start::StartCluster>(cx, "start-back", &child_state).await.map(drop)
 }
 
-async fn restart_all(cx: &StepContext<App>, s: &State, nodes: &[&NodeId]) -> Result<()> {
+async fn restart_all(cx: &StepContext<App>, state: &State, nodes: &[&NodeId]) -> Result<()> {
     for &node in nodes {
-        let state = restart_node::State::new(&s.cluster, node);
-        child::<restart_node::RestartNode>(cx, &format!("restart-back-{node}"), &state).await?;
+        let child_state = restart_node::State::new(&state.cluster, node);
+        child::<restart_node::RestartNode>(cx, &format!("restart-back-{node}"), &child_state)
+            .await?;
     }
     Ok(())
 }

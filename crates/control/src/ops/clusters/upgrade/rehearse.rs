@@ -68,10 +68,10 @@ impl Operation for RehearseUpgrade {
     /// Nothing of the cluster is touched, so backups and promotions go on.
     const LOCK: LockMode = LockMode::None;
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Upgrade => upgrade(cx, s).await,
-            Effect::Remove => destroy::remove_own_node(cx, &s.node).await,
+            Effect::Upgrade => upgrade(cx, state).await,
+            Effect::Remove => destroy::remove_own_node(cx, &state.node).await,
         }
     }
 
@@ -79,9 +79,9 @@ impl Operation for RehearseUpgrade {
         &self,
         UndoEffect::Upgrade: UndoEffect,
         cx: &StepContext<App>,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        destroy::remove_own_node(cx, &s.node).await
+        destroy::remove_own_node(cx, &state.node).await
     }
 
     async fn finished(
@@ -89,33 +89,34 @@ impl Operation for RehearseUpgrade {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let Some(window) = s.window.clone().filter(|_| end == OperationOutcome::Succeeded) else {
+        let Some(window) = state.window.clone().filter(|_| end == OperationOutcome::Succeeded)
+        else {
             return Ok(());
         };
-        let version = s.to.version.clone();
+        let version = state.to.version.clone();
         let requested_by = cx.requested_by.clone();
-        let Some(mut row) = store::clusters::get(tx, &s.cluster).await.optional()? else {
+        let Some(mut row) = store::clusters::get(tx, &state.cluster).await.optional()? else {
             return Ok(());
         };
         row.setup.planned_upgrade =
-            Some(PlannedUpgrade { version, window, requested_by, pause_seconds: s.seconds });
+            Some(PlannedUpgrade { version, window, requested_by, pause_seconds: state.seconds });
         store::clusters::update(tx, &row).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let warnings = warnings(&s.checks).into_iter().map(String::from).collect();
-        let broken = s
+    fn output(&self, state: &State) -> impl Serialize {
+        let warnings = warnings(&state.checks).into_iter().map(String::from).collect();
+        let broken = state
             .checks
             .iter()
             .filter(|c| c.name == BROKEN_BY_UPGRADE)
             .map(|c| c.detail.clone())
             .collect();
         output::UpgradeRehearsal {
-            cluster: s.cluster.clone(),
-            version: s.to.version.clone(),
-            pause_seconds: s.seconds,
+            cluster: state.cluster.clone(),
+            version: state.to.version.clone(),
+            pause_seconds: state.seconds,
             warnings,
             broken,
         }
@@ -127,17 +128,17 @@ pub(super) fn warnings(checks: &[Check]) -> Vec<&str> {
     checks.iter().filter(|c| !c.ok && c.optional).map(|c| c.detail.as_str()).collect()
 }
 
-async fn upgrade(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.app, &s.backup).await?;
+async fn upgrade(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.app, &state.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, None).await?;
     let plan = temporary_node(
-        &topology::load(&cx.app, &s.cluster).await?,
-        &s.node,
+        &topology::load(&cx.app, &state.cluster).await?,
+        &state.node,
         &backup.engine_version,
         "upgrade",
     );
     let assertions =
-        store::assertions::of_cluster(&mut *cx.app.store.read().await?, &s.cluster).await?;
+        store::assertions::of_cluster(&mut *cx.app.store.read().await?, &state.cluster).await?;
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
     let restore = StageRestore {
         plan: plan.clone(),
@@ -150,9 +151,9 @@ async fn upgrade(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         slots: None,
     };
     call_agent(cx, restore).await?;
-    let to = plan_with(plan.clone(), &s.to);
+    let to = plan_with(plan.clone(), &state.to);
     let restore_test = Some(RestoreTestOptions { assertions });
-    let done = call_agent(
+    let staged = call_agent(
         cx,
         StageUpgrade {
             plan,
@@ -163,11 +164,11 @@ async fn upgrade(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         },
     )
     .await?;
-    s.seconds = Some(done.seconds);
-    s.checks = [done.checks, done.test_checks].concat();
-    first_failure(&s.checks)?;
-    match &s.window {
-        Some(window) => require_window_fits(window, done.seconds),
+    state.seconds = Some(staged.seconds);
+    state.checks = [staged.checks, staged.test_checks].concat();
+    first_failure(&state.checks)?;
+    match &state.window {
+        Some(window) => require_window_fits(window, staged.seconds),
         None => Ok(()),
     }
 }

@@ -82,77 +82,89 @@ impl Operation for UndoUpgrade {
         .progress("Undoing the upgrade of {}", "Undid the upgrade of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
-            .await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_hosts(
+            app,
+            topology::load(app, &state.cluster).await?.primary_first(),
+        )
+        .await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
-        let plan = topology.plan_of(&s.old.node)?;
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
+        let plan = topology.plan_of(&state.old.node)?;
         match step {
             Effect::Hold => {
-                s.away_from.get_or_insert(cx.app.now());
+                state.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await
             }
-            Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
+            Effect::Stop => replace_steps::stop(cx, &topology, &mut state.coverages).await,
             Effect::Swap => {
-                let plan = plan_with(plan, &s.old.release);
-                let aside = s.old.label.clone();
+                let plan = plan_with(plan, &state.old.release);
+                let aside = state.old.label.clone();
                 call_agent(cx, SwapBack { plan, label: label("undone", &cx.operation), aside })
                     .await
                     .map(drop)
             }
             Effect::Start => replace_steps::start_restored(cx, plan).await,
             Effect::Serve => {
-                replace_steps::serve_replaced_data(cx, &s.cluster, s.replacement()).await
+                replace_steps::serve_replaced_data(cx, &state.cluster, state.replacement()).await
             }
-            Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::OpenEndpoint => routes::route_by_role(cx, &s.cluster).await,
+            Effect::Reseed => replicas::reseed(cx, &topology, &state.coverages).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
             Effect::BackUp => {
-                let why = format!("after the return to version {}", s.old.release.version);
-                s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
+                let description =
+                    format!("after the return to version {}", state.old.release.version);
+                state.backup =
+                    child_backup::of_new_data(cx, &state.cluster, description, &mut state.warnings)
+                        .await;
                 Ok(())
             }
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
             Db::Mark => {
                 let sentence = format!(
                     "returning to version {}; client connections are paused",
-                    s.old.release.version
+                    state.old.release.version
                 );
                 replace_steps::mark(
                     cx,
                     tx,
-                    &s.cluster,
-                    &mut s.returning,
+                    &state.cluster,
+                    &mut state.returning,
                     (ClusterStatus::Updating, sentence.as_str()),
                 )
                 .await
             }
-            Db::Record => record(tx, &s.cluster, &s.old.release).await,
-            Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
+            Db::Record => record(tx, &state.cluster, &state.old.release).await,
+            Db::Finish => keep(cx, tx, &state.cluster, replaced(cx, state)).await,
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
-                let plan = plan_with(topology.plan_of(&s.old.node)?, &s.new);
-                let aside = s.old.label.clone();
+                let plan = plan_with(topology.plan_of(&state.old.node)?, &state.new);
+                let aside = state.old.label.clone();
                 call_agent(cx, SwapData { plan, label: label("undone", &cx.operation), aside })
                     .await
                     .map(drop)
             }
             UndoEffect::Start => {
-                call_agent(cx, StopNode { node: s.old.node.clone() }).await.map(drop)
+                call_agent(cx, StopNode { node: state.old.node.clone() }).await.map(drop)
             }
         }
     }
@@ -162,11 +174,11 @@ impl Operation for UndoUpgrade {
         step: UndoDb,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         match step {
-            UndoDb::Mark => replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await,
-            UndoDb::Record => record(tx, &s.cluster, &s.new).await,
+            UndoDb::Mark => replace_steps::unmark(cx, tx, &state.cluster, &state.returning).await,
+            UndoDb::Record => record(tx, &state.cluster, &state.new).await,
         }
     }
 
@@ -175,7 +187,7 @@ impl Operation for UndoUpgrade {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end != OperationOutcome::Abandoned
             || !cx.may_have_run(Steps::Swap)
@@ -184,7 +196,7 @@ impl Operation for UndoUpgrade {
             return Ok(());
         }
         if !cx.has_passed(Steps::Start) {
-            let node = mainstay_store::nodes::get(tx, &s.old.node).await?;
+            let node = mainstay_store::nodes::get(tx, &state.old.node).await?;
             let coverage = Coverage::Unknown("the undo of an upgrade was abandoned halfway".into());
             return destroy::keep_aside(
                 &cx.app,
@@ -195,29 +207,29 @@ impl Operation for UndoUpgrade {
             )
             .await;
         }
-        replace_steps::begin_history(cx, tx, &s.cluster, s.replacement()).await?;
+        replace_steps::begin_history(cx, tx, &state.cluster, state.replacement()).await?;
         if !cx.has_passed(Steps::Reseed) {
-            s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+            state.coverages.fence_unrebuilt(cx, tx, &state.cluster).await?;
         }
-        keep(cx, tx, &s.cluster, replaced(cx, s)).await
+        keep(cx, tx, &state.cluster, replaced(cx, state)).await
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let version = s.old.release.version.clone();
+    fn output(&self, state: &State) -> impl Serialize {
+        let version = state.old.release.version.clone();
         output::UpgradeUndone {
-            cluster: s.cluster.clone(),
+            cluster: state.cluster.clone(),
             version,
-            warnings: s.warnings.clone(),
-            backup: s.backup.clone(),
+            warnings: state.warnings.clone(),
+            backup: state.backup.clone(),
         }
     }
 }
 
-fn replaced<'a>(cx: &StepContext<App>, s: &'a State) -> PreUpgradeData<'a> {
+fn replaced<'a>(cx: &StepContext<App>, state: &'a State) -> PreUpgradeData<'a> {
     PreUpgradeData {
-        release: &s.new,
-        node: &s.old.node,
+        release: &state.new,
+        node: &state.old.node,
         label: label("undone", &cx.operation),
-        since: s.away_from,
+        since: state.away_from,
     }
 }

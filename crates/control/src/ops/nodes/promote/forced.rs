@@ -140,27 +140,30 @@ impl Operation for ForcePromote {
     const WORDING: Wording = Wording::new("Force promote", "could not promote a replica of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, [topology::load(app, &s.cluster).await?.node(&s.node)?])
-            .await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_hosts(
+            app,
+            [topology::load(app, &state.cluster).await?.node(&state.node)?],
+        )
+        .await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Check => check(cx, s).await,
-            Effect::Hold => hold(cx, s).await,
-            Effect::Fence => fence(cx, s).await,
-            Effect::Measure => measure(cx, s).await,
-            Effect::Promote => promote(cx, s).await,
-            Effect::OpenEndpoint => open(cx, s).await,
-            Effect::Follow => follow(cx, s).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::Check => check(cx, state).await,
+            Effect::Hold => hold(cx, state).await,
+            Effect::Fence => fence(cx, state).await,
+            Effect::Measure => measure(cx, state).await,
+            Effect::Promote => promote(cx, state).await,
+            Effect::OpenEndpoint => open(cx, state).await,
+            Effect::Follow => follow(cx, state).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
             Effect::BackUp => {
-                s.backup = new_primary::back_up(
+                state.backup = new_primary::back_up(
                     cx,
-                    &s.cluster,
+                    &state.cluster,
                     "after a promotion with possible data loss",
-                    &mut s.backup_refused,
+                    &mut state.backup_refused,
                 )
                 .await?;
                 Ok(())
@@ -173,15 +176,15 @@ impl Operation for ForcePromote {
         Db::Record: Db,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        record(cx, tx, s).await
+        record(cx, tx, state).await
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Hold => routes::route_by_role(cx, &s.cluster).await,
-            UndoEffect::Fence => unfence(cx, s).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
+            UndoEffect::Fence => unfence(cx, state).await,
         }
     }
 
@@ -190,29 +193,30 @@ impl Operation for ForcePromote {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned
             && cx.may_have_run(Steps::Fence)
             && !cx.may_have_run(Steps::Promote)
         {
-            leaders::change_in(tx, |stored| stored.to_unfence.extend(s.fenced().cloned())).await?;
+            leaders::change_in(tx, |stored| stored.to_unfence.extend(state.fenced().cloned()))
+                .await?;
         }
         Ok(())
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let fenced = s.fenced().cloned().collect();
+    fn output(&self, state: &State) -> impl Serialize {
+        let fenced = state.fenced().cloned().collect();
         output::NodePromoted {
-            cluster: s.cluster.clone(),
-            node: s.node.clone(),
-            gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
-            backup: s.backup.clone(),
-            emptied: s.emptied.clone(),
-            backup_refused: s.backup_refused.clone(),
+            cluster: state.cluster.clone(),
+            node: state.node.clone(),
+            gap_seconds: new_primary::gap_seconds(state.held_at, state.opened_at),
+            backup: state.backup.clone(),
+            emptied: state.emptied.clone(),
+            backup_refused: state.backup_refused.clone(),
             planned: None,
             forced: Some(output::ForcedPromotion {
-                lost: s.lost.as_ref().unwrap_or(&s.expected).clone(),
+                lost: state.lost.as_ref().unwrap_or(&state.expected).clone(),
                 fenced,
             }),
         }
@@ -225,7 +229,8 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
     let loss = estimate(app, topology, node).await?;
     let observed: Vec<_> =
         topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
-    let replicas: Vec<_> = observed.iter().map(|(replica, seen)| (*replica, seen)).collect();
+    let replicas: Vec<_> =
+        observed.iter().map(|(replica, observation)| (*replica, observation)).collect();
     let cluster = topology.cluster.name.as_str();
     let max_lag = app.options.promote_max_lag_bytes;
     candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag)
@@ -249,69 +254,69 @@ async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<DataL
     )
 }
 
-async fn check(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    if s.reinstates {
+async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    if state.reinstates {
         probe::probe_cluster(&cx.app, &topology).await?;
-        s.ahead = topology.replicas().map(|node| node.id.clone()).collect();
+        state.ahead = topology.replicas().map(|node| node.id.clone()).collect();
         let changed = || {
             Error::conflict(
                 ErrorCode::ClusterChanged,
                 "the state of the nodes has changed; check the cluster and try again",
             )
         };
-        return may_reinstate(&cx.app, &topology, topology.node(&s.node)?)
+        return may_reinstate(&cx.app, &topology, topology.node(&state.node)?)
             .then_some(())
             .ok_or_else(changed);
     }
     // An automatic promotion has chosen the best replica that can take over, which may not be the
     // one with the most data.
-    s.expected = match s.automatic {
-        true => estimate(&cx.app, &topology, &s.node).await?,
-        false => may_force(&cx.app, &topology, &s.node).await?,
+    state.expected = match state.automatic {
+        true => estimate(&cx.app, &topology, &state.node).await?,
+        false => may_force(&cx.app, &topology, &state.node).await?,
     };
-    s.emptied =
+    state.emptied =
         unlogged::find(&cx.app, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
-    let old = cx.app.observed(&s.old).state;
-    if s.automatic && cx.app.observed(&s.old).is_serving() {
+    let old = cx.app.observed(&state.old).state;
+    if state.automatic && cx.app.observed(&state.old).is_serving() {
         return Err(Error::conflict(
             ErrorCode::PrimaryBack,
             "the old primary answers again, so no other node is promoted",
         ));
     }
-    s.was_held_back = cx.app.observed(&s.old).is_held_back();
-    s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
+    state.was_held_back = cx.app.observed(&state.old).is_held_back();
+    state.ran = !state.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
     Ok(())
 }
 
-async fn hold(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    s.held_at.get_or_insert(cx.app.now());
-    leaders::pause(&cx.app, &topology, !s.automatic).await?;
+async fn hold(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    state.held_at.get_or_insert(cx.app.now());
+    leaders::pause(&cx.app, &topology, !state.automatic).await?;
     routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await
 }
 
 /// Probes the old primary once more before it is killed: if it answers, its last position is known.
-async fn fence(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
+async fn fence(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
     probe::probe_cluster(&cx.app, &topology).await?;
-    for id in s.fenced() {
-        fence_node(cx, topology.node(id)?, s).await?;
+    for id in state.fenced() {
+        fence_node(cx, topology.node(id)?, state).await?;
     }
-    if s.reinstates {
-        call_agent(cx, ReleaseFence { node: s.node.clone() }).await?;
+    if state.reinstates {
+        call_agent(cx, ReleaseFence { node: state.node.clone() }).await?;
     }
     Ok(())
 }
 
 /// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to
 /// it, and no replica follows it.
-async fn fence_node(cx: &StepContext<App>, node: &Node, s: &State) -> Result<()> {
+async fn fence_node(cx: &StepContext<App>, node: &Node, state: &State) -> Result<()> {
     match call_agent(cx, FenceNode { node: node.id.clone() }).await {
         Err(e)
             if e.code == ErrorCode::AgentUnreachable
                 && node.host.is_some()
-                && !(s.automatic && node.id == s.old) =>
+                && !(state.automatic && node.id == state.old) =>
         {
             Ok(())
         }
@@ -320,139 +325,139 @@ async fn fence_node(cx: &StepContext<App>, node: &Node, s: &State) -> Result<()>
 }
 
 /// Starts the old primary again if it was running.
-async fn unfence(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    if topology.node(&s.node)?.is_fenced() {
-        call_agent(cx, FenceNode { node: s.node.clone() }).await?;
+async fn unfence(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    if topology.node(&state.node)?.is_fenced() {
+        call_agent(cx, FenceNode { node: state.node.clone() }).await?;
     }
-    for id in s.fenced() {
-        if s.automatic || !cx.app.agent.is_unreachable(topology.node(id)?.host.as_ref()) {
+    for id in state.fenced() {
+        if state.automatic || !cx.app.agent.is_unreachable(topology.node(id)?.host.as_ref()) {
             call_agent(cx, ReleaseFence { node: id.clone() }).await?;
         }
     }
-    if s.ran && !cx.app.agent.is_unreachable(topology.node(&s.old)?.host.as_ref()) {
-        call_agent(cx, StartNode { plan: topology.plan_of(&s.old)? }).await?;
+    if state.ran && !cx.app.agent.is_unreachable(topology.node(&state.old)?.host.as_ref()) {
+        call_agent(cx, StartNode { plan: topology.plan_of(&state.old)? }).await?;
     }
     Ok(())
 }
 
 /// The old primary takes no more writes: what it had at its last probe and the node does not have
 /// now is lost.
-async fn measure(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    if s.reinstates {
-        return call_agent(cx, StartNode { plan: topology.plan_of(&s.node)? }).await.map(drop);
+async fn measure(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    if state.reinstates {
+        return call_agent(cx, StartNode { plan: topology.plan_of(&state.node)? }).await.map(drop);
     }
-    let taken =
-        match call_agent(cx, SalvageWal { plan: topology.plan_of(&s.node)?, lost: s.old.clone() })
-            .await
-        {
-            Err(e) if !e.is_transient() => {
-                tracing::warn!(
-                    inside = e.internal_detail,
-                    "the remaining changes of the old primary could not be copied: {e}"
-                );
-                None
-            }
-            // A transient error is retried: the last writes may exist only there.
-            taken => taken?,
-        };
-    let lost = estimate(&cx.app, &topology, &s.node).await?;
-    s.lost = Some(match taken.filter(|_| !s.was_held_back) {
+    let salvaged = match call_agent(
+        cx,
+        SalvageWal { plan: topology.plan_of(&state.node)?, lost: state.old.clone() },
+    )
+    .await
+    {
+        Err(e) if !e.is_transient() => {
+            tracing::warn!(
+                inside = e.internal_detail,
+                "the remaining changes of the old primary could not be copied: {e}"
+            );
+            None
+        }
+        // A transient error is retried: the last writes may exist only there.
+        salvaged => salvaged?,
+    };
+    let lost = estimate(&cx.app, &topology, &state.node).await?;
+    state.lost = Some(match salvaged.filter(|_| !state.was_held_back) {
         Some(log) => lost.with_recovered_wal(log.unreadable),
         None => lost,
     });
-    let here = cx.app.observed(&s.node).position;
-    let ahead = |n: &&Node| {
-        let seen = cx.app.observed(&n.id);
+    let own_position = cx.app.observed(&state.node).position;
+    let is_ahead = |n: &&Node| {
+        let observation = cx.app.observed(&n.id);
         // One that cannot be asked may have more.
-        !seen.needs_data()
-            && here
-                .as_ref()
-                .zip(seen.position.as_ref())
-                .and_then(|(here, theirs)| here.bytes_behind(theirs))
-                != Some(0)
+        !observation.needs_data()
+            && own_position.as_ref().zip(observation.position.as_ref()).and_then(
+                |(own_position, other_position)| own_position.bytes_behind(other_position),
+            ) != Some(0)
     };
-    s.ahead = topology
+    state.ahead = topology
         .replicas()
-        .filter(|n| n.id != s.node)
-        .filter(ahead)
+        .filter(|n| n.id != state.node)
+        .filter(is_ahead)
         .map(|n| n.id.clone())
         .collect();
     Ok(())
 }
 
-async fn promote(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    let plan = topology.plan_of(&s.node)?;
+async fn promote(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    let plan = topology.plan_of(&state.node)?;
     // The old primary is among them, as its rewind needs the log from now on.
-    let follow = |n: &NodeId| !s.ahead.contains(n);
+    let follow = |n: &NodeId| !state.ahead.contains(n);
     let replicas =
-        topology.others(&s.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
+        topology.others(&state.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
     call_agent(cx, PromoteVerb { plan, replicas }).await.map(drop)
 }
 
-async fn record(cx: &StepContext<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let now = cx.app.now();
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    cluster.primary = Some(s.node.clone());
-    if s.automatic {
-        let old = store::nodes::get(tx, &s.old).await?;
-        let new = store::nodes::get(tx, &s.node).await?;
-        let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome_message();
-        let cause = if s.was_held_back {
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    cluster.primary = Some(state.node.clone());
+    if state.automatic {
+        let old = store::nodes::get(tx, &state.old).await?;
+        let new = store::nodes::get(tx, &state.node).await?;
+        let lost = state.lost.as_ref().unwrap_or(&state.expected).outcome_message();
+        let cause = if state.was_held_back {
             "came back with less data than its replica"
         } else {
             "crashed and did not start again"
         };
         let outcome =
             failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
-        store::audit::append(tx, &audit_entry(now, &cluster, s, &outcome)).await?;
+        store::audit::append(tx, &audit_entry(now, &cluster, state, &outcome)).await?;
         cluster.failover = Some(LastFailover { at: now, from: old.id, outcome: Some(outcome) });
     }
     store::clusters::update(tx, &cluster).await?;
-    for id in s.fenced() {
+    for id in state.fenced() {
         let node = store::nodes::get(tx, id).await?;
         node_steps::record_fence(cx, tx, node).await?;
     }
-    if s.reinstates {
-        let node = store::nodes::get(tx, &s.node).await?;
+    if state.reinstates {
+        let node = store::nodes::get(tx, &state.node).await?;
         store::nodes::update(tx, &Node { phase: None, ..node }).await?;
-        histories::begin(tx, &s.cluster, &cx.operation, Replacement::Unrelated, now).await?;
+        histories::begin(tx, &state.cluster, &cx.operation, Replacement::Unrelated, now).await?;
         wal_catalogue::end_chain(
             tx,
-            &s.cluster,
+            &state.cluster,
             now,
             "a node with older or other data was promoted",
         )
         .await?;
-        node_steps::end_interruption(tx, &s.cluster).await?;
-        node_steps::set_phase(tx, &s.cluster, None).await?;
+        node_steps::end_interruption(tx, &state.cluster).await?;
+        node_steps::set_phase(tx, &state.cluster, None).await?;
     }
     Ok(())
 }
 
-fn audit_entry(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
+fn audit_entry(at: Time, cluster: &Cluster, state: &State, outcome: &str) -> AuditEntry {
     leaders::entry(
         at,
         cluster,
-        serde_json::json!({ "sentence": outcome, "from": s.old, "to": s.node, "lost": s.lost }),
+        serde_json::json!({ "sentence": outcome, "from": state.old, "to": state.node, "lost": state.lost }),
     )
 }
 
-async fn open(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    if s.reinstates {
-        call_agent(cx, EnsureAccounts { plan: topology.plan_of(&s.node)? }).await?;
+async fn open(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    if state.reinstates {
+        call_agent(cx, EnsureAccounts { plan: topology.plan_of(&state.node)? }).await?;
     }
     let replicas = topology.replicas().map(|n| n.id.clone()).collect();
-    new_primary::open(cx, &topology, replicas, &mut s.opened_at).await
+    new_primary::open(cx, &topology, replicas, &mut state.opened_at).await
 }
 
-async fn follow(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    for node in s.fenced().filter(|id| **id != s.old) {
-        fence_node(cx, topology.node(node)?, s).await?;
+async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    for node in state.fenced().filter(|id| **id != state.old) {
+        fence_node(cx, topology.node(node)?, state).await?;
     }
-    new_primary::follow(cx, &s.cluster).await
+    new_primary::follow(cx, &state.cluster).await
 }

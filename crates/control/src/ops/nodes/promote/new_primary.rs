@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little
 /// for that.
-const ARCHIVE_LOOKS: usize = 10;
+const ARCHIVE_POLLS: usize = 10;
 /// A replica that hangs must not keep the old primary from following, which may then be the only
 /// one that confirms writes.
 const FOLLOW_EARLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub(super) async fn follow_early(
     {
         return Ok(());
     }
-    let calls = follows(topology)?
+    let calls = follow_requests(topology)?
         .into_iter()
         .filter(|verb| verb.plan.id != *old)
         .map(|verb| call_agent(cx, verb));
@@ -63,7 +63,7 @@ pub(super) async fn follow_early(
     Ok(())
 }
 
-fn follows(topology: &Topology) -> Result<Vec<FollowPrimary>> {
+fn follow_requests(topology: &Topology) -> Result<Vec<FollowPrimary>> {
     let upstream = topology.peer(topology.primary()?)?;
     topology
         .replicas()
@@ -75,8 +75,10 @@ fn follows(topology: &Topology) -> Result<Vec<FollowPrimary>> {
 pub(super) async fn follow(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     // One that fails must not keep the others from following.
-    let followed =
-        futures::future::join_all(follows(&topology)?.into_iter().map(|f| call_agent(cx, f))).await;
+    let followed = futures::future::join_all(
+        follow_requests(&topology)?.into_iter().map(|f| call_agent(cx, f)),
+    )
+    .await;
     followed.into_iter().try_for_each(|followed| followed.map(drop))?;
     routes::route_by_role(cx, cluster).await
 }
@@ -86,9 +88,9 @@ pub(super) async fn follow(cx: &StepContext<App>, cluster: &ClusterId) -> Result
 /// reports that.
 async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
     let cluster = topology::load(app, cluster).await?.cluster;
-    for _ in 0..if cluster.pitr.is_some() { ARCHIVE_LOOKS } else { 0 } {
+    for _ in 0..if cluster.pitr.is_some() { ARCHIVE_POLLS } else { 0 } {
         match wal_archiver::ensure_archiving(app, &cluster).await {
-            Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => {
+            Ok((_, status)) if status.at.is_none() && status.broken.is_none() => {
                 tokio::time::sleep(Duration::from_millis(100)).await
             }
             _ => break,
@@ -107,7 +109,7 @@ pub(super) async fn back_up(
 ) -> Result<Option<BackupId>> {
     follow_with_archive(&cx.app, cluster).await?;
     let days = Some(backups::DEFAULT_RETENTION_DAYS);
-    let made = child_backup::child(
+    let result = child_backup::child(
         cx,
         cluster,
         "backup",
@@ -117,7 +119,7 @@ pub(super) async fn back_up(
         ReadPreference::Primary,
     )
     .await;
-    match made.map_err(|e| {
+    match result.map_err(|e| {
         e.context(
             "the promotion has succeeded and clients are served, but the new primary has no backup",
         )
@@ -126,11 +128,11 @@ pub(super) async fn back_up(
             *warning = Some(e.message);
             Ok(None)
         }
-        made => made.map(Some),
+        result => result.map(Some),
     }
 }
 
-/// The archive still moves now, while the old primary's host is there.
+/// Queues the backup. WAL archiving switches over now, while the old primary's host still runs.
 pub(super) async fn back_up_later(app: &App, cluster: &ClusterId) -> Result<()> {
     follow_with_archive(app, cluster).await?;
     leaders::back_up_later(app, cluster).await

@@ -84,26 +84,26 @@ impl Operation for ConvertToShards {
         .progress("Sharding {}", "Sharded {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.reshard.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.reshard.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let id = s.reshard.cluster.clone();
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let id = state.reshard.cluster.clone();
         let topology = topology::load(&cx.app, &id).await?;
         match step {
             Effect::Check => {
                 call_agent(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
             }
-            Effect::SafetyBackup => {
-                reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup))
-            }
+            Effect::SafetyBackup => reshard::safety_backup(cx, &id)
+                .await
+                .map(|backup| state.reshard.safety = Some(backup)),
             Effect::Hold => replace_steps::hold(cx, &topology).await,
             Effect::Prepare => {
                 call_agent(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop)
             }
             Effect::Stop => {
-                s.coverages.judge(cx, &topology).await?;
+                state.coverages.judge(cx, &topology).await?;
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
             }
             Effect::Start => {
@@ -119,19 +119,25 @@ impl Operation for ConvertToShards {
             }
             Effect::Serve => routes::set_mode(cx, &topology, &RoutingMode::PrimaryOnly).await,
             Effect::Reseed => {
-                replicas::reseed(cx, &topology, &s.coverages).await?;
+                replicas::reseed(cx, &topology, &state.coverages).await?;
                 node_steps::wait_running(cx, &id).await?;
                 routes::route_by_role(cx, &id).await
             }
             Effect::Reshard => {
-                child::<reshard::Reshard>(cx, "reshard", &s.reshard).await?;
-                lower_sizes(cx, s).await
+                child::<reshard::Reshard>(cx, "reshard", &state.reshard).await?;
+                lower_sizes(cx, state).await
             }
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let id = s.reshard.cluster.clone();
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
+        let id = state.reshard.cluster.clone();
         match step {
             Db::Mark => {
                 node_steps::set_phase(
@@ -154,7 +160,7 @@ impl Operation for ConvertToShards {
                     nodes: nodes.iter().map(|node| node.id.clone()).collect(),
                 }]);
                 cluster.setup.converted_at = Some(cx.app.now());
-                s.before = Some(UnshardedState {
+                state.before = Some(UnshardedState {
                     mode: std::mem::replace(&mut cluster.mode, ClusterMode::Sharded),
                     read_only: cluster.read_only.take(),
                     nodes,
@@ -168,15 +174,15 @@ impl Operation for ConvertToShards {
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = topology::load(&cx.app, &s.reshard.cluster).await?;
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = topology::load(&cx.app, &state.reshard.cluster).await?;
         match step {
-            UndoEffect::Hold => routes::route_by_role(cx, &s.reshard.cluster).await,
+            UndoEffect::Hold => routes::route_by_role(cx, &state.reshard.cluster).await,
             UndoEffect::Prepare => {
                 call_agent(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop)
             }
             UndoEffect::Stop => {
-                tunnels::connect(&cx.app, &s.reshard.cluster).await?;
+                tunnels::connect(&cx.app, &state.reshard.cluster).await?;
                 cold_start::start_all(cx, &topology).await
             }
             UndoEffect::Start => {
@@ -190,18 +196,18 @@ impl Operation for ConvertToShards {
         step: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        let UnshardedState { mode, read_only, nodes } = match (step, s.before.clone()) {
+        let UnshardedState { mode, read_only, nodes } = match (step, state.before.clone()) {
             (UndoDb::Record, Some(before)) => before,
             (UndoDb::Record, None) | (UndoDb::Mark, _) => {
-                return node_steps::set_phase(tx, &s.reshard.cluster, None).await;
+                return node_steps::set_phase(tx, &state.reshard.cluster, None).await;
             }
         };
         for node in &nodes {
             store::nodes::update(tx, node).await?;
         }
-        let mut cluster = store::clusters::get(tx, &s.reshard.cluster).await?;
+        let mut cluster = store::clusters::get(tx, &state.reshard.cluster).await?;
         cluster.mode = mode;
         cluster.read_only = read_only;
         (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) =
@@ -214,19 +220,19 @@ impl Operation for ConvertToShards {
         end: OperationOutcome<'_>,
         cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned
             && cx.has_passed(Steps::Start)
             && !cx.has_passed(Steps::Reseed)
         {
-            s.coverages.fence_unrebuilt(cx, tx, &s.reshard.cluster).await?;
+            state.coverages.fence_unrebuilt(cx, tx, &state.reshard.cluster).await?;
         }
         Ok(())
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let reshard::State { cluster, numbers, safety, .. } = &s.reshard;
+    fn output(&self, state: &State) -> impl Serialize {
+        let reshard::State { cluster, numbers, safety, .. } = &state.reshard;
         output::ClusterResharded {
             cluster: cluster.clone(),
             shards: numbers.len(),
@@ -238,11 +244,12 @@ impl Operation for ConvertToShards {
 
 /// Lowers the size settings, except those that a user chose. Changes nothing if the data of a shard
 /// would not fit, as no key may be evicted.
-async fn lower_sizes(cx: &StepContext<App>, s: &State) -> Result<()> {
-    let cluster = topology::load(&cx.app, &s.reshard.cluster).await?.cluster;
+async fn lower_sizes(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let cluster = topology::load(&cx.app, &state.reshard.cluster).await?.cluster;
     let mut wanted = configure::State::of(&cluster);
     let mut reasons = cluster.setup.reasons.clone();
-    for setting in s.lower_sizes.iter().filter(|setting| !cluster.is_set_by_user(&setting.name)) {
+    for setting in state.lower_sizes.iter().filter(|setting| !cluster.is_set_by_user(&setting.name))
+    {
         wanted.settings.insert(setting.name.clone(), setting.value.clone());
         reasons.insert(setting.name.clone(), setting.reason.clone());
     }

@@ -46,37 +46,40 @@ impl Operation for PromoteInShard {
         .progress("Promoting a replica of {}", "Promoted a replica of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::refuse_interrupted(&topology::load(app, &s.cluster).await?.cluster)
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::refuse_interrupted(&topology::load(app, &state.cluster).await?.cluster)
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
-        let topology = services::nodes::shards::load(&cx.app, &s.cluster).await?;
-        let is_done = topology.is_primary(topology.node(&s.node)?);
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let topology = services::nodes::shards::load(&cx.app, &state.cluster).await?;
+        let is_done = topology.is_primary(topology.node(&state.node)?);
         match step {
             Effect::Check | Effect::Promote if is_done => Ok(()),
-            Effect::Check => check(&cx.app, &topology, &s.node, s.force).map(drop),
+            Effect::Check => check(&cx.app, &topology, &state.node, state.force).map(drop),
             Effect::Promote => {
-                if s.force {
+                if state.force {
                     // This step may run long after the check.
-                    check(&cx.app, &topology, &s.node, true)?;
+                    check(&cx.app, &topology, &state.node, true)?;
                 }
-                call_agent(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force })
-                    .await
-                    .map(drop)
+                call_agent(
+                    cx,
+                    TakeOverShard { plan: topology.plan_of(&state.node)?, force: state.force },
+                )
+                .await
+                .map(drop)
             }
             Effect::Record => {
                 // After a forced promotion, other shards may still be down.
-                if !s.force {
-                    shard_steps::wait_until_settled(cx, &s.cluster).await?;
+                if !state.force {
+                    shard_steps::wait_until_settled(cx, &state.cluster).await?;
                 }
-                services::nodes::shards::record(&cx.app, &s.cluster, true).await
+                services::nodes::shards::record(&cx.app, &state.cluster, true).await
             }
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        output::NodeOutput { cluster: s.cluster.clone(), node: s.node.clone() }
+    fn output(&self, state: &State) -> impl Serialize {
+        output::NodeOutput { cluster: state.cluster.clone(), node: state.node.clone() }
     }
 }
 

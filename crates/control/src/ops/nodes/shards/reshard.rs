@@ -96,58 +96,68 @@ impl Operation for Reshard {
         .progress("Changing the shards of {}", "Changed the shards of {}");
     const PREEMPTIBLE: bool = true;
 
-    async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_all_hosts(app, &s.cluster).await
+    async fn check(&self, app: &App, state: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::FinishMoves => finish_moves(cx, &s.cluster).await,
+            Effect::FinishMoves => finish_moves(cx, &state.cluster).await,
             Effect::Plan => {
                 let states = services::nodes::shards::states(
                     &cx.app,
-                    &shard_steps::wait_until_settled(cx, &s.cluster).await?,
+                    &shard_steps::wait_until_settled(cx, &state.cluster).await?,
                 )?;
-                s.before = slot_map::of(&states);
-                s.wanted = slot_map::balanced(&s.before, &s.numbers);
-                slot_map::refuse_without_memory(&states, &slot_map::moves(&s.before, &s.wanted))
+                state.before = slot_map::of(&states);
+                state.wanted = slot_map::balanced(&state.before, &state.numbers);
+                slot_map::refuse_without_memory(
+                    &states,
+                    &slot_map::moves(&state.before, &state.wanted),
+                )
             }
-            Effect::SafetyBackup if s.safety.is_none() && s.before != s.wanted => {
-                s.safety = Some(safety_backup(cx, &s.cluster).await?);
+            Effect::SafetyBackup if state.safety.is_none() && state.before != state.wanted => {
+                state.safety = Some(safety_backup(cx, &state.cluster).await?);
                 Ok(())
             }
-            Effect::AddNodes => add_nodes(cx, s).await,
-            Effect::Move => move_to(cx, &s.cluster, &s.wanted).await,
+            Effect::AddNodes => add_nodes(cx, state).await,
+            Effect::Move => move_to(cx, &state.cluster, &state.wanted).await,
             Effect::Retire => {
-                remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await
+                remove(cx, &state.cluster, |shard| !state.numbers.contains(&shard.number)).await
             }
             Effect::OpenEndpoint => {
-                routes::route_by_role(cx, &s.cluster).await?;
-                node_steps::wait_running(cx, &s.cluster).await
+                routes::route_by_role(cx, &state.cluster).await?;
+                node_steps::wait_running(cx, &state.cluster).await
             }
             Effect::SafetyBackup => Ok(()),
         }
     }
 
-    async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Db,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         match step {
-            Db::Reserve => reserve(cx, tx, s).await,
-            Db::Ready => set_phase(tx, s, None).await,
+            Db::Reserve => reserve(cx, tx, state).await,
+            Db::Ready => set_phase(tx, state, None).await,
             Db::Forget => {
-                let shards = store::clusters::get(tx, &s.cluster).await?.setup.shards;
-                let emptied = shards.into_iter().filter(|shard| !s.numbers.contains(&shard.number));
-                forget(tx, &s.cluster, emptied.flat_map(|shard| shard.nodes).collect()).await
+                let shards = store::clusters::get(tx, &state.cluster).await?.setup.shards;
+                let emptied =
+                    shards.into_iter().filter(|shard| !state.numbers.contains(&shard.number));
+                forget(tx, &state.cluster, emptied.flat_map(|shard| shard.nodes).collect()).await
             }
         }
     }
 
-    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Move => move_to(cx, &s.cluster, &s.before).await,
+            UndoEffect::Move => move_to(cx, &state.cluster, &state.before).await,
             UndoEffect::AddNodes => {
-                remove(cx, &s.cluster, |shard| s.new.contains_key(&shard.number)).await?;
-                let mut topology = topology::load(&cx.app, &s.cluster).await?;
-                topology.nodes.retain(|node| !s.is_new(&node.id));
+                remove(cx, &state.cluster, |shard| state.new.contains_key(&shard.number)).await?;
+                let mut topology = topology::load(&cx.app, &state.cluster).await?;
+                topology.nodes.retain(|node| !state.is_new(&node.id));
                 routes::route_as_desired(cx, &topology).await
             }
         }
@@ -158,9 +168,9 @@ impl Operation for Reshard {
         UndoDb::Ready: UndoDb,
         _cx: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
-        set_phase(tx, s, Some(NodeStatus::Seeding)).await
+        set_phase(tx, state, Some(NodeStatus::Seeding)).await
     }
 
     /// New nodes that were marked as running may have slots, and stay.
@@ -169,33 +179,35 @@ impl Operation for Reshard {
         end: OperationOutcome<'_>,
         _: &StepContext<App>,
         tx: &mut Tx,
-        s: &mut State,
+        state: &mut State,
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Succeeded | OperationOutcome::Stuck(_)) {
             return Ok(());
         }
-        let unborn = store::nodes::of_cluster(tx, &s.cluster)
+        let unfinished = store::nodes::of_cluster(tx, &state.cluster)
             .await?
             .into_iter()
-            .filter(|node| s.is_new(&node.id) && node.phase.is_some());
-        forget(tx, &s.cluster, unborn.map(|node| node.id).collect()).await
+            .filter(|node| state.is_new(&node.id) && node.phase.is_some());
+        forget(tx, &state.cluster, unfinished.map(|node| node.id).collect()).await
     }
 
-    fn needs_step(&self, step: Steps, s: &State) -> bool {
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
         match step {
-            Steps::Reserve | Steps::AddNodes | Steps::Ready => !s.new.is_empty(),
+            Steps::Reserve | Steps::AddNodes | Steps::Ready => !state.new.is_empty(),
             _ => true,
         }
     }
 
-    fn output(&self, s: &State) -> impl Serialize {
-        let moved: usize =
-            slot_map::moves(&s.before, &s.wanted).iter().map(|one| one.slots.len()).sum();
+    fn output(&self, state: &State) -> impl Serialize {
+        let moved: usize = slot_map::moves(&state.before, &state.wanted)
+            .iter()
+            .map(|slot_move| slot_move.slots.len())
+            .sum();
         output::ClusterResharded {
-            cluster: s.cluster.clone(),
-            shards: s.numbers.len(),
+            cluster: state.cluster.clone(),
+            shards: state.numbers.len(),
             slots_moved: Some(moved),
-            safety_backup: s.safety.clone(),
+            safety_backup: state.safety.clone(),
         }
     }
 }
@@ -215,14 +227,15 @@ pub(super) async fn safety_backup(cx: &StepContext<App>, cluster: &ClusterId) ->
     .await
 }
 
-async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    s.placing.nodes = s.new.values().flatten().map(|(node, _)| (node.clone(), None)).collect();
-    s.placing.take(&cx.app, tx, &s.cluster, s.default_port, &[]).await?;
-    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    for (shard, nodes) in &s.new {
+async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    state.placing.nodes =
+        state.new.values().flatten().map(|(node, _)| (node.clone(), None)).collect();
+    state.placing.take(&cx.app, tx, &state.cluster, state.default_port, &[]).await?;
+    let mut cluster = store::clusters::get(tx, &state.cluster).await?;
+    for (shard, nodes) in &state.new {
         for (id, host) in nodes.iter().cloned() {
             let number = cluster.next_node;
-            let address = s.placing.address_of(&id)?;
+            let address = state.placing.address_of(&id)?;
             let phase = Some(NodeStatus::Seeding);
             let name = format!("{}-{number}", cluster.name);
             let created_at = cx.app.now();
@@ -230,7 +243,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
                 tx,
                 &Node {
                     id,
-                    cluster: s.cluster.clone(),
+                    cluster: state.cluster.clone(),
                     name,
                     number,
                     host,
@@ -249,31 +262,31 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
     store::clusters::update(tx, &cluster).await
 }
 
-async fn add_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
-    addresses::node_endpoints(&cx.app, &s.cluster).await?;
-    tunnels::connect(&cx.app, &s.cluster).await?;
-    let topology = topology::load(&cx.app, &s.cluster).await?;
-    for node in topology.nodes.iter().filter(|node| s.is_new(&node.id)) {
+async fn add_nodes(cx: &StepContext<App>, state: &State) -> Result<()> {
+    addresses::node_endpoints(&cx.app, &state.cluster).await?;
+    tunnels::connect(&cx.app, &state.cluster).await?;
+    let topology = topology::load(&cx.app, &state.cluster).await?;
+    for node in topology.nodes.iter().filter(|node| state.is_new(&node.id)) {
         call_agent(cx, PrepareNode { plan: topology.plan(node)? }).await?;
     }
     // Clients hear of a node as soon as it joins.
-    routes::route_by_role(cx, &s.cluster).await?;
-    for node in topology.primaries().filter(|node| s.is_new(&node.id)) {
+    routes::route_by_role(cx, &state.cluster).await?;
+    for node in topology.primaries().filter(|node| state.is_new(&node.id)) {
         call_agent(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
         call_agent(cx, MeetNodes { plan: topology.plan(node)? }).await?;
     }
     let mut joins = vec![];
-    for node in topology.replicas().filter(|node| s.is_new(&node.id)) {
+    for node in topology.replicas().filter(|node| state.is_new(&node.id)) {
         joins.push(call_agent(cx, hosts::join_request(&cx.app, &topology, node).await?));
     }
     try_join_all(joins).await.map(drop)
 }
 
-async fn set_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<()> {
-    for node in store::nodes::of_cluster(tx, &s.cluster)
+async fn set_phase(tx: &mut Tx, state: &State, phase: Option<NodeStatus>) -> Result<()> {
+    for node in store::nodes::of_cluster(tx, &state.cluster)
         .await?
         .into_iter()
-        .filter(|node| s.is_new(&node.id))
+        .filter(|node| state.is_new(&node.id))
     {
         store::nodes::update(tx, &Node { phase, ..node }).await?;
     }
@@ -330,16 +343,16 @@ async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> 
         )
         .await?;
         for (from, source) in states.iter().filter(|(from, _)| *from != to) {
-            let begun = incoming.intersection(&source.slots);
+            let importing = incoming.intersection(&source.slots);
             let arrived = source.open.intersection(&target.slots);
-            if !begun.is_empty() || !arrived.is_empty() {
+            if !importing.is_empty() || !arrived.is_empty() {
                 perform(
                     cx,
                     &topology,
                     Move {
                         from: *from,
                         to: *to,
-                        slots: begun.iter().chain(arrived.iter()).collect(),
+                        slots: importing.iter().chain(arrived.iter()).collect(),
                     },
                 )
                 .await?;
@@ -358,10 +371,10 @@ async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> 
     Ok(())
 }
 
-/// Until the primaries have these slots, and all nodes know it.
+/// Moves slots until the primaries have the `wanted` ones, and all nodes agree.
 async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<()> {
     finish_moves(cx, cluster).await?;
-    // Once more than is needed to find nothing left.
+    // The last round only confirms that no move is left.
     for _ in 0..3 {
         let topology = shard_steps::wait_until_settled(cx, cluster).await?;
         let moves = slot_map::moves(
@@ -371,8 +384,8 @@ async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -
         if moves.is_empty() {
             return Ok(());
         }
-        for one in moves {
-            perform(cx, &topology, one).await?;
+        for slot_move in moves {
+            perform(cx, &topology, slot_move).await?;
         }
     }
     Err(Error::unavailable(
@@ -385,12 +398,12 @@ async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -
 async fn remove(
     cx: &StepContext<App>,
     cluster: &ClusterId,
-    goes: impl Fn(&Shard) -> bool,
+    is_removed: impl Fn(&Shard) -> bool,
 ) -> Result<()> {
     let topology = services::nodes::shards::load(&cx.app, cluster).await?;
     let leaving: Vec<&Node> = topology
         .replicas_first()
-        .filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&goes))
+        .filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&is_removed))
         .collect();
     destroy::remove_empty_shards(cx, &topology, &leaving).await?;
     let peers = leaving.iter().map(|node| topology.peer(node)).collect::<Result<Vec<_>>>()?;
