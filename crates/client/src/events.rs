@@ -24,7 +24,7 @@ impl Events {
     pub async fn next(&mut self) -> Result<Option<Operation>> {
         loop {
             while let Some(event) = self.take_event() {
-                if let Some(data) = data_of(&event) {
+                if let Some(data) = event_data(&event) {
                     return serde_json::from_str(&data).map(Some).map_err(|e| {
                         Error::internal(format!("cannot read an event of the server: {e}"))
                     });
@@ -48,24 +48,24 @@ impl Events {
 }
 
 /// Returns the data of an event, or `None` for a comment (a keep-alive).
-fn data_of(event: &str) -> Option<String> {
+fn event_data(event: &str) -> Option<String> {
     let lines: Vec<&str> = event
         .lines()
-        .filter_map(|l| l.strip_prefix("data:"))
-        .map(|l| l.strip_prefix(' ').unwrap_or(l))
+        .filter_map(|line| line.strip_prefix("data:"))
+        .map(|line| line.strip_prefix(' ').unwrap_or(line))
         .collect();
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::data_of;
+    use super::event_data;
 
     #[test]
     fn data_lines_are_joined_and_comments_skipped() {
-        assert_eq!(data_of(": keep-alive\n\n"), None);
+        assert_eq!(event_data(": keep-alive\n\n"), None);
         assert_eq!(
-            data_of("event: x\ndata: {\"a\":\ndata: 1}\n\n").as_deref(),
+            event_data("event: x\ndata: {\"a\":\ndata: 1}\n\n").as_deref(),
             Some("{\"a\":\n1}")
         );
     }

@@ -169,7 +169,7 @@ impl Client {
         let response =
             problem::check(self.request(request).send().await.map_err(unreachable)?).await?;
         let size = response.content_length();
-        let name = response
+        let disposition = response
             .headers()
             .get("content-disposition")
             .and_then(|v| v.to_str().ok())
@@ -181,7 +181,7 @@ impl Client {
             )
             .with_internal_detail(e)
         };
-        Ok((Box::pin(response.bytes_stream().map_err(interrupted)), size, name))
+        Ok((Box::pin(response.bytes_stream().map_err(interrupted)), size, disposition))
     }
 
     /// Sends a request whose reply the caller knows, such as the plan of a dry run.
@@ -196,16 +196,16 @@ impl Client {
     async fn exchange(&self, raw: &RawRequest, idempotency_key: Option<String>) -> Result<Bytes> {
         let is_change = raw.method != request::Method::Get
             && !raw.query.iter().any(|(name, _)| name == "dry_run");
-        let failed = |e: reqwest::Error| {
+        let to_error = |e: reqwest::Error| {
             if is_change && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) }
         };
         let mut request = self.request(raw);
         if let Some(key) = idempotency_key {
             request = request.header("Idempotency-Key", key);
         }
-        let response = problem::check(request.send().await.map_err(failed)?).await?;
+        let response = problem::check(request.send().await.map_err(to_error)?).await?;
         self.note_warnings(&response);
-        response.bytes().await.map_err(failed)
+        response.bytes().await.map_err(to_error)
     }
 
     /// The server stores a change before it answers, so a missing answer does not mean that nothing

@@ -8,10 +8,10 @@ use reqwest::{ClientBuilder, tls::TlsInfo};
 use tower::{BoxError, util::MapResultLayer};
 
 pub(crate) fn refuse(builder: ClientBuilder) -> ClientBuilder {
-    builder.tls_info(true).connector_layer(MapResultLayer::new(unless_node))
+    builder.tls_info(true).connector_layer(MapResultLayer::new(refuse_node_certificate))
 }
 
-fn unless_node<C: Connection>(connected: Result<C, BoxError>) -> Result<C, BoxError> {
+fn refuse_node_certificate<C: Connection>(connected: Result<C, BoxError>) -> Result<C, BoxError> {
     let connection = connected?;
     let mut extras = Default::default();
     connection.connected().get_extras(&mut extras);

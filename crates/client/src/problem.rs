@@ -11,10 +11,10 @@ pub async fn check(response: Response) -> Result<Response> {
     }
     let status = response.status().as_u16();
     let bytes = response.bytes().await.unwrap_or_default();
-    Err(error(status, &bytes))
+    Err(parse_error(status, &bytes))
 }
 
-fn error(status: u16, body: &[u8]) -> Error {
+fn parse_error(status: u16, body: &[u8]) -> Error {
     match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => Error {
             field: problem.field,
@@ -22,10 +22,14 @@ fn error(status: u16, body: &[u8]) -> Error {
             choices: problem.choices,
             actions: problem.actions,
             install: problem.install.map(Box::new),
-            ..Error::new(kind(status, &problem.code), problem.code.as_str().into(), problem.detail)
+            ..Error::new(
+                error_kind(status, &problem.code),
+                problem.code.as_str().into(),
+                problem.detail,
+            )
         },
         Err(_) => Error::new(
-            kind(status, ""),
+            error_kind(status, ""),
             ErrorCode::UnexpectedAnswer,
             format!("the server answered {status} without a reason; is it a Mainstay server?"),
         ),
@@ -33,7 +37,7 @@ fn error(status: u16, body: &[u8]) -> Error {
 }
 
 /// A few kinds share a status and are told apart by their code.
-fn kind(status: u16, code: &str) -> ErrorKind {
+fn error_kind(status: u16, code: &str) -> ErrorKind {
     match (status, code) {
         (_, "integrity" | "backup_damaged") => ErrorKind::Integrity,
         (_, "timed_out") => ErrorKind::TimedOut,
@@ -61,7 +65,7 @@ mod tests {
     #[test]
     fn a_problem_reads_back() {
         let body = br#"{"type":"about:blank","title":"Conflict","status":409,"detail":"busy","code":"operation_in_progress","request_id":"r","operation":"op_1"}"#;
-        let e = error(409, body);
+        let e = parse_error(409, body);
         assert_eq!(
             (e.kind, e.code.as_str(), e.operation.as_deref()),
             (ErrorKind::Conflict, "operation_in_progress", Some("op_1"))
@@ -75,11 +79,11 @@ mod tests {
             "type": "about:blank", "title": "Conflict", "status": 409, "detail": "no primary",
             "code": "no_primary", "request_id": "r", "actions": [&action],
         });
-        assert_eq!(error(409, body.to_string().as_bytes()).actions, [action]);
+        assert_eq!(parse_error(409, body.to_string().as_bytes()).actions, [action]);
     }
 
     #[test]
     fn an_answer_of_something_else_is_named_as_such() {
-        assert_eq!(error(500, b"<html>").code, "unexpected_answer");
+        assert_eq!(parse_error(500, b"<html>").code, "unexpected_answer");
     }
 }

@@ -42,11 +42,11 @@ impl Client {
             problem::check(response).await?;
             return Err(not_a_console());
         }
-        let accepted = response
+        let is_accepted = response
             .headers()
             .get("sec-websocket-accept")
             .is_some_and(|v| v.as_bytes() == derive_accept_key(key.as_bytes()).as_bytes());
-        if !accepted {
+        if !is_accepted {
             return Err(not_a_console());
         }
         let upgraded = response.upgrade().await.map_err(unreachable)?;

@@ -108,14 +108,14 @@ pub(super) async fn lose_and_recover(
         .into_iter()
         .filter(|_| recovered.clusters.iter().all(|cluster| cluster.reason.is_none()))
     {
-        let found = data.fingerprint(&login, rows).await?;
+        let actual = data.fingerprint(&login, rows).await?;
         let at = recovered
             .clusters
             .iter()
             .find(|cluster| cluster.cluster == name)
             .and_then(|cluster| cluster.data_as_of);
-        table_rows.push(vec![name.to_string(), or_dash(at, local_time), found.to_string()]);
-        compare(&mut faults, &format!("{name} after the recovery"), &expected, found);
+        table_rows.push(vec![name.to_string(), or_dash(at, local_time), actual.to_string()]);
+        compare(&mut faults, &format!("{name} after the recovery"), &expected, actual);
     }
     let table = grid(
         &["recovered cluster", "data as of", "read with the old login"],

@@ -147,9 +147,9 @@ async fn wait_for_user(workspace: &DemoWorkspace, address: &str, summary: &str) 
 
 fn find_installed<'a>(engines: &'a [Engine], candidates: &[&str]) -> Outcome<&'a Engine> {
     let named = |name: &&str| engines.iter().find(|engine| engine.name == **name);
-    let found: Vec<&Engine> = candidates.iter().filter_map(named).collect();
-    found.iter().find(|engine| engine.available).copied().ok_or_else(|| {
-        let hints: Vec<String> = found
+    let known_engines: Vec<&Engine> = candidates.iter().filter_map(named).collect();
+    known_engines.iter().find(|engine| engine.available).copied().ok_or_else(|| {
+        let hints: Vec<String> = known_engines
             .iter()
             .map(|engine| format!("{}: {}", engine.title, engine.install_hint))
             .collect();

@@ -176,9 +176,9 @@ async fn continue_recovery(request: Request, storages: &dyn Storages) -> Result<
         return staging::refuse_existing_installation(&dir)
             .and(Err(Error::internal("the database has vanished")));
     }
-    if let Some((named, used)) =
+    if let Some((requested, used)) =
         request.backup.as_ref().zip(own_history::used_backup(&store).await?)
-        && named != used.as_str()
+        && requested != used.as_str()
     {
         store.close().await;
         let message = format!(
@@ -273,13 +273,13 @@ impl PlannedRecovery {
                 plan.cluster.name
             ));
         }
-        let size = |plan: &ClusterPlan| {
+        let restored_bytes = |plan: &ClusterPlan| {
             Some(
                 plan.best()?.1.data_bytes?
                     * (plan.nodes.len() / plan.cluster.setup.shards.len().max(1)) as u64,
             )
         };
-        let needed: u64 = self.clusters.iter().filter_map(size).sum();
+        let needed: u64 = self.clusters.iter().filter_map(restored_bytes).sum();
         if let Some(free) = new_machine::free_bytes(&self.data_dir).filter(|free| *free < needed) {
             self.warnings.push(format!(
                 "the clusters need about {}, and the disk has {} free; those that do not fit fail. Enlarge the disk, and repeat this command",

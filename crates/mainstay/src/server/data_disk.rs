@@ -85,13 +85,13 @@ pub fn explain_missing(dir: &Path) -> Option<String> {
     // /etc/fstab is ignored if a person starts an existing installation by hand.
     let uses_fstab = !has_installation || marker.is_some() || marker_of_service().is_some();
     let fstab = read_mount_points("/etc/fstab").filter(|_| uses_fstab).unwrap_or_default();
-    let above = fstab.into_iter().filter(|point| {
+    let mounts_above = fstab.into_iter().filter(|point| {
         point.is_absolute() && (given.starts_with(point) || real.starts_with(point))
     });
     let facts = DataDiskFacts {
         has_installation,
         marked: marker.map(|marker| marker.mount_point),
-        expected: above.filter_map(|point| data_dir::resolve(&point).ok()).collect(),
+        expected: mounts_above.filter_map(|point| data_dir::resolve(&point).ok()).collect(),
         mounted: read_mount_points("/proc/self/mounts"),
     };
     find_missing(&facts).map(|missing| describe(&missing, &given))

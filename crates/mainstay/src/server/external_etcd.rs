@@ -41,7 +41,7 @@ fn parse_address(url: &str) -> Result<String> {
         Some((host, port)) => (host, port.parse().ok()),
         None => (rest, Some(DEFAULT_PORT)),
     };
-    let is_v6 = host
+    let is_ipv6 = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'))
         .is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
@@ -55,7 +55,9 @@ fn parse_address(url: &str) -> Result<String> {
             ),
         )
     };
-    port.filter(|_| is_v6 || is_name).map(|port: u16| format!("{host}:{port}")).ok_or_else(invalid)
+    port.filter(|_| is_ipv6 || is_name)
+        .map(|port: u16| format!("{host}:{port}"))
+        .ok_or_else(invalid)
 }
 
 #[cfg(test)]

@@ -21,10 +21,13 @@ pub(crate) async fn check_host_address(config: &Config, may_be_missing: bool) ->
 
 /// Binds the API's address. A missing address counts as a mistake only at the first start.
 pub(crate) async fn bind_api(address: SocketAddr, data_dir: &Path) -> Result<TcpListener> {
-    let comes_later =
+    let is_late_address =
         late_address::is_missing(address.ip()) && data_disk::has_installation(data_dir);
-    let bound =
-        if comes_later { late_address::listen(address) } else { TcpListener::bind(address).await };
+    let bound = if is_late_address {
+        late_address::listen(address)
+    } else {
+        TcpListener::bind(address).await
+    };
     bound.map_err(|e| {
         let holder = mainstay_gateway::holder_of(address)
             .map(|(pid, name)| format!(", in use by {name} (process {pid})"))

@@ -142,8 +142,9 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dialer, IpAdd
     })?;
     let local_ip = stream.get_ref().0.local_addr()?.ip();
     let unused_stream = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn PeerStream>));
-    let take = move || unused_stream.lock().take().ok_or_else(|| std::io::Error::other("closed"));
-    Ok((Arc::new(move || Box::pin(std::future::ready(take()))), local_ip))
+    let take_stream =
+        move || unused_stream.lock().take().ok_or_else(|| std::io::Error::other("closed"));
+    Ok((Arc::new(move || Box::pin(std::future::ready(take_stream()))), local_ip))
 }
 
 /// Runs the agent until `shutdown`. Engines and the gateway keep running afterwards.

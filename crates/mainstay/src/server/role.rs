@@ -126,17 +126,19 @@ async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<T
         return Ok((None, None));
     };
     let lease = Lease::at(control_plane.shared.url.reveal())?;
-    let last = std::fs::read_to_string(term_file(&dir))
+    let last_term = std::fs::read_to_string(term_file(&dir))
         .ok()
         .and_then(|term| term.parse().ok())
         .unwrap_or(0);
     if let Some(passed) = term_before_restart()
-        .filter(|passed| passed.term == last && boot_time() < passed.at + LEASE_MS)
+        .filter(|passed| passed.term == last_term && boot_time() < passed.at + LEASE_MS)
     {
         return Ok((Some(control_plane), Some(passed)));
     }
     let term = match timeout(CALL_TIMEOUT, lease.look()).await {
-        Ok(Ok(seen)) if seen.term() == last => take_lease(&lease, &seen, &dir).await,
+        Ok(Ok(heartbeat)) if heartbeat.term() == last_term => {
+            take_lease(&lease, &heartbeat, &dir).await
+        }
         _ => None,
     };
     Ok((Some(control_plane), term))
@@ -167,7 +169,7 @@ async fn renew_lease(lease: Lease, term: i64, mut confirmed: u64) -> &'static st
 /// is read each time, as a running host can become a standby or stop being one.
 async fn stand_by(data_dir: &Path) -> TermStart {
     let mut connected = None;
-    let mut seen = None::<(LeaseHeartbeat, u64)>;
+    let mut last_heartbeat = None::<(LeaseHeartbeat, u64)>;
     let mut last_error = None;
     loop {
         sleep(POLL_INTERVAL).await;
@@ -179,7 +181,7 @@ async fn stand_by(data_dir: &Path) -> TermStart {
         connected =
             known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
-        let heartbeat = timeout(call_timeout(seen.is_some()), async {
+        let heartbeat = timeout(call_timeout(last_heartbeat.is_some()), async {
             lease.watch(&own.host).await.and(lease.look().await)
         })
         .await;
@@ -194,12 +196,15 @@ async fn stand_by(data_dir: &Path) -> TermStart {
         }
         last_error = error;
         // After an outage of the store, the last leader gets the full time to renew its lease.
-        seen = heartbeat.ok().map(|beat| {
-            seen.take().filter(|(before, _)| *before == beat).unwrap_or((beat, boot_time()))
+        last_heartbeat = heartbeat.ok().map(|beat| {
+            last_heartbeat
+                .take()
+                .filter(|(before, _)| *before == beat)
+                .unwrap_or((beat, boot_time()))
         });
-        let last = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
-        if let Some((beat, since)) = &seen
-            && (beat.term().to_string() == last || boot_time() > since + TAKEOVER_AFTER_MS)
+        let last_term = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
+        if let Some((beat, since)) = &last_heartbeat
+            && (beat.term().to_string() == last_term || boot_time() > since + TAKEOVER_AFTER_MS)
             && !mainstay_agent::lacks_address(own.address)
             && matches!(timeout(CALL_TIMEOUT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
             && let Some(term_start) = take_lease(lease, beat, data_dir).await

@@ -230,9 +230,9 @@ fn start_tasks(
         tasks::start_replaced(app, shutdown);
         return Ok(None);
     }
-    let rehearses = !config.tasks.disabled.remove("rehearsals");
+    let runs_rehearsals = !config.tasks.disabled.remove("rehearsals");
     tasks::start(app, config.tasks.clone(), shutdown)?;
-    let start = config.rehearsals.filter(|_| rehearses);
+    let start = config.rehearsals.filter(|_| runs_rehearsals);
     Ok(start.map(|start| start(app.clone(), config, shutdown.clone())))
 }
 
@@ -279,7 +279,7 @@ fn stop_on_fatal_error(
     tokio::spawn(async move {
         let fatal = async {
             tokio::select! {
-                died = runner.fatal_error() => died,
+                error = runner.fatal_error() => error,
                 lost = lost => Some(lost),
                 () = restart.cancelled() => None,
             }

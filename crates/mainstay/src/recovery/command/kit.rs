@@ -92,13 +92,13 @@ pub fn choose_newest(
     target: &KitTarget<'_>,
     backup: Option<&str>,
 ) -> Outcome<usize> {
-    let fits = |candidate: &&FoundBackup| {
+    let is_candidate = |candidate: &&FoundBackup| {
         (candidate.error.is_none() || candidate.unchecked)
             && backup.is_none_or(|id| candidate.id == id)
     };
-    let best = |repositories: &[FoundRepositoryView]| {
+    let best_rank = |repositories: &[FoundRepositoryView]| {
         let rank = |repository: &FoundRepositoryView| {
-            let backups = repository.backups.iter().filter(fits);
+            let backups = repository.backups.iter().filter(is_candidate);
             let (made_at, is_checked) =
                 backups.map(|candidate| (candidate.created_at, !candidate.unchecked)).max()?;
             Some((made_at.max(repository.wal_until.unwrap_or(made_at)), is_checked))
@@ -122,7 +122,7 @@ pub fn choose_newest(
                 clean(reason)
             ));
         }
-        let Some(rank) = best(repositories) else { continue };
+        let Some(rank) = best_rank(repositories) else { continue };
         if chosen.is_none_or(|(_, newest)| rank > newest) {
             chosen = Some((*index, rank));
         }
