@@ -34,7 +34,7 @@ pub fn control_plane_kit(project: &Project, kit: recovery_kit::Kit) -> dto::Reco
         "To restore one cluster alone, or without Mainstay, use the recovery kit of its project.",
         "Created at \"made_at\": storages and keys that were added or changed later are not included.",
     ];
-    dto::RecoveryKit { read_me: read_me.map(String::from).to_vec(), ..of(project, kit) }
+    dto::RecoveryKit { read_me: read_me.map(String::from).to_vec(), ..project_kit(project, kit) }
 }
 
 fn read_me() -> Vec<String> {

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 /// What is limited: `connections`, `memory`, `transaction_ids`, `multixact_ids`,
 /// `multixact_members`, `sequence` (the sequence or auto-increment column that is nearest to its
 /// end) or `disk`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitName {
     Connections,

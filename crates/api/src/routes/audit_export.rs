@@ -166,7 +166,7 @@ fn csv_cell(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::routes::audit_export::cell;
+    use crate::routes::audit_export::csv_cell;
 
     #[test]
     fn what_looks_like_a_formula_is_text() {

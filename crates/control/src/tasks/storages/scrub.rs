@@ -81,7 +81,7 @@ async fn scrub_cluster(
             }
             Some(row) => measure_daily(app, cluster, row).await?,
             None if is_due => {
-                drop(scrub_storage(app, cluster, &storage, &newest, scrub_record).await?)
+                scrub_storage(app, cluster, &storage, &newest, scrub_record).await?;
             }
             None => {}
         }

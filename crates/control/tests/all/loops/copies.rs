@@ -403,7 +403,7 @@ async fn a_group_backup_is_what_its_parts_are() {
     let (whole, id) = groups::back_up(fixture.app(), &test_actor(), &group, new).await.unwrap();
     fixture.end(&id).await;
     fixture.world.fakes.faults.switch("storage.gone.second", false);
-    let look = || async {
+    let reload = || async {
         groups::resolve_backup(fixture.app(), &project, whole.id.as_str()).await.unwrap()
     };
     let now = reload().await;
