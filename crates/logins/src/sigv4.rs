@@ -8,7 +8,8 @@ use mainstay_model::Secret;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
 
-pub const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+pub const EMPTY_PAYLOAD_SHA256: &str =
+    "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 pub struct Signer<'a> {
     pub access_key: &'a str,
@@ -56,22 +57,32 @@ impl Signer<'_> {
             "AWS4-HMAC-SHA256\n{time}\n{scope}\n{}",
             hex::encode(Sha256::digest(&canonical))
         );
-        let signature = hex::encode(mac(&self.key(&day), &text));
+        let signature = hex::encode(hmac_sha256(&self.signing_key(&day), &text));
         let credential = format!("{}/{scope}", self.access_key);
         added.push(("authorization", format!("AWS4-HMAC-SHA256 Credential={credential},SignedHeaders={names},Signature={signature}")));
         added
     }
 
-    fn key(&self, day: &str) -> Vec<u8> {
+    fn signing_key(&self, day: &str) -> Vec<u8> {
         let seed = format!("AWS4{}", self.secret.reveal());
         [day, self.region, self.service, "aws4_request"]
             .iter()
-            .fold(seed.into_bytes(), |key, part| mac(&key, part))
+            .fold(seed.into_bytes(), |key, part| hmac_sha256(&key, part))
     }
 }
 
-fn mac(key: &[u8], text: &str) -> Vec<u8> {
+fn hmac_sha256(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
+}
+
+/// Percent-encodes a query value or one segment of a path, including its slashes.
+pub fn encode_component(text: &str) -> String {
+    encoded(text, false)
+}
+
+/// Percent-encodes a path, and keeps its slashes.
+pub fn encode_path(text: &str) -> String {
+    encoded(text, true)
 }
 
 /// Percent-encodes text as SigV4 requires. Set `keep_slash` for a path.
@@ -112,7 +123,7 @@ mod tests {
             path: "/test.txt",
             query: "",
             headers: &headers,
-            payload: EMPTY,
+            payload: EMPTY_PAYLOAD_SHA256,
         };
         let signed = signer.headers(&request, "2013-05-24T00:00:00Z".parse().unwrap());
         let (_, authorization) = signed.iter().find(|(n, _)| *n == "authorization").unwrap();

@@ -14,12 +14,15 @@ use russh::{
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 
+/// The most replies that are read in a keyboard-interactive login.
+const MAX_INTERACTIVE_ROUNDS: usize = 3;
+
 /// An SSH connection, which closes when it is dropped.
 pub type Connection = client::Handle<HostKeyVerifier>;
 
-pub enum NotConnected {
+pub enum ConnectError {
     /// The fingerprints of the keys that the server has instead.
-    OtherKeys(Vec<String>),
+    HostKeyMismatch(Vec<String>),
     Failed(russh::Error),
 }
 
@@ -27,20 +30,20 @@ pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// Connects, trying one host key algorithm after the other (`first` before the rest) until a key
-/// has the `wanted` fingerprint. Without a fingerprint, it only fetches one key and fails.
+/// Connects, trying one host key algorithm after the other (`preferred` before the rest) until a
+/// key has the `wanted` fingerprint. Without a fingerprint, it only fetches one key and fails.
 pub async fn connect(
     addresses: &[SocketAddr],
     wanted: Option<&str>,
-    first: Option<Algorithm>,
+    preferred: Option<Algorithm>,
     keepalive_interval: Option<Duration>,
-) -> Result<(Connection, PublicKey), NotConnected> {
+) -> Result<(Connection, PublicKey), ConnectError> {
     let mut algorithms = Config::default().preferred.key.to_vec();
-    let mut others = vec![];
+    let mut other_fingerprints = vec![];
     algorithms.sort_by_key(|algorithm| {
-        !first.as_ref().is_some_and(|first| is_same_algorithm(algorithm, first))
+        !preferred.as_ref().is_some_and(|preferred| is_same_algorithm(algorithm, preferred))
     });
-    while !algorithms.is_empty() && (wanted.is_some() || others.is_empty()) {
+    while !algorithms.is_empty() && (wanted.is_some() || other_fingerprints.is_empty()) {
         let mut config = Config::default();
         config.keepalive_interval = keepalive_interval;
         config.preferred.key = algorithms.clone().into();
@@ -52,7 +55,7 @@ pub async fn connect(
             HostKeyVerifier { wanted: wanted.map(String::from), presented: presented.clone() };
         let connected = client::connect_stream(
             Arc::new(config),
-            stream.map_err(|e| NotConnected::Failed(e.into()))?,
+            stream.map_err(|e| ConnectError::Failed(e.into()))?,
             handler,
         )
         .await;
@@ -60,14 +63,14 @@ pub async fn connect(
         match (connected, presented) {
             (_, Some(key)) if wanted != Some(&fingerprint(&key)) => {
                 algorithms.retain(|algorithm| !is_same_algorithm(algorithm, &key.algorithm()));
-                others.push(fingerprint(&key));
+                other_fingerprints.push(fingerprint(&key));
             }
             (Ok(connection), Some(key)) => return Ok((connection, key)),
             (Ok(_) | Err(russh::Error::NoCommonAlgo { .. }), _) => break,
-            (Err(e), _) => return Err(NotConnected::Failed(e)),
+            (Err(e), _) => return Err(ConnectError::Failed(e)),
         }
     }
-    Err(NotConnected::OtherKeys(others))
+    Err(ConnectError::HostKeyMismatch(other_fingerprints))
 }
 
 fn is_same_algorithm(algorithm: &Algorithm, other: &Algorithm) -> bool {
@@ -93,7 +96,7 @@ impl Handler for HostKeyVerifier {
     }
 }
 
-pub fn private_key(text: &str) -> Result<PrivateKey> {
+pub fn parse_private_key(text: &str) -> Result<PrivateKey> {
     if PublicKey::from_openssh(text.trim()).is_ok() {
         return Err(Error::invalid(
             "ssh_key",
@@ -105,7 +108,8 @@ pub fn private_key(text: &str) -> Result<PrivateKey> {
     })
 }
 
-pub async fn key_fits(
+/// Logs in with the key. Returns whether the server accepted it.
+pub async fn authenticate_with_key(
     ssh: &mut Connection,
     user: &str,
     key: PrivateKey,
@@ -123,7 +127,7 @@ pub async fn key_fits(
 
 /// Whether the server accepts the password. Some servers take it only by keyboard-interactive
 /// authentication.
-pub async fn password_fits(
+pub async fn authenticate_with_password(
     ssh: &mut Connection,
     user: &str,
     password: &str,
@@ -132,7 +136,7 @@ pub async fn password_fits(
         return Ok(true);
     }
     let mut answer = ssh.authenticate_keyboard_interactive_start(user, None).await?;
-    for _ in 0..3 {
+    for _ in 0..MAX_INTERACTIVE_ROUNDS {
         answer = match answer {
             InteractiveReply::Success => return Ok(true),
             InteractiveReply::Failure { .. } => return Ok(false),

@@ -2,7 +2,7 @@
 //! all regions, by tag.
 
 use crate::{
-    http::{Cause, Http, JsonApi, Refusal, not_ordered},
+    http::{ApiError, AuthScheme, ErrorCause, Http, JsonApi, mark_not_ordered},
     names::{self, GIB, MIB, SOLD_OUT, X86_64},
 };
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use mainstay_drivers::{
     },
     wait::Wait,
 };
-use mainstay_logins::sigv4::encoded;
+use mainstay_logins::sigv4::encode_component;
 use mainstay_model::{
     Error, ErrorCode, Result,
     provider::{MachinePlan, Price, ProviderRegion},
@@ -33,7 +33,7 @@ const ORDER_PAUSE_SECONDS: [u64; 3] = [1, 2, 4];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
     let api = JsonApi {
-        http: Http::new(spec, false, read_refusal)?,
+        http: Http::new(spec, AuthScheme::Token, parse_api_error)?,
         base: "https://api.digitalocean.com",
         per_page: 200,
         has_more,
@@ -135,7 +135,7 @@ struct OrderKey {
 
 /// Adds the required scopes, because DigitalOcean's refusal does not name the one that a token
 /// lacks.
-fn name_key_scopes(e: Error) -> Error {
+fn explain_key_scopes(e: Error) -> Error {
     match e.code {
         ErrorCode::ProviderCredentials => {
             e.context("the token needs the scopes ssh_key:read, ssh_key:create and ssh_key:delete")
@@ -144,14 +144,14 @@ fn name_key_scopes(e: Error) -> Error {
     }
 }
 
-fn read_refusal(status: u16, body: &[u8]) -> Refusal {
+fn parse_api_error(status: u16, body: &[u8]) -> ApiError {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = body["id"].as_str().unwrap_or_default();
     // Errors about tags have `error` in place of `message`.
     let message = body["message"].as_str().or(body["error"].as_str()).unwrap_or_default();
-    Refusal::new(
+    ApiError::new(
         status,
-        (status == 404 && code == "not_found").then_some(Cause::NotFound),
+        (status == 404 && code == "not_found").then_some(ErrorCause::NotFound),
         code,
         message,
     )
@@ -213,7 +213,7 @@ impl DigitalOcean {
             .iter()
             .flatten()
             .find_map(|tag| tag.strip_prefix(MACHINE_LABEL)?.strip_prefix(':'));
-        let (machine, is_labelled) = names::identify(
+        let (machine, is_labelled) = names::identify_machine(
             &self.installation,
             &droplet.name,
             contains(&droplet.tags, &self.tag),
@@ -234,7 +234,7 @@ impl DigitalOcean {
 
     /// Returns the IDs of the installation's firewalls. Names are not unique, and a droplet gets
     /// the rules of all firewalls with its tag, so all of them are kept up to date.
-    async fn firewalls(&self) -> Result<Vec<String>> {
+    async fn firewall_ids(&self) -> Result<Vec<String>> {
         let name = names::firewall_name(&self.installation);
         let firewalls: Vec<Firewall> = self.api.list("/v2/firewalls", "firewalls", &[]).await?;
         Ok(firewalls
@@ -258,7 +258,7 @@ impl DigitalOcean {
 
     /// Returns the IDs of the installation's SSH keys. Keys have no tags, and their names are not
     /// unique.
-    async fn keys(&self) -> Result<Vec<u64>> {
+    async fn ssh_key_ids(&self) -> Result<Vec<u64>> {
         let name = names::ssh_key_name(&self.installation);
         let keys: Vec<SshKey> = self.api.list("/v2/account/keys", "ssh_keys", &[]).await?;
         Ok(keys.into_iter().filter(|key| key.name == name).map(|key| key.id).collect())
@@ -266,13 +266,13 @@ impl DigitalOcean {
 
     /// Registers the SSH key unless it exists, and waits until a new one can be read.
     async fn ensure_key(&self, public_key: &str) -> Result<OrderKey> {
-        if let Some(id) = self.keys().await?.pop() {
+        if let Some(id) = self.ssh_key_ids().await?.pop() {
             return Ok(OrderKey { id, is_new: false });
         }
         let body =
             json!({ "name": names::ssh_key_name(&self.installation), "public_key": public_key });
         let reply = self.api.write(Method::POST, "/v2/account/keys", Some(&body)).await?;
-        let created = self.api.http.accept(reply)?;
+        let created = self.api.http.require_success(reply)?;
         let id = self.api.read::<SshKey>(&created, "ssh_key")?.id;
         let path = format!("/v2/account/keys/{id}");
         let mut wait = Wait::new(KEY_TIMEOUT, KEY_POLL_INTERVAL);
@@ -289,7 +289,7 @@ impl DigitalOcean {
     }
 
     async fn delete_keys(&self) -> Result<()> {
-        for id in self.keys().await? {
+        for id in self.ssh_key_ids().await? {
             self.api.delete(&format!("/v2/account/keys/{id}")).await?;
         }
         Ok(())
@@ -300,7 +300,7 @@ impl DigitalOcean {
             // The API does not describe its reply for a tag that exists. If there is no tag, the
             // firewall is refused.
             Err(refusal) if matches!(refusal.status, 409 | 422) => Ok(()),
-            reply => self.api.http.accept(reply).map(drop),
+            reply => self.api.http.require_success(reply).map(drop),
         }
     }
 }
@@ -320,7 +320,7 @@ impl Provider for DigitalOcean {
         let region = regions
             .iter()
             .find(|known| known.slug == region)
-            .ok_or_else(|| names::unknown_region(self.api.http.name(), region))?;
+            .ok_or_else(|| names::unknown_region_error(self.api.http.name(), region))?;
         let sizes: Vec<Size> = self.api.list("/v2/sizes", "sizes", &[]).await?;
         Ok(sizes.iter().filter_map(|size| size.plan(region)).collect())
     }
@@ -331,7 +331,7 @@ impl Provider for DigitalOcean {
             Some(chosen) => {
                 let image: Option<Image> = self
                     .api
-                    .get(&format!("/v2/images/{}", encoded(chosen, false)), "image")
+                    .get(&format!("/v2/images/{}", encode_component(chosen)), "image")
                     .await?;
                 image.filter(|image| image.is_available(region)).map(|_| chosen.clone())
             }
@@ -346,21 +346,21 @@ impl Provider for DigitalOcean {
                     .map(|(_, slug)| slug)
             }
         };
-        found.ok_or_else(|| self.api.http.no_image(region, architecture))
+        found.ok_or_else(|| self.api.http.no_image_error(region, architecture))
     }
 
     async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         let mut droplets: Vec<Droplet> = self.api.list("/v2/droplets", "droplets", &[]).await?;
         droplets.retain(|droplet| {
             contains(&droplet.tags, &self.tag)
-                || names::machine_in_name(&self.installation, &droplet.name).is_some()
+                || names::machine_id_from_name(&self.installation, &droplet.name).is_some()
         });
         droplets.retain(|droplet| region.is_none_or(|region| droplet.region.slug == region));
         Ok(droplets.into_iter().map(|droplet| self.to_machine(droplet)).collect())
     }
 
     async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
-        let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
+        let path = format!("/v2/droplets/{}", names::parse_numeric_id(remote_id)?);
         Ok(self.api.get::<Droplet>(&path, "droplet").await?.map(|droplet| self.to_machine(droplet)))
     }
 
@@ -379,26 +379,27 @@ impl Provider for DigitalOcean {
     }
 
     async fn check_order(&self, _: &[FirewallRule], _: usize) -> Result<Vec<String>> {
-        self.keys().await.map_err(name_key_scopes)?;
+        self.ssh_key_ids().await.map_err(explain_key_scopes)?;
         Ok(vec![])
     }
 
     async fn clean_up(&self) -> Result<()> {
         let _lock = self.api.http.lock_orders().await;
         if self.list_machines(None).await?.is_empty() {
-            self.delete_keys().await.map_err(name_key_scopes)
+            self.delete_keys().await.map_err(explain_key_scopes)
         } else {
             Ok(())
         }
     }
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
-        let image = self.image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
+        let image =
+            self.image(&new.region, &new.plan.architecture).await.map_err(mark_not_ordered)?;
         let image = image.parse::<u64>().map_or_else(|_| json!(image), Value::from);
         let _lock = self.api.http.lock_orders().await;
-        let key = self.ensure_key(&new.root_key).await.map_err(name_key_scopes);
+        let key = self.ensure_key(&new.root_key).await.map_err(explain_key_scopes);
         let key = key.map_err(|e| {
-            not_ordered(e.context("the SSH key for new machines could not be registered"))
+            mark_not_ordered(e.context("the SSH key for new machines could not be registered"))
         })?;
         let body = json!({
             "name": names::machine_name(&self.installation, new),
@@ -425,15 +426,15 @@ impl Provider for DigitalOcean {
     }
 
     async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {
-        let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
+        let path = format!("/v2/droplets/{}", names::parse_numeric_id(remote_id)?);
         let mut reply = self.api.write(Method::DELETE, &path, None).await?;
         // The droplet has a pending event, such as its creation. The caller asks again.
         if let Err(refusal) = &mut reply
             && refusal.status == 422
         {
-            refusal.cause = Cause::Busy;
+            refusal.cause = ErrorCause::Busy;
         }
-        self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
+        self.api.http.require_success_unless(ErrorCause::NotFound, reply).map(drop)
     }
 
     async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
@@ -441,13 +442,13 @@ impl Provider for DigitalOcean {
         let body = self.firewall_body(rules);
         let _lock = http.lock_firewall(None).await;
         self.create_tag().await?;
-        let ids = self.firewalls().await?;
+        let ids = self.firewall_ids().await?;
         for id in &ids {
-            http.accept(
+            http.require_success(
                 self.api
                     .write(
                         Method::PUT,
-                        &format!("/v2/firewalls/{}", encoded(id, false)),
+                        &format!("/v2/firewalls/{}", encode_component(id)),
                         Some(&body),
                     )
                     .await?,
@@ -456,13 +457,13 @@ impl Provider for DigitalOcean {
         if let Some(id) = ids.into_iter().min() {
             return Ok(id);
         }
-        let created =
-            http.accept(self.api.write(Method::POST, "/v2/firewalls", Some(&body)).await?)?;
+        let created = http
+            .require_success(self.api.write(Method::POST, "/v2/firewalls", Some(&body)).await?)?;
         Ok(self.api.read::<Firewall>(&created, "firewall")?.id)
     }
 
     async fn has_firewall(&self, _: &str) -> Result<bool> {
-        Ok(!self.firewalls().await?.is_empty())
+        Ok(!self.firewall_ids().await?.is_empty())
     }
 }
 
@@ -473,10 +474,10 @@ mod tests {
     #[test]
     fn only_the_providers_own_error_means_not_found() {
         assert_eq!(
-            read_refusal(404, br#"{"id":"not_found","message":"gone"}"#).cause,
-            Cause::NotFound
+            parse_api_error(404, br#"{"id":"not_found","message":"gone"}"#).cause,
+            ErrorCause::NotFound
         );
-        assert_eq!(read_refusal(404, b"<html>Not Found</html>").cause, Cause::Other);
+        assert_eq!(parse_api_error(404, b"<html>Not Found</html>").cause, ErrorCause::Other);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod orders;
 
 use crate::{
-    http::{Cause, Http, JsonApi, Refusal, not_ordered},
+    http::{ApiError, AuthScheme, ErrorCause, Http, JsonApi, mark_not_ordered},
     names::{self, AARCH64, GIB, SOLD_OUT, X86_64},
 };
 use async_trait::async_trait;
@@ -30,7 +30,7 @@ const ARCHITECTURES: [(&str, &str); 2] = [("x86", X86_64), ("arm", AARCH64)];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
     let api = JsonApi {
-        http: Http::new(spec, false, read_refusal)?,
+        http: Http::new(spec, AuthScheme::Token, parse_api_error)?,
         base: "https://api.hetzner.cloud/v1",
         per_page: 50,
         has_more,
@@ -160,19 +160,21 @@ struct ActionError {
     message: String,
 }
 
-fn read_refusal(status: u16, body: &[u8]) -> Refusal {
+fn parse_api_error(status: u16, body: &[u8]) -> ApiError {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = body["error"]["code"].as_str().unwrap_or_default();
     let cause = match code {
-        "token_readonly" => Some(Cause::Permission),
-        "resource_limit_exceeded" | "placement_group_member_limit_reached" => Some(Cause::Quota),
-        "resource_unavailable" | "placement_error" => Some(Cause::SoldOut),
-        "not_found" if status == 404 => Some(Cause::NotFound),
-        "uniqueness_error" => Some(Cause::Exists),
-        "conflict" | "locked" | "maintenance" => Some(Cause::Busy),
+        "token_readonly" => Some(ErrorCause::Permission),
+        "resource_limit_exceeded" | "placement_group_member_limit_reached" => {
+            Some(ErrorCause::Quota)
+        }
+        "resource_unavailable" | "placement_error" => Some(ErrorCause::SoldOut),
+        "not_found" if status == 404 => Some(ErrorCause::NotFound),
+        "uniqueness_error" => Some(ErrorCause::Exists),
+        "conflict" | "locked" | "maintenance" => Some(ErrorCause::Busy),
         _ => None,
     };
-    Refusal::new(status, cause, code, body["error"]["message"].as_str().unwrap_or_default())
+    ApiError::new(status, cause, code, body["error"]["message"].as_str().unwrap_or_default())
 }
 
 fn has_more(page: &Value, _: usize, _: usize) -> Option<bool> {
@@ -249,7 +251,7 @@ fn inbound_rules(rules: &[FirewallRule]) -> Vec<Value> {
 }
 
 impl Hetzner {
-    fn selector(&self) -> String {
+    fn label_selector(&self) -> String {
         format!("{INSTALLATION_LABEL}={}", self.installation)
     }
 
@@ -257,7 +259,7 @@ impl Hetzner {
         let is_ours = server.labels.get(INSTALLATION_LABEL) == Some(&self.installation);
         let label = server.labels.get(MACHINE_LABEL).map(String::as_str);
         let (machine, is_labelled) =
-            names::identify(&self.installation, &server.name, is_ours, label);
+            names::identify_machine(&self.installation, &server.name, is_ours, label);
         FoundMachine {
             remote_id: server.id.to_string(),
             name: server.name,
@@ -270,7 +272,7 @@ impl Hetzner {
         }
     }
 
-    async fn firewall(&self) -> Result<Option<u64>> {
+    async fn find_firewall_id(&self) -> Result<Option<u64>> {
         let name = names::firewall_name(&self.installation);
         let firewalls: Vec<Firewall> =
             self.api.list("/firewalls", "firewalls", &[("name", name.as_str())]).await?;
@@ -299,10 +301,10 @@ impl Hetzner {
                     .api
                     .get::<Action>(&path, "action")
                     .await?
-                    .ok_or_else(|| http.unreadable("an action is missing"))?;
+                    .ok_or_else(|| http.unexpected_reply_error("an action is missing"))?;
             }
             if action.status != "success" {
-                let reason = http.clean(
+                let reason = http.sanitize_message(
                     &action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)),
                 );
                 let message = format!(
@@ -329,13 +331,13 @@ impl Provider for Hetzner {
     }
 
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
-        names::check_region(self.api.http.name(), &self.regions().await?, region)?;
+        names::validate_region(self.api.http.name(), &self.regions().await?, region)?;
         let types: Vec<ServerType> = self.api.list("/server_types", "server_types", &[]).await?;
         let pricing: Pricing = self
             .api
             .get("/pricing", "pricing")
             .await?
-            .ok_or_else(|| self.api.http.unreadable("prices are missing"))?;
+            .ok_or_else(|| self.api.http.unexpected_reply_error("prices are missing"))?;
         Ok(types
             .iter()
             .filter_map(|server_type| server_type.plan(region, &pricing, Timestamp::now()))
@@ -343,10 +345,10 @@ impl Provider for Hetzner {
     }
 
     async fn image(&self, region: &str, architecture: &str) -> Result<String> {
-        let missing = || self.api.http.no_image(region, architecture);
+        let missing = || self.api.http.no_image_error(region, architecture);
         let hetzner_name =
             ARCHITECTURES.iter().find(|(_, name)| *name == architecture).ok_or_else(missing)?.0;
-        let fits =
+        let is_usable =
             |image: &Image| image.status == "available" && image.architecture == hetzner_name;
         let Some(chosen) = &self.api.http.spec.account.image else {
             let images: Vec<Image> = self
@@ -355,7 +357,7 @@ impl Provider for Hetzner {
                 .await?;
             return images
                 .into_iter()
-                .filter(fits)
+                .filter(is_usable)
                 .filter_map(Image::debian_release)
                 .max()
                 .map(|(_, name)| name)
@@ -366,7 +368,7 @@ impl Provider for Hetzner {
                 .get::<Image>(&format!("/images/{id}"), "image")
                 .await?
                 .as_ref()
-                .is_some_and(fits)
+                .is_some_and(is_usable)
         } else {
             let query = [
                 ("name", chosen.as_str()),
@@ -374,7 +376,7 @@ impl Provider for Hetzner {
                 ("include_deprecated", "true"),
             ];
             let images: Vec<Image> = self.api.list("/images", "images", &query).await?;
-            images.iter().any(|image| fits(image) && image.name.as_ref() == Some(chosen))
+            images.iter().any(|image| is_usable(image) && image.name.as_ref() == Some(chosen))
         };
         if exists { Ok(chosen.clone()) } else { Err(missing()) }
     }
@@ -382,7 +384,7 @@ impl Provider for Hetzner {
     async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         let servers: Vec<Server> = self
             .api
-            .list("/servers", "servers", &[("label_selector", self.selector().as_str())])
+            .list("/servers", "servers", &[("label_selector", self.label_selector().as_str())])
             .await?;
         Ok(servers
             .into_iter()
@@ -392,12 +394,12 @@ impl Provider for Hetzner {
     }
 
     async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
-        let path = format!("/servers/{}", names::numeric_id(remote_id)?);
+        let path = format!("/servers/{}", names::parse_numeric_id(remote_id)?);
         Ok(self.api.get::<Server>(&path, "server").await?.map(|server| self.to_machine(server)))
     }
 
     async fn orphaned_resources(&self) -> Result<Vec<String>> {
-        let selector = self.selector();
+        let selector = self.label_selector();
         let mut all = vec![];
         for (key, noun) in
             [("volumes", "volume"), ("primary_ips", "primary IP"), ("floating_ips", "floating IP")]
@@ -421,10 +423,11 @@ impl Provider for Hetzner {
     }
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
-        let firewall = names::numeric_id(&new.firewall)?;
-        let image = self.image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
+        let firewall = names::parse_numeric_id(&new.firewall)?;
+        let image =
+            self.image(&new.region, &new.plan.architecture).await.map_err(mark_not_ordered)?;
         let _lock = self.api.http.lock_orders().await;
-        let key = self.ensure_key(&new.root_key).await.map_err(not_ordered)?;
+        let key = self.ensure_key(&new.root_key).await.map_err(mark_not_ordered)?;
         let mut body = json!({
             "name": names::machine_name(&self.installation, new),
             "location": new.region,
@@ -437,13 +440,14 @@ impl Provider for Hetzner {
             "user_data": new.user_data.reveal(),
         });
         if let Some(group) = &new.placement {
-            body["placement_group"] = json!(self.ensure_group(group).await.map_err(not_ordered)?);
+            body["placement_group"] =
+                json!(self.ensure_group(group).await.map_err(mark_not_ordered)?);
         }
         self.api.create_machine("/servers", "server", &new.region, &body).await
     }
 
     async fn has_started(&self, actions: &[String]) -> Result<bool> {
-        self.have_succeeded(actions).await
+        self.have_actions_succeeded(actions).await
     }
 
     async fn clean_up(&self) -> Result<()> {
@@ -453,10 +457,10 @@ impl Provider for Hetzner {
     }
 
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()> {
-        let path = format!("/servers/{}", names::numeric_id(remote_id)?);
+        let path = format!("/servers/{}", names::parse_numeric_id(remote_id)?);
         let reply = self.api.write(Method::DELETE, &path, None).await?;
         // A server is also locked while it is being deleted.
-        let is_locked = reply.as_ref().is_err_and(|refusal| refusal.cause == Cause::Busy);
+        let is_locked = reply.as_ref().is_err_and(|refusal| refusal.cause == ErrorCause::Busy);
         if is_locked
             && self
                 .get_machine(region, remote_id)
@@ -465,33 +469,35 @@ impl Provider for Hetzner {
         {
             return Ok(());
         }
-        self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
+        self.api.http.require_success_unless(ErrorCause::NotFound, reply).map(drop)
     }
 
     async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
         let http = &self.api.http;
         let rules = inbound_rules(rules);
         let _lock = http.lock_firewall(None).await;
-        let mut id = self.firewall().await?;
+        let mut id = self.find_firewall_id().await?;
         if id.is_none() {
             let name = names::firewall_name(&self.installation);
             let body = json!({ "name": name, "labels": { INSTALLATION_LABEL: self.installation }, "rules": rules });
             let reply = self.api.write(Method::POST, "/firewalls", Some(&body)).await?;
-            if let Some(created) = http.accept_unless(Cause::Exists, reply)? {
+            if let Some(created) = http.require_success_unless(ErrorCause::Exists, reply)? {
                 return Ok(self.api.read::<Firewall>(&created, "firewall")?.id.to_string());
             }
-            id = self.firewall().await?;
+            id = self.find_firewall_id().await?;
         }
-        let id = id.ok_or_else(|| http.unreadable("the firewall exists but is not listed"))?;
+        let id =
+            id.ok_or_else(|| http.unexpected_reply_error("the firewall exists but is not listed"))?;
         let path = format!("/firewalls/{id}/actions/set_rules");
         let body = json!({ "rules": rules });
-        let reply = http.accept(self.api.write(Method::POST, &path, Some(&body)).await?)?;
+        let reply =
+            http.require_success(self.api.write(Method::POST, &path, Some(&body)).await?)?;
         self.wait_for_rules(self.api.read(&reply, "actions")?).await?;
         Ok(id.to_string())
     }
 
     async fn has_firewall(&self, _: &str) -> Result<bool> {
-        Ok(self.firewall().await?.is_some())
+        Ok(self.find_firewall_id().await?.is_some())
     }
 }
 
@@ -502,20 +508,23 @@ mod tests {
     #[test]
     fn the_code_decides_before_the_status() {
         for (status, code, cause) in [
-            (401, "unauthorized", Cause::Credentials),
-            (401, "token_readonly", Cause::Permission),
-            (403, "resource_limit_exceeded", Cause::Quota),
-            (422, "placement_group_member_limit_reached", Cause::Quota),
-            (403, "maintenance", Cause::Busy),
-            (404, "not_found", Cause::NotFound),
-            (404, "", Cause::Other),
-            (412, "resource_unavailable", Cause::SoldOut),
-            (429, "rate_limit_exceeded", Cause::RateLimit),
-            (504, "timeout", Cause::Server),
+            (401, "unauthorized", ErrorCause::Credentials),
+            (401, "token_readonly", ErrorCause::Permission),
+            (403, "resource_limit_exceeded", ErrorCause::Quota),
+            (422, "placement_group_member_limit_reached", ErrorCause::Quota),
+            (403, "maintenance", ErrorCause::Busy),
+            (404, "not_found", ErrorCause::NotFound),
+            (404, "", ErrorCause::Other),
+            (412, "resource_unavailable", ErrorCause::SoldOut),
+            (429, "rate_limit_exceeded", ErrorCause::RateLimit),
+            (504, "timeout", ErrorCause::Server),
         ] {
             assert_eq!(
-                read_refusal(status, json!({ "error": { "code": code } }).to_string().as_bytes())
-                    .cause,
+                parse_api_error(
+                    status,
+                    json!({ "error": { "code": code } }).to_string().as_bytes()
+                )
+                .cause,
                 cause,
                 "{code}"
             );

@@ -1,5 +1,10 @@
 //! The HTTP client of all providers: which addresses it connects to, what it repeats, and how it
 //! words errors.
+//!
+//! Requests return a nested result. The outer error means that no usable reply arrived. The inner
+//! one, an [`ApiError`], is the provider's refusal, which the caller may inspect. An order is a
+//! request that creates a machine: it is not repeated if it may have succeeded, as that could rent
+//! a second one.
 
 use jiff::Timestamp;
 use mainstay_drivers::{
@@ -24,19 +29,20 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRIES: u32 = 2;
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 const MAX_RATE_LIMIT_SECONDS: u64 = 30;
-const MAX_BODY: usize = 64 << 20;
-const MAX_MESSAGE: usize = 300;
+const MAX_BODY_BYTES: usize = 64 << 20;
+const MAX_MESSAGE_CHARS: usize = 300;
 
 /// Decides after which failures a request is repeated.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Effect {
+pub enum RequestKind {
     Read,
     Write,
     CreateMachine,
 }
 
+/// Why a provider refused a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Cause {
+pub enum ErrorCause {
     Credentials,
     Permission,
     Quota,
@@ -52,32 +58,32 @@ pub enum Cause {
     Other,
 }
 
-pub struct Refusal {
+pub struct ApiError {
     pub status: u16,
-    pub cause: Cause,
+    pub cause: ErrorCause,
     pub code: String,
     message: String,
 }
 
-impl Refusal {
+impl ApiError {
     /// Without a `cause`, the status decides.
-    pub fn new(status: u16, cause: Option<Cause>, code: &str, message: &str) -> Self {
+    pub fn new(status: u16, cause: Option<ErrorCause>, code: &str, message: &str) -> Self {
         let cause = cause.unwrap_or(match status {
-            401 => Cause::Credentials,
-            403 => Cause::Permission,
-            429 => Cause::RateLimit,
-            408 | 500.. => Cause::Server,
-            _ => Cause::Other,
+            401 => ErrorCause::Credentials,
+            403 => ErrorCause::Permission,
+            429 => ErrorCause::RateLimit,
+            408 | 500.. => ErrorCause::Server,
+            _ => ErrorCause::Other,
         });
-        Refusal { status, cause, code: code.into(), message: message.into() }
+        ApiError { status, cause, code: code.into(), message: message.into() }
     }
 }
 
 /// The body of a success, or the provider's error.
-pub type Reply = Result<Vec<u8>, Refusal>;
+pub type Reply = Result<Vec<u8>, ApiError>;
 
 pub struct Request {
-    pub effect: Effect,
+    pub kind: RequestKind,
     pub method: Method,
     pub url: Url,
     pub headers: Vec<(&'static str, String)>,
@@ -90,17 +96,25 @@ struct Response {
     body: Vec<u8>,
 }
 
+/// The credentials that a provider takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum AuthScheme {
+    Token,
+    AccessKey,
+}
+
 pub struct Http {
     pub spec: ProviderSpec,
-    read_refusal: fn(u16, &[u8]) -> Refusal,
+    parse_api_error: fn(u16, &[u8]) -> ApiError,
 }
 
 impl Http {
     pub fn new(
         spec: &ProviderSpec,
-        needs_access_key: bool,
-        read_refusal: fn(u16, &[u8]) -> Refusal,
+        auth: AuthScheme,
+        parse_api_error: fn(u16, &[u8]) -> ApiError,
     ) -> Result<Self> {
+        let needs_access_key = auth == AuthScheme::AccessKey;
         if let Some(endpoint) = &spec.account.endpoint {
             host_and_port("endpoint", endpoint)?;
             parse_url(endpoint)?;
@@ -126,7 +140,7 @@ impl Http {
                 format!("the {noun} must be one word of ASCII characters"),
             ));
         }
-        Ok(Http { spec: spec.clone(), read_refusal })
+        Ok(Http { spec: spec.clone(), parse_api_error })
     }
 
     pub fn name(&self) -> &str {
@@ -156,19 +170,19 @@ impl Http {
     }
 
     pub async fn send(&self, request: &Request) -> Result<Reply> {
-        let creates = request.effect == Effect::CreateMachine;
+        let creates = request.kind == RequestKind::CreateMachine;
         let client = self
             .client(&request.url)
             .await
-            .map_err(|e| if creates { not_ordered(e) } else { e })?;
+            .map_err(|e| if creates { mark_not_ordered(e) } else { e })?;
         let mut retries = 0;
         let mut waited = 0u64;
         loop {
             let (outcome, is_repeatable) = match self.exchange(&client, request).await {
                 Ok(Response { status: 200..=299, body, .. }) => return Ok(Ok(body)),
                 Ok(Response { status, retry_after, body }) => {
-                    let refusal = (self.read_refusal)(status, &body);
-                    if refusal.cause == Cause::RateLimit {
+                    let refusal = (self.parse_api_error)(status, &body);
+                    if refusal.cause == ErrorCause::RateLimit {
                         // Hetzner names the time of its full recovery, but allows a request much
                         // sooner.
                         let seconds = retry_after.unwrap_or(waited).min(waited).max(1);
@@ -176,7 +190,7 @@ impl Http {
                         if waited > MAX_RATE_LIMIT_SECONDS {
                             let seconds = retry_after.unwrap_or(seconds);
                             return Err(self
-                                .refused(&refusal)
+                                .refusal_error(&refusal)
                                 .with_hint(format!("try again in {seconds} s"))
                                 .with_retry_after(seconds));
                         }
@@ -184,13 +198,13 @@ impl Http {
                         continue;
                     }
                     let is_repeatable = matches!(
-                        (refusal.cause, request.effect),
-                        (Cause::Busy, _) | (Cause::Server, Effect::Read)
+                        (refusal.cause, request.kind),
+                        (ErrorCause::Busy, _) | (ErrorCause::Server, RequestKind::Read)
                     );
                     (Ok(Err(refusal)), is_repeatable)
                 }
-                Err(e) if creates => return Err(may_exist(e)),
-                Err(e) => (Err(e), request.effect == Effect::Read),
+                Err(e) if creates => return Err(mark_may_exist(e)),
+                Err(e) => (Err(e), request.kind == RequestKind::Read),
             };
             if creates || !is_repeatable || retries == RETRIES {
                 return outcome;
@@ -241,11 +255,11 @@ impl Http {
         if let Some(body) = &request.body {
             builder = builder.body(body.clone());
         }
-        let mut response = builder.send().await.map_err(|e| self.unreachable(&e))?;
+        let mut response = builder.send().await.map_err(|e| self.unreachable_error(&e))?;
         let mut body = vec![];
-        while let Some(chunk) = response.chunk().await.map_err(|e| self.unreachable(&e))? {
-            if body.len() + chunk.len() > MAX_BODY {
-                return Err(self.unreadable("the reply is too large"));
+        while let Some(chunk) = response.chunk().await.map_err(|e| self.unreachable_error(&e))? {
+            if body.len() + chunk.len() > MAX_BODY_BYTES {
+                return Err(self.unexpected_reply_error("the reply is too large"));
             }
             body.extend_from_slice(&chunk);
         }
@@ -256,21 +270,25 @@ impl Http {
         })
     }
 
-    pub fn accept(&self, reply: Reply) -> Result<Vec<u8>> {
-        reply.map_err(|refusal| self.refused(&refusal))
+    pub fn require_success(&self, reply: Reply) -> Result<Vec<u8>> {
+        reply.map_err(|refusal| self.refusal_error(&refusal))
     }
 
-    /// Does the same as `accept`, but returns `None` for a refusal with this cause.
-    pub fn accept_unless(&self, cause: Cause, reply: Reply) -> Result<Option<Vec<u8>>> {
+    /// Does the same as `require_success`, but returns `None` for a refusal with this cause.
+    pub fn require_success_unless(
+        &self,
+        cause: ErrorCause,
+        reply: Reply,
+    ) -> Result<Option<Vec<u8>>> {
         match reply {
             Err(refusal) if refusal.cause == cause => Ok(None),
-            reply => self.accept(reply).map(Some),
+            reply => self.require_success(reply).map(Some),
         }
     }
 
     /// Returns the ID from the reply to an order. The rest of the body is dropped, because it may
     /// hold a root password.
-    pub fn created(
+    pub fn created_machine_id(
         &self,
         reply: Reply,
         region: &str,
@@ -278,17 +296,18 @@ impl Http {
     ) -> Result<String> {
         let refusal = match reply {
             Ok(body) => {
-                return read_id(&body)
-                    .ok_or_else(|| may_exist(self.unreadable("the ID of the machine is missing")));
+                return read_id(&body).ok_or_else(|| {
+                    mark_may_exist(self.unexpected_reply_error("the ID of the machine is missing"))
+                });
             }
             Err(refusal) => refusal,
         };
-        let e = self.refused(&refusal);
+        let e = self.refusal_error(&refusal);
         let name = self.name();
         Err(match refusal.cause {
-            Cause::Server | Cause::Exists => may_exist(e),
-            Cause::Busy => not_ordered(e.with_code(ErrorCode::ProviderRefused)),
-            Cause::SoldOut => e.with_hint(format!(
+            ErrorCause::Server | ErrorCause::Exists => mark_may_exist(e),
+            ErrorCause::Busy => mark_not_ordered(e.with_code(ErrorCode::ProviderRefused)),
+            ErrorCause::SoldOut => e.with_hint(format!(
                 "choose another plan from `mainstay provider plans {name} --region {}`",
                 sanitize(region)
             )),
@@ -296,13 +315,13 @@ impl Http {
         })
     }
 
-    pub fn refused(&self, refusal: &Refusal) -> Error {
+    pub fn refusal_error(&self, refusal: &ApiError) -> Error {
         let code = if refusal.code.is_empty() {
             format!("HTTP {}", refusal.status)
         } else {
             refusal.code.clone()
         };
-        let detail = self.clean(&if refusal.message.is_empty() {
+        let detail = self.sanitize_message(&if refusal.message.is_empty() {
             code
         } else {
             format!("{code}: {}", refusal.message)
@@ -321,39 +340,39 @@ impl Http {
             if self.spec.is_saved { e.with_hint(hint).with_action(change.clone()) } else { e }
         };
         match refusal.cause {
-            Cause::Credentials => denied("rejected the credentials", replace),
-            Cause::Permission => denied(
+            ErrorCause::Credentials => denied("rejected the credentials", replace),
+            ErrorCause::Permission => denied(
                 "denied access",
                 format!("Mainstay needs read and write access: grant it, or {replace}"),
             ),
-            Cause::Quota => Error::conflict(
+            ErrorCause::Quota => Error::conflict(
                 ErrorCode::ProviderQuota,
                 message("reports that a limit of the account is reached"),
             )
             .with_hint("ask the provider to raise the limit, or delete unused resources"),
-            Cause::SoldOut => {
+            ErrorCause::SoldOut => {
                 Error::conflict(ErrorCode::SoldOut, message("reports that the plan is sold out"))
             }
-            Cause::RateLimit => Error::new(
+            ErrorCause::RateLimit => Error::new(
                 ErrorKind::TooMany,
                 ErrorCode::ProviderRateLimit,
                 message("received too many requests"),
             ),
-            Cause::Busy | Cause::Server => Error::unavailable(
+            ErrorCause::Busy | ErrorCause::Server => Error::unavailable(
                 ErrorCode::ProviderUnreachable,
                 message("is temporarily unavailable"),
             ),
-            Cause::NotFound | Cause::Exists | Cause::Other => {
+            ErrorCause::NotFound | ErrorCause::Exists | ErrorCause::Other => {
                 Error::failed(ErrorCode::ProviderRefused, message("refused the request"))
             }
         }
     }
 
-    pub fn unreadable(&self, reason: impl Display) -> Error {
+    pub fn unexpected_reply_error(&self, reason: impl Display) -> Error {
         let message = format!(
             "provider {} sent an unexpected reply ({})",
             self.name(),
-            self.clean(&reason.to_string())
+            self.sanitize_message(&reason.to_string())
         );
         let e = Error::failed(ErrorCode::ProviderProtocol, message);
         if self.spec.account.endpoint.is_some() {
@@ -363,11 +382,11 @@ impl Http {
         }
     }
 
-    pub fn endless_list(&self) -> Error {
-        self.unreadable(format!("a list has more than {MAX_PAGES} pages"))
+    pub fn endless_list_error(&self) -> Error {
+        self.unexpected_reply_error(format!("a list has more than {MAX_PAGES} pages"))
     }
 
-    pub fn no_image(&self, region: &str, architecture: &str) -> Error {
+    pub fn no_image_error(&self, region: &str, architecture: &str) -> Error {
         let name = self.name();
         let wanted = format!("for {} in {}", sanitize(architecture), sanitize(region));
         let e = match &self.spec.account.image {
@@ -384,7 +403,7 @@ impl Http {
         e.with_hint(format!("choose an image with {change}")).with_action(change)
     }
 
-    fn unreachable(&self, e: &reqwest::Error) -> Error {
+    fn unreachable_error(&self, e: &reqwest::Error) -> Error {
         let mut reason: &dyn std::error::Error = e;
         while let Some(inner) = reason.source() {
             reason = inner;
@@ -394,14 +413,14 @@ impl Http {
             format!(
                 "provider {} did not answer ({})",
                 self.name(),
-                self.clean(&reason.to_string())
+                self.sanitize_message(&reason.to_string())
             ),
         )
     }
 
     /// Turns a provider's text into one short line. Long runs of base64 are left out: they may be a
     /// key that is quoted from the user data.
-    pub fn clean(&self, text: &str) -> String {
+    pub fn sanitize_message(&self, text: &str) -> String {
         let is_key = |word: &str| {
             word.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=_-".contains(c))
                 .any(|run| run.len() >= 64)
@@ -412,7 +431,7 @@ impl Http {
         let line = words.join(" ");
         let mut printable =
             line.chars().filter(|c| matches!(c, '"' | '\'' | '\\') || c.escape_debug().len() == 1);
-        let short: String = printable.by_ref().take(MAX_MESSAGE).collect();
+        let short: String = printable.by_ref().take(MAX_MESSAGE_CHARS).collect();
         if printable.next().is_some() { short + "…" } else { short }
     }
 }
@@ -427,13 +446,13 @@ fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<u64> {
         .or_else(|| Some(number("ratelimit-reset")?.saturating_sub(now.as_second().unsigned_abs())))
 }
 
-fn may_exist(e: Error) -> Error {
+fn mark_may_exist(e: Error) -> Error {
     Error::unavailable(ErrorCode::ProviderUnreachable, e).with_hint("the machine may exist")
 }
 
 /// Marks an error of `create` after which no machine exists. A transient kind would mean that one
 /// may exist.
-pub fn not_ordered(e: Error) -> Error {
+pub fn mark_not_ordered(e: Error) -> Error {
     match e.kind {
         ErrorKind::Unavailable | ErrorKind::TimedOut => Error { kind: ErrorKind::Failed, ..e }
             .with_hint("no machine was created; try again later"),
@@ -454,7 +473,7 @@ pub struct JsonApi {
 impl JsonApi {
     async fn send(
         &self,
-        effect: Effect,
+        kind: RequestKind,
         method: Method,
         url: Url,
         body: Option<&Value>,
@@ -463,16 +482,17 @@ impl JsonApi {
             vec![("authorization", format!("Bearer {}", self.http.spec.secret.reveal()))];
         headers.extend(body.map(|_| ("content-type", "application/json".to_owned())));
         self.http
-            .send(&Request { effect, method, url, headers, body: body.map(Value::to_string) })
+            .send(&Request { kind, method, url, headers, body: body.map(Value::to_string) })
             .await
     }
 
     /// Returns the object `key` of the reply, or `None` if the provider reports it as not found.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, key: &str) -> Result<Option<T>> {
-        let reply =
-            self.send(Effect::Read, Method::GET, self.http.url(self.base, path)?, None).await?;
+        let reply = self
+            .send(RequestKind::Read, Method::GET, self.http.url(self.base, path)?, None)
+            .await?;
         self.http
-            .accept_unless(Cause::NotFound, reply)?
+            .require_success_unless(ErrorCause::NotFound, reply)?
             .map(|body| self.read(&body, key))
             .transpose()
     }
@@ -488,29 +508,33 @@ impl JsonApi {
             let mut url = self.http.url(self.base, path)?;
             url.query_pairs_mut().extend_pairs(query).append_pair("page", &number.to_string());
             url.query_pairs_mut().append_pair("per_page", &self.per_page.to_string());
-            let page = self.parse(
-                &self.http.accept(self.send(Effect::Read, Method::GET, url, None).await?)?,
-            )?;
+            let page =
+                self.parse(&self.http.require_success(
+                    self.send(RequestKind::Read, Method::GET, url, None).await?,
+                )?)?;
             let items: Vec<T> = self.field(&page, key)?;
             let count = items.len();
             all.extend(items);
-            if !(self.has_more)(&page, count, all.len())
-                .ok_or_else(|| self.http.unreadable(format!("{key}: pagination is missing")))?
-            {
+            if !(self.has_more)(&page, count, all.len()).ok_or_else(|| {
+                self.http.unexpected_reply_error(format!("{key}: pagination is missing"))
+            })? {
                 return Ok(all);
             }
         }
-        Err(self.http.endless_list())
+        Err(self.http.endless_list_error())
     }
 
     pub async fn write(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Reply> {
-        self.send(Effect::Write, method, self.http.url(self.base, path)?, body).await
+        self.send(RequestKind::Write, method, self.http.url(self.base, path)?, body).await
     }
 
     /// Deletes a resource. A missing one is not an error.
     pub async fn delete(&self, path: &str) -> Result<()> {
         self.http
-            .accept_unless(Cause::NotFound, self.write(Method::DELETE, path, None).await?)
+            .require_success_unless(
+                ErrorCause::NotFound,
+                self.write(Method::DELETE, path, None).await?,
+            )
             .map(drop)
     }
 
@@ -524,11 +548,16 @@ impl JsonApi {
         body: &Value,
     ) -> Result<AcceptedOrder> {
         let reply = self
-            .send(Effect::CreateMachine, Method::POST, self.http.url(self.base, path)?, Some(body))
+            .send(
+                RequestKind::CreateMachine,
+                Method::POST,
+                self.http.url(self.base, path)?,
+                Some(body),
+            )
             .await?;
         let id_of = |object: &Value| object["id"].as_u64().map(|id| id.to_string());
         let mut actions = vec![];
-        let remote_id = self.http.created(reply, region, |body| {
+        let remote_id = self.http.created_machine_id(reply, region, |body| {
             let body: Value = serde_json::from_slice(body).ok()?;
             actions.extend(id_of(&body["action"]));
             actions.extend(body["next_actions"].as_array().into_iter().flatten().filter_map(id_of));
@@ -542,13 +571,15 @@ impl JsonApi {
     }
 
     fn parse(&self, body: &[u8]) -> Result<Value> {
-        serde_json::from_slice(body).map_err(|_| self.http.unreadable("the reply is not JSON"))
+        serde_json::from_slice(body)
+            .map_err(|_| self.http.unexpected_reply_error("the reply is not JSON"))
     }
 
     fn field<T: DeserializeOwned>(&self, reply: &Value, key: &str) -> Result<T> {
-        let value =
-            reply.get(key).ok_or_else(|| self.http.unreadable(format!("\"{key}\" is missing")))?;
-        T::deserialize(value).map_err(|e| self.http.unreadable(format!("{key}: {e}")))
+        let value = reply
+            .get(key)
+            .ok_or_else(|| self.http.unexpected_reply_error(format!("\"{key}\" is missing")))?;
+        T::deserialize(value).map_err(|e| self.http.unexpected_reply_error(format!("{key}: {e}")))
     }
 }
 
@@ -580,7 +611,8 @@ mod tests {
             own_addresses: vec![],
             is_saved: true,
         };
-        Http::new(&spec, needs_access_key, |status, _| Refusal::new(status, None, "", ""))
+        let auth = if needs_access_key { AuthScheme::AccessKey } else { AuthScheme::Token };
+        Http::new(&spec, auth, |status, _| ApiError::new(status, None, "", ""))
     }
 
     #[test]
@@ -602,19 +634,20 @@ mod tests {
         let http = opened(None, None, false).unwrap();
         for (status, cause, kind, code) in [
             (401, None, ErrorKind::Conflict, ErrorCode::ProviderCredentials),
-            (403, Some(Cause::Quota), ErrorKind::Conflict, ErrorCode::ProviderQuota),
-            (500, Some(Cause::SoldOut), ErrorKind::Conflict, ErrorCode::SoldOut),
-            (404, Some(Cause::NotFound), ErrorKind::Failed, ErrorCode::ProviderRefused),
-            (423, Some(Cause::Busy), ErrorKind::Failed, ErrorCode::ProviderRefused),
-            (409, Some(Cause::Exists), ErrorKind::Unavailable, ErrorCode::ProviderUnreachable),
+            (403, Some(ErrorCause::Quota), ErrorKind::Conflict, ErrorCode::ProviderQuota),
+            (500, Some(ErrorCause::SoldOut), ErrorKind::Conflict, ErrorCode::SoldOut),
+            (404, Some(ErrorCause::NotFound), ErrorKind::Failed, ErrorCode::ProviderRefused),
+            (423, Some(ErrorCause::Busy), ErrorKind::Failed, ErrorCode::ProviderRefused),
+            (409, Some(ErrorCause::Exists), ErrorKind::Unavailable, ErrorCode::ProviderUnreachable),
             (502, None, ErrorKind::Unavailable, ErrorCode::ProviderUnreachable),
         ] {
-            let e =
-                http.created(Err(Refusal::new(status, cause, "", "")), "r", |_| None).unwrap_err();
+            let e = http
+                .created_machine_id(Err(ApiError::new(status, cause, "", "")), "r", |_| None)
+                .unwrap_err();
             assert_eq!((e.kind, e.code), (kind, code), "{status}");
         }
         assert_eq!(
-            http.created(Ok(vec![]), "r", |_| None).unwrap_err().kind,
+            http.created_machine_id(Ok(vec![]), "r", |_| None).unwrap_err().kind,
             ErrorKind::Unavailable
         );
     }
@@ -625,7 +658,9 @@ mod tests {
         for is_saved in [true, false] {
             http.spec.is_saved = is_saved;
             assert_eq!(
-                http.refused(&Refusal::new(401, None, "", "")).message.contains("provider set"),
+                http.refusal_error(&ApiError::new(401, None, "", ""))
+                    .message
+                    .contains("provider set"),
                 is_saved
             );
         }
@@ -635,10 +670,13 @@ mod tests {
     fn a_message_is_one_short_line_without_secrets() {
         let http = opened(None, None, false).unwrap();
         assert_eq!(
-            http.clean(&format!("bad\n\x1b'token' s3cr3t {}", "A".repeat(70))),
+            http.sanitize_message(&format!("bad\n\x1b'token' s3cr3t {}", "A".repeat(70))),
             "bad 'token' … …"
         );
-        assert_eq!(http.clean(&"word ".repeat(200)).chars().count(), MAX_MESSAGE + 1);
+        assert_eq!(
+            http.sanitize_message(&"word ".repeat(200)).chars().count(),
+            MAX_MESSAGE_CHARS + 1
+        );
     }
 
     #[test]

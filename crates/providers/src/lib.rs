@@ -14,13 +14,13 @@ use mainstay_drivers::provider::{Provider, ProviderFactory, ProviderSpec};
 use mainstay_model::{Error, Result, error::sanitize};
 use std::sync::Arc;
 
-type Open = fn(&ProviderSpec) -> Result<Arc<dyn Provider>>;
+type OpenProvider = fn(&ProviderSpec) -> Result<Arc<dyn Provider>>;
 
-const ALL: [(&str, Open); 3] =
+const PROVIDERS: [(&str, OpenProvider); 3] =
     [("hetzner", hetzner::open), ("digitalocean", digitalocean::open), ("ec2", ec2::open)];
 
 pub fn kinds() -> Vec<&'static str> {
-    ALL.iter().map(|(kind, _)| *kind).collect()
+    PROVIDERS.iter().map(|(kind, _)| *kind).collect()
 }
 
 pub struct OpenProviders;
@@ -38,7 +38,8 @@ impl ProviderFactory for OpenProviders {
                 ),
             )
         };
-        ALL.iter()
+        PROVIDERS
+            .iter()
             .find(|(kind, _)| kind == wanted)
             .ok_or_else(unknown)
             .and_then(|(_, open)| open(spec))

@@ -22,13 +22,14 @@ pub fn machine_name(installation: &str, new: &NewMachine) -> String {
     host.take(MAX_NAME.saturating_sub(suffix.len())).chain(suffix.chars()).collect()
 }
 
-pub fn machine_in_name(installation: &str, name: &str) -> Option<MachineId> {
+pub fn machine_id_from_name(installation: &str, name: &str) -> Option<MachineId> {
     let (_, id) = name.rsplit_once(&format!("-{installation}-"))?;
     MachineId::parse(&id.replace('-', "_"))
 }
 
-/// Returns the fields `machine` and `is_labelled` of a `FoundMachine`.
-pub fn identify(
+/// Returns Mainstay's ID of a provider's machine, from its label or else from its name, and whether
+/// the machine has the labels of both the installation and the machine.
+pub fn identify_machine(
     installation: &str,
     name: &str,
     has_installation_label: bool,
@@ -36,7 +37,7 @@ pub fn identify(
 ) -> (Option<MachineId>, bool) {
     match machine_label.and_then(MachineId::parse) {
         Some(id) => (Some(id), has_installation_label),
-        None => (machine_in_name(installation, name), false),
+        None => (machine_id_from_name(installation, name), false),
     }
 }
 
@@ -85,21 +86,21 @@ pub fn canonical_networks(networks: &[String]) -> Vec<String> {
 
 /// Parses a provider's ID. It becomes part of a URL, where anything but a number could name another
 /// resource.
-pub fn numeric_id(id: &str) -> Result<u64> {
+pub fn parse_numeric_id(id: &str) -> Result<u64> {
     id.parse().map_err(|_| {
         Error::internal(format!("the provider's ID \"{}\" is not a number", sanitize(id)))
     })
 }
 
-pub fn check_region(account: &str, regions: &[ProviderRegion], region: &str) -> Result<()> {
+pub fn validate_region(account: &str, regions: &[ProviderRegion], region: &str) -> Result<()> {
     if regions.iter().any(|known| known.name == region) {
         Ok(())
     } else {
-        Err(unknown_region(account, region))
+        Err(unknown_region_error(account, region))
     }
 }
 
-pub fn unknown_region(account: &str, region: &str) -> Error {
+pub fn unknown_region_error(account: &str, region: &str) -> Error {
     Error::invalid("region", format!("provider {account} has no region \"{}\"", sanitize(region)))
         .with_hint(format!("`mainstay provider regions {account}` lists the regions"))
 }
@@ -142,8 +143,8 @@ mod tests {
         let name = machine_name(INSTALLATION, &new);
         assert!(name.len() == 63, "{name}");
         assert!(name.starts_with("db-1-adb-1-a"), "{name}");
-        assert_eq!(machine_in_name(INSTALLATION, &name), Some(new.id));
-        assert_eq!(machine_in_name("000000000000", &name), None);
+        assert_eq!(machine_id_from_name(INSTALLATION, &name), Some(new.id));
+        assert_eq!(machine_id_from_name("000000000000", &name), None);
     }
 
     #[test]
@@ -155,7 +156,7 @@ mod tests {
             [(true, id, true), (false, id, false), (true, None, false), (true, Some("x"), false)]
         {
             assert_eq!(
-                identify(INSTALLATION, &name, installation, machine),
+                identify_machine(INSTALLATION, &name, installation, machine),
                 (Some(new.id.clone()), is_labelled)
             );
         }

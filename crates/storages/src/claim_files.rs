@@ -1,6 +1,10 @@
 //! The claim files in `mainstay-claims`, next to the projects' directories in a storage. Only their
 //! names matter, so one listing reads all claims. The files are never changed or deleted, which
 //! suits buckets with object lock and append-only servers.
+//!
+//! A claim (`LeadershipClaim`) is a fencing token. A control plane that replaces another one, as
+//! after a disaster recovery, writes a higher claim to each storage. The old one stops when it sees
+//! that claim.
 
 use crate::{
     OpenStorages,
@@ -17,11 +21,11 @@ use std::{
 };
 
 pub(crate) const CLAIMS_DIRECTORY: &str = "mainstay-claims";
-const CONTENT: &[u8] = b"The name of this file tells a Mainstay that was replaced not to change this storage. Do not delete it.\n";
+const CLAIM_FILE_TEXT: &[u8] = b"The name of this file tells a Mainstay that was replaced not to change this storage. Do not delete it.\n";
 
 impl OpenStorages {
     pub(crate) async fn list_claim_files(&self, spec: &StorageSpec) -> Result<Vec<String>> {
-        self.ensure_on_this_host(spec)?;
+        self.require_on_this_host(spec)?;
         if let Some(root) = spec.place.directory() {
             let dir = root.join(CLAIMS_DIRECTORY);
             return self.pool.run(PoolLane::Quick, move |_| list_directory(&dir)).await;
@@ -30,7 +34,7 @@ impl OpenStorages {
             StorageLocation::S3(location) => {
                 let s3 = S3::new(self.s3_client(spec, location)?, CLAIMS_DIRECTORY);
                 let list = move |_| {
-                    let objects = s3.client.wait(s3.list_objects(&s3.prefix))?;
+                    let objects = s3.client.block_on(s3.list_objects(&s3.prefix))?;
                     Ok(objects
                         .iter()
                         .filter_map(|object| object.key.strip_prefix(&s3.prefix))
@@ -43,7 +47,7 @@ impl OpenStorages {
                 let sftp = Sftp::new(self.sftp_client(spec, location)?, CLAIMS_DIRECTORY);
                 let files = self
                     .pool
-                    .run(PoolLane::Quick, move |_| sftp.client.wait(sftp.list_dir(&sftp.root)))
+                    .run(PoolLane::Quick, move |_| sftp.client.block_on(sftp.list_dir(&sftp.root)))
                     .await?;
                 Ok(files.into_iter().flatten().map(|file| file.filename).collect())
             }
@@ -73,22 +77,24 @@ impl OpenStorages {
         if let Some(root) = spec.place.directory().map(Path::to_owned) {
             return self.pool.run(PoolLane::Quick, move |_| add_to_directory(&root, &name)).await;
         }
-        let content = [Bytes::from_static(CONTENT)];
+        let content = [Bytes::from_static(CLAIM_FILE_TEXT)];
         match &spec.place {
             StorageLocation::S3(location) => {
                 let s3 = S3::new(self.s3_client(spec, location)?, CLAIMS_DIRECTORY);
                 let key = format!("{}{name}", s3.prefix);
                 self.pool
                     .run(PoolLane::Quick, move |_| {
-                        s3.client.wait(s3.put(&key, &content, None)).map(drop)
+                        s3.client.block_on(s3.put(&key, &content, None)).map(drop)
                     })
                     .await
             }
             StorageLocation::Sftp(location) => {
                 let sftp = Sftp::new(self.sftp_client(spec, location)?, CLAIMS_DIRECTORY);
                 let add = move |_| {
-                    sftp.client.wait(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
-                    sftp.client.wait(sftp.put(&format!("{}/{name}", sftp.root), &content)).map(drop)
+                    sftp.client.block_on(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
+                    sftp.client
+                        .block_on(sftp.put(&format!("{}/{name}", sftp.root), &content))
+                        .map(drop)
                 };
                 self.pool.run(PoolLane::Quick, add).await
             }
@@ -127,7 +133,7 @@ fn add_to_directory(root: &Path, name: &str) -> Result<()> {
     let path = dir.join(name);
     let written =
         OpenOptions::new().write(true).create_new(true).open(&path).and_then(|mut file| {
-            file.write_all(CONTENT)?;
+            file.write_all(CLAIM_FILE_TEXT)?;
             file.sync_all()
         });
     match written {

@@ -1,5 +1,9 @@
 //! Keeps a control plane that was replaced out of the storages. Before a repository is opened, the
 //! claims in its storage are listed.
+//!
+//! A claim (`LeadershipClaim`) is a fencing token. A control plane that replaces another one, as
+//! after a disaster recovery, writes a higher claim to each storage. The old one stops when it sees
+//! that claim.
 
 use crate::{OpenStorages, repository::storage_identity};
 use async_trait::async_trait;
@@ -25,7 +29,7 @@ use std::{
 };
 
 /// How long a listing of the claims allows the use of its storage. Any recovery takes longer.
-const VALID_FOR: Duration = Duration::from_secs(2);
+const MAX_LISTING_AGE: Duration = Duration::from_secs(2);
 /// The pause after a background listing has failed, or this Mainstay's claim could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// How long a health check waits for the claims. The wait is short, because the check itself
@@ -115,14 +119,14 @@ impl ClaimGuard {
         change(self.check_times.lock().entry(spec.id.clone()).or_default());
     }
 
-    fn refuse_if_replaced(&self) -> Result<()> {
+    fn require_not_replaced(&self) -> Result<()> {
         self.replaced.lock().as_ref().map_or(Ok(()), |replaced| Err(replaced.to_error()))
     }
 
     /// Fails if the storage has a higher claim, or if its claims cannot be listed. A listing
     /// younger than `max_age` is reused.
-    async fn admit(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
-        self.refuse_if_replaced()?;
+    async fn require_highest_claim(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
+        self.require_not_replaced()?;
         // A view of a bucket at an earlier time is read-only.
         if spec.place.as_of().is_some() || is_within(self.check_times(spec).passed_at, max_age) {
             return Ok(());
@@ -130,7 +134,7 @@ impl ClaimGuard {
         let arrived_at = Instant::now();
         let listing_lock = self.listings.lock().entry(spec.id.clone()).or_default().clone();
         let mut failed = listing_lock.lock().await;
-        self.refuse_if_replaced()?;
+        self.require_not_replaced()?;
         // A listing's age is measured at this caller's arrival, or a slow listing could never be
         // shared.
         if is_within(self.check_times(spec).passed_at, max_age.saturating_add(arrived_at.elapsed()))
@@ -166,16 +170,16 @@ impl ClaimGuard {
                 source: format!("storage {}", spec.name),
             });
         } else if highest < own_claim.claim {
-            self.publish(spec, &own_claim).await;
+            self.write_own_claim(spec, &own_claim).await;
         }
-        self.refuse_if_replaced()?;
+        self.require_not_replaced()?;
         self.update_check_times(spec, |times| times.passed_at = started_at);
         Ok(())
     }
 
     /// Writes this Mainstay's claim. A failure is only logged, as a restore must work with a
     /// read-only key.
-    async fn publish(&self, spec: &StorageSpec, own_claim: &OwnClaim) {
+    async fn write_own_claim(&self, spec: &StorageSpec, own_claim: &OwnClaim) {
         let failed_at = self.check_times(spec).write_failed_at;
         if is_within(failed_at, RETRY_AFTER) {
             return;
@@ -212,7 +216,7 @@ impl StorageClaims for ClaimGuard {
         if is_within(self.check_times(spec).started_at, RETRY_AFTER.min(max_age)) {
             return Ok(());
         }
-        self.admit(spec, max_age).await
+        self.require_highest_claim(spec, max_age).await
     }
 
     fn refuse_all(&self, replaced: ReplacementCause) {
@@ -237,9 +241,13 @@ impl Storages for ClaimGuard {
     /// Lists the claims only of a storage that is in use, not of one that is being added or tested.
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         if self.check_times(spec).started_at.is_some() {
-            let _ = tokio::time::timeout(HEALTH_CHECK_WAIT, self.admit(spec, VALID_FOR)).await;
+            let _ = tokio::time::timeout(
+                HEALTH_CHECK_WAIT,
+                self.require_highest_claim(spec, MAX_LISTING_AGE),
+            )
+            .await;
         }
-        self.refuse_if_replaced()?;
+        self.require_not_replaced()?;
         self.inner.check(spec).await
     }
 
@@ -248,12 +256,12 @@ impl Storages for ClaimGuard {
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        self.admit(&repository.storage, VALID_FOR).await?;
+        self.require_highest_claim(&repository.storage, MAX_LISTING_AGE).await?;
         self.inner.open(repository, create).await
     }
 
     async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        self.admit(&repository.storage, VALID_FOR).await?;
+        self.require_highest_claim(&repository.storage, MAX_LISTING_AGE).await?;
         self.inner.reopen(repository, create).await
     }
 
@@ -274,7 +282,7 @@ impl Storages for ClaimGuard {
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
-        self.admit(&repository.storage, VALID_FOR).await?;
+        self.require_highest_claim(&repository.storage, MAX_LISTING_AGE).await?;
         self.inner.remove(repository).await
     }
 }
@@ -295,7 +303,7 @@ impl ObjectVersions for ClaimGuard {
         as_of: Time,
         progress: &Progress,
     ) -> Result<UndeleteReport> {
-        self.admit(&current_view(spec)?, VALID_FOR).await?;
+        self.require_highest_claim(&current_view(spec)?, MAX_LISTING_AGE).await?;
         self.inner.undelete(spec, as_of, progress).await
     }
 }

@@ -1,11 +1,11 @@
 //! Backup storages, and the list of their kinds.
 //!
 //! A storage is a location ([`backends`]) with one repository for each cluster, at
-//! `<place>/<project id>/<cluster id>/`. So damage, deletion and pruning stay within one cluster,
-//! and its keys open nothing else. A new kind of location implements [`backends::Objects`] and is
-//! added to [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has its own format
-//! and program, and reflink snapshots ([`reflink`]) are plain files, so these two implement the
-//! whole storage contract.
+//! `<location>/<project id>/<cluster id>/`. So damage, deletion and pruning stay within one
+//! cluster, and its keys open nothing else. A new kind of location implements [`backends::Objects`]
+//! and is added to [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has its own
+//! format and program, and reflink snapshots ([`reflink`]) are plain files, so these two implement
+//! the whole storage contract.
 
 #![allow(
     clippy::result_large_err,
@@ -63,7 +63,7 @@ use std::{
 pub const KINDS: &[&str] = &["local", "s3", "sftp", "snapshot"];
 
 /// Returns the error for a kind of storage that this agent does not support.
-fn unknown_kind(location: &StorageLocation) -> Error {
+fn unknown_kind_error(location: &StorageLocation) -> Error {
     Error::invalid(
         "kind",
         format!("this agent does not support storages of kind {}", location.kind()),
@@ -72,7 +72,7 @@ fn unknown_kind(location: &StorageLocation) -> Error {
 
 /// How long an unreferenced pack stays before a prune deletes it. This is longer than any backup
 /// that may have started to reuse the pack.
-const KEEP_DELETE: Duration = Duration::from_secs(23 * 3600);
+const UNUSED_PACK_GRACE: Duration = Duration::from_secs(23 * 3600);
 
 /// Opens storages, and caches the opened repositories, because deriving a repository's key from a
 /// password takes half a second by design.
@@ -112,7 +112,7 @@ struct SharedRepository {
 
 impl Default for OpenStorages {
     fn default() -> Self {
-        OpenStorages::with_keep_delete(KEEP_DELETE)
+        OpenStorages::with_keep_delete(UNUSED_PACK_GRACE)
     }
 }
 
@@ -147,18 +147,21 @@ impl OpenStorages {
 
     /// Sets how long a remote storage may fail to answer correctly. The default is one minute.
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        OpenStorages { limits: Limits { timeout, busy: timeout * 4, ..self.limits }, ..self }
+        OpenStorages {
+            limits: Limits { timeout, busy_retry_time: timeout * 4, ..self.limits },
+            ..self
+        }
     }
 
     /// Sets the part size of multipart uploads, which larger objects use. The default is 32 MiB.
-    pub fn with_parts(self, part: usize) -> Self {
-        OpenStorages { limits: Limits { part, ..self.limits }, ..self }
+    pub fn with_multipart_part_size(self, part_bytes: usize) -> Self {
+        OpenStorages { limits: Limits { part_bytes, ..self.limits }, ..self }
     }
 
     /// Sets the directory for the journal of multipart uploads, so that the uploads of a killed
     /// process are found and aborted. The directory also has the ID by which that process's locks
     /// are recognised. No other process may use it.
-    pub fn with_uploads(self, dir: PathBuf) -> Self {
+    pub fn with_state_dir(self, dir: PathBuf) -> Self {
         OpenStorages {
             owner: Owner::load(&dir),
             multipart_journals: Some(s3::MultipartJournals::new(dir.clone())),
@@ -187,14 +190,14 @@ impl OpenStorages {
 
     /// Sets the directory of the databases' files, so that the health check of a reflink storage
     /// tests cloning from there.
-    pub fn with_nodes(self, nodes: PathBuf) -> Self {
+    pub fn with_nodes_dir(self, nodes: PathBuf) -> Self {
         OpenStorages { nodes_dir: Some(nodes), ..self }
     }
 
     /// Storages below this directory are on the host of that name, even if this host has a
     /// directory with the same path.
-    pub fn with_elsewhere(self, elsewhere: Option<(PathBuf, String)>) -> Self {
-        OpenStorages { other_host_dir: elsewhere, ..self }
+    pub fn with_other_host_dir(self, dir_and_host: Option<(PathBuf, String)>) -> Self {
+        OpenStorages { other_host_dir: dir_and_host, ..self }
     }
 
     /// With `Some`, every write to a repository is refused. Call it before
@@ -204,21 +207,21 @@ impl OpenStorages {
     }
 
     /// Fails if the storage is a directory on another host.
-    fn ensure_on_this_host(&self, spec: &StorageSpec) -> Result<()> {
-        let elsewhere = self
-            .other_host_dir
-            .as_ref()
-            .filter(|(dir, _)| spec.place.directory().is_some_and(|path| path.starts_with(dir)));
-        elsewhere.map_or(Ok(()), |(_, host)| {
-            let message =
-                format!("storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach", spec.name);
-            Err(Error::unavailable(ErrorCode::StorageElsewhere, message))
-        })
+    fn require_on_this_host(&self, spec: &StorageSpec) -> Result<()> {
+        let Some((other_dir, host)) = &self.other_host_dir else { return Ok(()) };
+        if !spec.place.directory().is_some_and(|path| path.starts_with(other_dir)) {
+            return Ok(());
+        }
+        let message = format!(
+            "storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach",
+            spec.name
+        );
+        Err(Error::unavailable(ErrorCode::StorageElsewhere, message))
     }
 
     /// Fails if the storage is known to hold backups but has no repository, usually because its
     /// disk is not mounted. Nothing may be written there, and its backups do not count as lost.
-    async fn ensure_not_empty(&self, spec: &StorageSpec) -> Result<()> {
+    async fn require_not_empty(&self, spec: &StorageSpec) -> Result<()> {
         let directory = spec.place.directory();
         // Over SSH, Borg repositories can be listed only if the server allowed a list of them to be
         // stored.
@@ -230,19 +233,19 @@ impl OpenStorages {
             return Ok(());
         }
         let name = &spec.name;
-        let place =
+        let subject =
             directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
-        let (place, advice) = match spec.place {
+        let (subject, advice) = match spec.place {
             StorageLocation::S3(_) => {
                 let check = ActionKind::CheckStorage.target(name).without_names();
                 let text = format!("If it has versioning, {check} shows how to get them back");
                 ("the bucket".into(), Message::new(text, [check]))
             }
-            _ => (place, Message::from("Mount its disk again, or restore the directory")),
+            _ => (subject, Message::from("Mount its disk again, or restore the directory")),
         };
         let rekey = ActionKind::RekeyStorage.target(name);
         let message = format!(
-            "{place} has none of the backups that storage {name} had. {advice}. Nothing was written \
+            "{subject} has none of the backups that storage {name} had. {advice}. Nothing was written \
              there. If the backups are lost, start new ones with {rekey}"
         );
         Err(Error::unavailable(STORAGE_EMPTY, message)
@@ -322,7 +325,7 @@ impl OpenStorages {
 
     /// Returns the Borg repositories, or an error if this agent has no support for Borg.
     fn borg(&self, location: &StorageLocation) -> Result<&borg::Repositories> {
-        self.borg.as_ref().ok_or_else(|| unknown_kind(location))
+        self.borg.as_ref().ok_or_else(|| unknown_kind_error(location))
     }
 
     /// Returns the backend that stores the objects of a restic repository.
@@ -340,7 +343,7 @@ impl OpenStorages {
                 self.sftp_client(storage, location)?,
                 &repository.relative_path(),
             )),
-            other => return Err(unknown_kind(other)),
+            other => return Err(unknown_kind_error(other)),
         };
         Ok(self.read_only.as_ref().map_or(objects.clone(), |read_only| read_only.wrap(objects)))
     }
@@ -402,14 +405,14 @@ impl Storages for OpenStorages {
     }
 
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
-        if let Err(e) = self.ensure_on_this_host(spec) {
+        if let Err(e) = self.require_on_this_host(spec) {
             return Ok(StorageReport {
                 rows: vec![Check::new("backups", false, e)],
                 free_bytes: None,
                 total_bytes: None,
             });
         }
-        if let Err(e) = self.ensure_not_empty(spec).await
+        if let Err(e) = self.require_not_empty(spec).await
             && e.code == STORAGE_EMPTY
         {
             return Ok(StorageReport {
@@ -455,7 +458,7 @@ impl Storages for OpenStorages {
     }
 
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
-        self.ensure_on_this_host(spec)?;
+        self.require_on_this_host(spec)?;
         match spec.place.clone() {
             StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
                 self.pool.run(PoolLane::Quick, move |_| local::repositories(&path)).await
@@ -476,7 +479,7 @@ impl Storages for OpenStorages {
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let storage = &repository.storage;
-        self.ensure_on_this_host(storage)?;
+        self.require_on_this_host(storage)?;
         let mode = match create {
             true if storage.holds_backups => OpenMode::ForWriting,
             true => OpenMode::CreateIfMissing,
@@ -484,7 +487,7 @@ impl Storages for OpenStorages {
         };
         match self.open_with_mode(repository, mode).await {
             Err(e) if e.kind == ErrorKind::NotFound && storage.holds_backups => {
-                self.ensure_not_empty(storage).await?;
+                self.require_not_empty(storage).await?;
                 if create {
                     self.open_with_mode(repository, OpenMode::CreateIfMissing).await
                 } else {
@@ -528,7 +531,7 @@ impl Storages for OpenStorages {
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
-        self.ensure_on_this_host(&repository.storage)?;
+        self.require_on_this_host(&repository.storage)?;
         if let StorageLocation::Borg(location) = &repository.storage.place {
             return self
                 .borg(&repository.storage.place)?

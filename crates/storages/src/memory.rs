@@ -5,7 +5,8 @@ use crate::{
     KINDS,
     record::Record,
     source::{
-        CountingReader, FileTicket, PathOrderCheck, Tally, UnopenedFile, cancelled, validate_label,
+        CountingReader, FileTicket, JobTracker, PathOrderCheck, UnopenedFile, cancelled,
+        validate_label,
     },
 };
 use async_trait::async_trait;
@@ -34,6 +35,7 @@ use std::{
 /// The chunk size that is reported for a base, although this storage does not split files.
 const CHUNK_BYTES: u64 = 64 << 10;
 
+/// The storage, the project, the cluster, and the repository's number among those of the cluster.
 type RepositoryAddress = (StorageId, ProjectId, ClusterId, u32);
 
 /// Storages that keep their repositories in memory.
@@ -90,7 +92,9 @@ impl Storages for MemoryStorages {
         let ids = repositories
             .keys()
             .filter(|(storage, ..)| *storage == spec.id)
-            .map(|(_, project, cluster, edition)| (project.clone(), cluster.clone(), *edition))
+            .map(|(_, project, cluster, repository_number)| {
+                (project.clone(), cluster.clone(), *repository_number)
+            })
             .collect();
         Ok(ids)
     }
@@ -153,13 +157,13 @@ fn read_source(
     validate_label(label)?;
     progress.start_phase("reading");
     progress.set_total(source.expected_bytes().unwrap_or(0));
-    let tally = Tally::new(progress, Arc::default());
+    let tracker = JobTracker::new(progress, Arc::default());
     let mut order = PathOrderCheck::with_base(base.is_some());
     let mut entries = Vec::new();
     while let Some(entry) = source.next() {
         let entry = entry?;
-        order.check_entry(&entry)?;
-        tally.ensure_running()?;
+        order.validate_entry(&entry)?;
+        tracker.require_running()?;
         let mut bytes = Vec::new();
         let kind = match entry.kind {
             SourceEntryKind::Dir => SnapshotEntryKind::Dir,
@@ -171,12 +175,12 @@ fn read_source(
                     may_vanish,
                     open,
                     reused_bytes,
-                    ticket: FileTicket::new(&tally),
+                    ticket: FileTicket::new(&tracker),
                 };
-                let Some(mut reader) = open_file(file, &tally)? else { continue };
+                let Some(mut reader) = open_file(file, &tracker)? else { continue };
                 reader
                     .read_to_end(&mut bytes)
-                    .map_err(|e| tally.ensure_running().err().unwrap_or_else(|| e.into()))?;
+                    .map_err(|e| tracker.require_running().err().unwrap_or_else(|| e.into()))?;
                 if reuse != BaseReuse::Nothing {
                     bytes = merge_with_base(
                         base.as_ref(),
@@ -196,10 +200,10 @@ fn read_source(
             hash,
         ));
     }
-    tally.ensure_running()?;
-    let facts = source.finish()?;
-    tally.ensure_running()?;
-    Ok(new_snapshot(label, facts, &tally, entries))
+    tracker.require_running()?;
+    let metadata = source.finish()?;
+    tracker.require_running()?;
+    Ok(new_snapshot(label, metadata, &tracker, entries))
 }
 
 /// Returns the base's content of the file, with the changed ranges replaced by `new_bytes`.
@@ -242,25 +246,25 @@ fn merge_with_base(
     Ok(content)
 }
 
-fn open_file(file: UnopenedFile, tally: &Tally) -> Result<Option<CountingReader>> {
-    file.open().map_err(|e| tally.ensure_running().err().unwrap_or_else(|| e.into()))
+fn open_file(file: UnopenedFile, tracker: &JobTracker) -> Result<Option<CountingReader>> {
+    file.open().map_err(|e| tracker.require_running().err().unwrap_or_else(|| e.into()))
 }
 
 fn new_snapshot(
     label: &SnapshotLabel,
-    facts: BackupMetadata,
-    tally: &Tally,
+    metadata: BackupMetadata,
+    tracker: &JobTracker,
     entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
 ) -> MemorySnapshot {
-    let data_bytes = tally.bytes();
-    let files = tally.files();
+    let data_bytes = tracker.bytes();
+    let files = tracker.files();
     let record = Record {
         version: 1,
         label: label.clone(),
-        facts,
+        facts: metadata,
         data_bytes,
         files,
-        checks: tally.checks(),
+        checks: tracker.checks(),
     };
     let mut checks = record.checks.clone();
     checks.push(Check::new("read_back", true, "kept in memory"));

@@ -13,6 +13,9 @@ use tokio::{
     task::{JoinError, spawn_blocking},
 };
 
+const MAX_READS: usize = 2;
+const MAX_WAL_READS: usize = 4;
+
 /// Limits how many blocking reads run at once.
 #[derive(Clone)]
 pub struct Pool {
@@ -54,7 +57,10 @@ impl Default for Pool {
         // Create rayon's threads now. If the first backup created them, they would inherit its CPU
         // affinity and leave a CPU unused in restores too.
         let _ = rayon::ThreadPoolBuilder::new().build_global();
-        Pool { reads: Arc::new(Semaphore::new(2)), wal_reads: Arc::new(Semaphore::new(4)) }
+        Pool {
+            reads: Arc::new(Semaphore::new(MAX_READS)),
+            wal_reads: Arc::new(Semaphore::new(MAX_WAL_READS)),
+        }
     }
 }
 
@@ -114,7 +120,7 @@ impl Pool {
             work(abandoned)
         })
         .await
-        .map_err(panicked)?
+        .map_err(panic_error)?
     }
 }
 
@@ -134,6 +140,6 @@ async fn run_in_background<T: Send + 'static>(
     receiver.await.map_err(|_| Error::internal("a storage thread ended early"))?
 }
 
-fn panicked(e: JoinError) -> Error {
+fn panic_error(e: JoinError) -> Error {
     Error::internal(format!("a storage thread ended early: {e}"))
 }

@@ -19,6 +19,7 @@ pub const FILE_LIST: &str = "mainstay.files";
 pub struct Record {
     pub version: u32,
     pub label: SnapshotLabel,
+    /// The engine's metadata of the backup, such as its version and WAL positions.
     pub facts: BackupMetadata,
     /// The bytes and files of the source, without the record itself.
     pub data_bytes: u64,

@@ -1,4 +1,7 @@
 //! Identifies and locates repositories of any format.
+//!
+//! A cluster gets a new repository with each new master key. `StorageSpec::edition` is the number
+//! of the one in use.
 
 use crate::backends::{Objects, local};
 use mainstay_drivers::storage::{RepositoryRef, StorageLocation, StorageSpec, directory_name};

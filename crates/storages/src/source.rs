@@ -21,8 +21,9 @@ use std::{
     time::Duration,
 };
 
-/// The counters, the first error and the cancellation of one job, shared by all its threads.
-pub struct Tally {
+/// Tracks one job, such as a backup or a prune, for all its threads: its counters, its first error
+/// and its cancellation.
+pub struct JobTracker {
     progress: Progress,
     abandoned: Arc<AtomicBool>,
     first_error: Mutex<Option<Error>>,
@@ -41,9 +42,9 @@ pub fn cancelled() -> Error {
     Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")
 }
 
-impl Tally {
+impl JobTracker {
     pub fn new(progress: &Progress, abandoned: Arc<AtomicBool>) -> Arc<Self> {
-        Arc::new(Tally {
+        Arc::new(JobTracker {
             progress: progress.clone(),
             abandoned,
             first_error: Mutex::default(),
@@ -76,7 +77,7 @@ impl Tally {
     }
 
     /// Returns the job's first error if it has stopped.
-    pub fn ensure_running(&self) -> Result<()> {
+    pub fn require_running(&self) -> Result<()> {
         match self.is_stopped() {
             false => Ok(()),
             true => Err(self.first_error.lock().clone().unwrap_or_else(cancelled)),
@@ -137,12 +138,12 @@ impl Tally {
 }
 
 /// Counts a file as unread, from when the source yields it until its reader is dropped.
-pub struct FileTicket(Arc<Tally>);
+pub struct FileTicket(Arc<JobTracker>);
 
 impl FileTicket {
-    pub fn new(tally: &Arc<Tally>) -> Self {
-        *tally.unread_files.lock() += 1;
-        FileTicket(tally.clone())
+    pub fn new(tracker: &Arc<JobTracker>) -> Self {
+        *tracker.unread_files.lock() += 1;
+        FileTicket(tracker.clone())
     }
 }
 
@@ -166,8 +167,8 @@ pub struct UnopenedFile {
 impl UnopenedFile {
     /// Opens the file. Returns `None` if it has vanished and was allowed to.
     pub fn open(self) -> io::Result<Option<CountingReader>> {
-        let tally = self.ticket.0.clone();
-        if tally.is_stopped() {
+        let tracker = self.ticket.0.clone();
+        if tracker.is_stopped() {
             return Err(io::Error::other("the backup has ended"));
         }
         match (self.open)() {
@@ -180,18 +181,18 @@ impl UnopenedFile {
                 ticket: self.ticket,
             })),
             Err(e) if self.may_vanish && e.kind() == io::ErrorKind::NotFound => {
-                tally.vanished.fetch_add(1, Ordering::AcqRel);
+                tracker.vanished.fetch_add(1, Ordering::AcqRel);
                 Ok(None)
             }
             Err(e) => {
-                tally.fail(unreadable("opening", &self.path, &e));
+                tracker.fail(unreadable_error("opening", &self.path, &e));
                 Err(e)
             }
         }
     }
 }
 
-fn unreadable(action: &str, path: &Path, e: &io::Error) -> Error {
+fn unreadable_error(action: &str, path: &Path, e: &io::Error) -> Error {
     Error::failed(
         ErrorCode::SourceUnreadable,
         format!("{action} {} for the backup: {e}", path.display()),
@@ -233,7 +234,7 @@ impl CountingReader {
         }
         read(&mut self.inner).inspect_err(|e| {
             if e.kind() != io::ErrorKind::Interrupted {
-                self.ticket.0.fail(unreadable("reading", &self.path, e));
+                self.ticket.0.fail(unreadable_error("reading", &self.path, e));
             }
         })
     }
@@ -244,12 +245,12 @@ impl CountingReader {
     }
 
     fn count_end(&mut self) {
-        let tally = &self.ticket.0;
+        let tracker = &self.ticket.0;
         if !std::mem::replace(&mut self.has_ended, true) {
-            tally.bytes.fetch_add(self.read_bytes + self.reused_bytes, Ordering::AcqRel);
-            tally.reused_bytes.fetch_add(self.reused_bytes, Ordering::AcqRel);
-            tally.progress.add(self.reused_bytes);
-            tally.files.fetch_add(1, Ordering::AcqRel);
+            tracker.bytes.fetch_add(self.read_bytes + self.reused_bytes, Ordering::AcqRel);
+            tracker.reused_bytes.fetch_add(self.reused_bytes, Ordering::AcqRel);
+            tracker.progress.add(self.reused_bytes);
+            tracker.files.fetch_add(1, Ordering::AcqRel);
         }
     }
 }
@@ -267,9 +268,9 @@ impl Read for CountingReader {
 
 impl Drop for CountingReader {
     fn drop(&mut self) {
-        let tally = &self.ticket.0;
-        if !self.has_ended && !tally.is_stopped() {
-            tally.fail(Error::failed(
+        let tracker = &self.ticket.0;
+        if !self.has_ended && !tracker.is_stopped() {
+            tracker.fail(Error::failed(
                 ErrorCode::SourceUnread,
                 format!("{} was closed before it was read completely", self.path.display()),
             ));
@@ -304,7 +305,7 @@ impl PathOrderCheck {
         PathOrderCheck { has_base, ..PathOrderCheck::default() }
     }
 
-    pub fn check_entry(&mut self, entry: &SourceEntry) -> Result<()> {
+    pub fn validate_entry(&mut self, entry: &SourceEntry) -> Result<()> {
         let path = &entry.path;
         let refuse = |reason: &str| {
             Err(Error::failed(
@@ -369,29 +370,29 @@ mod tests {
             "mainstay.json/x",
             "mainstay.files",
         ] {
-            assert!(PathOrderCheck::default().check_entry(&dir(bad)).is_err(), "{bad}");
+            assert!(PathOrderCheck::default().validate_entry(&dir(bad)).is_err(), "{bad}");
         }
         let mut order = PathOrderCheck::default();
         for good in ["a", "a/b", "a/b/c", "a-b", "b"] {
-            order.check_entry(&dir(good)).expect(good);
+            order.validate_entry(&dir(good)).expect(good);
         }
-        assert!(order.check_entry(&dir("b")).is_err());
-        assert!(order.check_entry(&dir("a/z")).is_err());
+        assert!(order.validate_entry(&dir("b")).is_err());
+        assert!(order.validate_entry(&dir("a/z")).is_err());
     }
 
     #[test]
     fn a_reader_that_is_put_away_early_fails_the_backup() {
-        let tally = Tally::new(&Progress::default(), Arc::default());
+        let tracker = JobTracker::new(&Progress::default(), Arc::default());
         let file = UnopenedFile {
             path: "x".into(),
             may_vanish: false,
             open: Box::new(|| Ok(Box::new(io::Cursor::new(vec![1; 10])))),
             reused_bytes: 0,
-            ticket: FileTicket::new(&tally),
+            ticket: FileTicket::new(&tracker),
         };
         let mut reader = file.open().unwrap().unwrap();
         reader.read_exact(&mut [0; 4]).unwrap();
         drop(reader);
-        assert_eq!(tally.ensure_running().unwrap_err().code, "source_unread");
+        assert_eq!(tracker.require_running().unwrap_err().code, "source_unread");
     }
 }

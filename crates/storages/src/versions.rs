@@ -4,7 +4,7 @@ use crate::{
     OpenStorages,
     backends::{
         Objects, S3,
-        s3::{Client, Limits},
+        s3::{Client, Limits, UndeleteOutcome},
     },
     pool::PoolLane,
 };
@@ -46,10 +46,10 @@ impl ObjectVersions for OpenStorages {
         else {
             return Ok(None);
         };
-        let edition = spec.edition;
+        let repository_number = spec.edition;
         self.pool
             .run(PoolLane::Quick, move |_| {
-                S3::find_deletions(&client, expected.as_deref(), edition)
+                S3::find_deletions(&client, expected.as_deref(), repository_number)
             })
             .await
     }
@@ -78,8 +78,9 @@ impl ObjectVersions for OpenStorages {
                 objects.undelete_as_of(as_of, &progress)
             };
             match self.pool.run(PoolLane::Write, work).await? {
-                Some(count) => report.objects += count,
-                None => report.skipped.push(location),
+                UndeleteOutcome::Restored { objects } => report.objects += objects,
+                UndeleteOutcome::DidNotExist => {}
+                UndeleteOutcome::Recreated => report.skipped.push(location),
             }
             shared.handles.lock().await.clear();
         }

@@ -1,5 +1,8 @@
 //! Threads that apply one function to many inputs. Results come in the order of the inputs, and
 //! only a few inputs are in progress at a time.
+//!
+//! Backups leave one CPU to the databases: the spare processor. One extra thread may use it while
+//! it is idle.
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use mainstay_drivers::background::SpareCpu;
@@ -20,7 +23,7 @@ const SPARE_TIMEOUT: Duration = Duration::from_millis(50);
 /// If a job on the spare processor takes this long, that processor is busy. A thread that is
 /// stalled there may hold a lock of the allocator, which all threads need, so it then pauses for
 /// [`SPARE_PAUSE`].
-const SPARE_BUSY: Duration = Duration::from_millis(200);
+const SPARE_BUSY_THRESHOLD: Duration = Duration::from_millis(200);
 const SPARE_PAUSE: Duration = Duration::from_secs(20);
 
 /// Returns the number of threads to use for CPU-bound work.
@@ -28,8 +31,14 @@ pub fn processors() -> usize {
     thread::available_parallelism().map_or(1, |count| count.get().min(MAX_PROCESSORS))
 }
 
-type Channel<T> = (Sender<T>, Receiver<T>);
 type Work<I, O> = Arc<dyn Fn(&I) -> Result<O> + Send + Sync>;
+
+/// Where a thread runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Processor {
+    Regular,
+    Spare,
+}
 
 struct Job<I, O> {
     /// The input, which is dropped if the result is no longer wanted.
@@ -46,30 +55,35 @@ struct PendingJob<I, O> {
 
 pub struct Workers<I, O> {
     work: Work<I, O>,
-    queue: Channel<Job<I, O>>,
+    job_sender: Sender<Job<I, O>>,
+    job_receiver: Receiver<Job<I, O>>,
     pending: VecDeque<PendingJob<I, O>>,
-    window: usize,
+    max_pending: usize,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
-    /// Starts the threads. At most `window` inputs are in progress at a time.
+    /// Starts the threads. At most `max_pending` inputs are in progress at a time.
     pub fn new(
         threads: usize,
-        window: usize,
+        max_pending: usize,
         work: impl Fn(&I) -> Result<O> + Send + Sync + 'static,
     ) -> Result<Self> {
+        let (job_sender, job_receiver) = unbounded();
         let mut workers = Workers {
             work: Arc::new(work),
-            queue: unbounded(),
+            job_sender,
+            job_receiver,
             pending: VecDeque::new(),
-            window,
+            max_pending,
             threads: vec![],
         };
         for _ in 0..threads {
-            let jobs = workers.queue.1.clone();
+            let jobs = workers.job_receiver.clone();
             let work = workers.work.clone();
-            workers.threads.push(thread::Builder::new().spawn(move || serve(&jobs, &work, false))?);
+            workers.threads.push(
+                thread::Builder::new().spawn(move || run_jobs(&jobs, &work, Processor::Regular))?,
+            );
         }
         Ok(workers)
     }
@@ -78,26 +92,26 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     /// have no side effects, as it may be done twice.
     pub fn with_spare_processor(self) -> Result<Self> {
         if let Some(spare) = SpareCpu::find() {
-            let jobs = self.queue.1.clone();
+            let jobs = self.job_receiver.clone();
             let work = self.work.clone();
             // The thread is never joined, because it may be stalled for a long time.
-            thread::Builder::new()
-                .name("backup spare".into())
-                .spawn(move || spare.use_while_idle().then(|| serve(&jobs, &work, true)))?;
+            thread::Builder::new().name("backup spare".into()).spawn(move || {
+                spare.use_while_idle().then(|| run_jobs(&jobs, &work, Processor::Spare))
+            })?;
         }
         Ok(self)
     }
 
-    /// Queues an input. If the window is full, it first waits for the oldest input, and returns
+    /// Queues an input. If the queue is full, it first waits for the oldest input, and returns
     /// that with its result.
     pub fn push(&mut self, input: I) -> Result<Option<(Arc<I>, O)>> {
-        let oldest = if self.pending.len() >= self.window { self.pop()? } else { None };
+        let oldest = if self.pending.len() >= self.max_pending { self.pop()? } else { None };
         let input = Arc::new(input);
         let (sender, reply) = bounded(1);
         let is_on_spare = Arc::<AtomicBool>::default();
         let job =
             Job { input: Arc::downgrade(&input), reply: sender, is_on_spare: is_on_spare.clone() };
-        self.queue.0.send(job).map_err(|_| ended_early())?;
+        self.job_sender.send(job).map_err(|_| ended_early_error())?;
         self.pending.push_back(PendingJob { input, reply, is_on_spare });
         Ok(oldest)
     }
@@ -116,7 +130,7 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
                 }
                 Err(RecvTimeoutError::Timeout)
                     if !self.threads.iter().all(JoinHandle::is_finished) => {}
-                Err(_) => break Err(ended_early()),
+                Err(_) => break Err(ended_early_error()),
             }
         };
         Ok(Some((input, result?)))
@@ -139,20 +153,21 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
 }
 
 /// Runs jobs until the queue is closed.
-fn serve<I, O>(jobs: &Receiver<Job<I, O>>, work: &Work<I, O>, is_spare: bool) {
+fn run_jobs<I, O>(jobs: &Receiver<Job<I, O>>, work: &Work<I, O>, processor: Processor) {
+    let is_spare = processor == Processor::Spare;
     for job in jobs {
         job.is_on_spare.store(is_spare, Ordering::Relaxed);
         let start = Instant::now();
         if let Some(input) = job.input.upgrade() {
             let _ = job.reply.send(work(&input));
         }
-        if is_spare && start.elapsed() > SPARE_BUSY {
+        if is_spare && start.elapsed() > SPARE_BUSY_THRESHOLD {
             thread::sleep(SPARE_PAUSE);
         }
     }
 }
 
-fn ended_early() -> Error {
+fn ended_early_error() -> Error {
     Error::internal("a storage thread ended early")
 }
 
@@ -160,7 +175,8 @@ impl<I, O> Drop for Workers<I, O> {
     /// Waits for the jobs that have started, and discards the others.
     fn drop(&mut self) {
         self.pending.clear();
-        self.queue = unbounded();
+        // Replacing the channel closes the old one, which ends the threads.
+        (self.job_sender, self.job_receiver) = unbounded();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
@@ -212,11 +228,11 @@ mod tests {
             Ok(n + 1)
         })
         .unwrap();
-        let jobs = workers.queue.1.clone();
+        let jobs = workers.job_receiver.clone();
         let work = workers.work.clone();
         thread::Builder::new()
             .name("spare".into())
-            .spawn(move || serve(&jobs, &work, true))
+            .spawn(move || run_jobs(&jobs, &work, Processor::Spare))
             .unwrap();
         let mut n = 0;
         while reports.is_empty() {

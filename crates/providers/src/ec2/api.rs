@@ -1,12 +1,12 @@
 //! EC2's query protocol: signed forms are sent, and XML comes back.
 
 use crate::{
-    http::{Cause, Effect, Http, MAX_PAGES, Refusal, Reply, Request},
+    http::{ApiError, ErrorCause, Http, MAX_PAGES, Reply, Request, RequestKind},
     names,
 };
 use jiff::Timestamp;
 use mainstay_drivers::wait::Wait;
-use mainstay_logins::sigv4::{CanonicalRequest, Signer, encoded};
+use mainstay_logins::sigv4::{CanonicalRequest, Signer, encode_component};
 use mainstay_model::Result;
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
@@ -32,7 +32,7 @@ impl Query {
     }
 
     pub fn with(mut self, name: &str, value: &str) -> Self {
-        self.form.push_str(&format!("&{name}={}", encoded(value, false)));
+        self.form.push_str(&format!("&{name}={}", encode_component(value)));
         self
     }
 
@@ -60,9 +60,9 @@ pub struct Api {
 }
 
 impl Api {
-    pub fn signed(
+    pub fn signed_request(
         &self,
-        effect: Effect,
+        kind: RequestKind,
         service: &str,
         region: &str,
         url: Url,
@@ -89,33 +89,33 @@ impl Api {
         };
         let mut all_headers = signer.headers(&canonical, Timestamp::now());
         all_headers.extend_from_slice(headers);
-        Request { effect, method: Method::POST, url, headers: all_headers, body: Some(body) }
+        Request { kind, method: Method::POST, url, headers: all_headers, body: Some(body) }
     }
 
-    pub async fn send(&self, effect: Effect, region: &str, query: Query) -> Result<Reply> {
+    pub async fn send(&self, kind: RequestKind, region: &str, query: Query) -> Result<Reply> {
         // The region becomes a part of the host name.
         if region.is_empty()
             || !region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         {
-            return Err(names::unknown_region(self.http.name(), region));
+            return Err(names::unknown_region_error(self.http.name(), region));
         }
         let url = self.http.url(&format!("https://ec2.{region}.amazonaws.com"), "/")?;
         let headers =
             [("content-type", "application/x-www-form-urlencoded; charset=utf-8".to_owned())];
-        self.http.send(&self.signed(effect, "ec2", region, url, &headers, query.form)).await
+        self.http.send(&self.signed_request(kind, "ec2", region, url, &headers, query.form)).await
     }
 
     /// Sends a query that names a security group, and retries while EC2 does not know the group.
     /// EC2 has done nothing then, so even an order is safe to repeat.
     pub async fn send_with_group(
         &self,
-        effect: Effect,
+        kind: RequestKind,
         region: &str,
         query: Query,
     ) -> Result<Reply> {
         let mut wait = Wait::new(GROUP_TIMEOUT, GROUP_POLL_INTERVAL);
         loop {
-            let reply = self.send(effect, region, query.clone()).await?;
+            let reply = self.send(kind, region, query.clone()).await?;
             let is_group_unknown =
                 reply.as_ref().is_err_and(|refusal| refusal.code == UNKNOWN_GROUP);
             if !is_group_unknown || !wait.tick().await {
@@ -135,18 +135,19 @@ impl Api {
         let mut all = vec![];
         let mut next = query.clone();
         for _ in 0..MAX_PAGES {
-            let body = self.http.accept(self.send(Effect::Read, region, next).await?)?;
+            let body =
+                self.http.require_success(self.send(RequestKind::Read, region, next).await?)?;
             let (page, token) = self.page(&body, query.action, set, read)?;
             all.extend(page);
             let Some(token) = token else { return Ok(all) };
             next = query.clone().with("NextToken", &token);
         }
-        Err(self.http.endless_list())
+        Err(self.http.endless_list_error())
     }
 
     /// Lists the items for a query that names one ID. The list is empty if EC2 does not know the
     /// ID.
-    pub async fn by_id<T>(
+    pub async fn list_by_id<T>(
         &self,
         region: &str,
         query: Query,
@@ -154,10 +155,10 @@ impl Api {
         read: fn(Node) -> Option<T>,
     ) -> Result<Vec<T>> {
         let action = query.action;
-        match self
-            .http
-            .accept_unless(Cause::NotFound, self.send(Effect::Read, region, query).await?)?
-        {
+        match self.http.require_success_unless(
+            ErrorCause::NotFound,
+            self.send(RequestKind::Read, region, query).await?,
+        )? {
             Some(body) => Ok(self.page(&body, action, set, read)?.0),
             None => Ok(vec![]),
         }
@@ -178,7 +179,7 @@ impl Api {
             ))
         });
         page.ok_or_else(|| {
-            self.http.unreadable(format!("{action}: {set} is missing or incomplete"))
+            self.http.unexpected_reply_error(format!("{action}: {set} is missing or incomplete"))
         })
     }
 }
@@ -205,7 +206,7 @@ pub fn items<'a, 'input>(node: Node<'a, 'input>, path: &str) -> Vec<Node<'a, 'in
         .unwrap_or_default()
 }
 
-pub fn read_refusal(status: u16, body: &[u8]) -> Refusal {
+pub fn parse_api_error(status: u16, body: &[u8]) -> ApiError {
     let error = parse(body, |root| {
         Some((
             text(root, "Errors/Error/Code")?,
@@ -220,23 +221,25 @@ pub fn read_refusal(status: u16, body: &[u8]) -> Refusal {
     });
     let cause = match code.rsplit('#').next().unwrap_or_default() {
         "AuthFailure" | "InvalidClientTokenId" | "SignatureDoesNotMatch" => {
-            Some(Cause::Credentials)
+            Some(ErrorCause::Credentials)
         }
-        "UnauthorizedOperation" | "AccessDenied" => Some(Cause::Permission),
-        "RequestLimitExceeded" | "Throttling" | "ThrottlingException" => Some(Cause::RateLimit),
+        "UnauthorizedOperation" | "AccessDenied" => Some(ErrorCause::Permission),
+        "RequestLimitExceeded" | "Throttling" | "ThrottlingException" => {
+            Some(ErrorCause::RateLimit)
+        }
         "InvalidInstanceID.NotFound" | "InvalidAMIID.NotFound" | "InvalidAMIID.Unavailable" => {
-            Some(Cause::NotFound)
+            Some(ErrorCause::NotFound)
         }
-        "IdempotentParameterMismatch" | "InvalidGroup.Duplicate" => Some(Cause::Exists),
+        "IdempotentParameterMismatch" | "InvalidGroup.Duplicate" => Some(ErrorCause::Exists),
         // A new security group is not visible everywhere at once.
-        UNKNOWN_GROUP => Some(Cause::Busy),
+        UNKNOWN_GROUP => Some(ErrorCause::Busy),
         code if code.starts_with("Insufficient") && code.ends_with("Capacity") => {
-            Some(Cause::SoldOut)
+            Some(ErrorCause::SoldOut)
         }
-        code if code.ends_with("LimitExceeded") => Some(Cause::Quota),
+        code if code.ends_with("LimitExceeded") => Some(ErrorCause::Quota),
         _ => None,
     };
-    Refusal::new(status, cause, &code, &message)
+    ApiError::new(status, cause, &code, &message)
 }
 
 #[cfg(test)]
@@ -246,19 +249,19 @@ mod tests {
     #[test]
     fn the_code_decides_before_the_status() {
         for (status, code, cause) in [
-            (401, "AuthFailure", Cause::Credentials),
-            (403, "UnauthorizedOperation", Cause::Permission),
-            (503, "RequestLimitExceeded", Cause::RateLimit),
-            (400, "VcpuLimitExceeded", Cause::Quota),
-            (500, "InsufficientInstanceCapacity", Cause::SoldOut),
-            (400, "InvalidInstanceID.NotFound", Cause::NotFound),
-            (400, "InvalidInstanceID.Malformed", Cause::Other),
-            (500, "InternalError", Cause::Server),
+            (401, "AuthFailure", ErrorCause::Credentials),
+            (403, "UnauthorizedOperation", ErrorCause::Permission),
+            (503, "RequestLimitExceeded", ErrorCause::RateLimit),
+            (400, "VcpuLimitExceeded", ErrorCause::Quota),
+            (500, "InsufficientInstanceCapacity", ErrorCause::SoldOut),
+            (400, "InvalidInstanceID.NotFound", ErrorCause::NotFound),
+            (400, "InvalidInstanceID.Malformed", ErrorCause::Other),
+            (500, "InternalError", ErrorCause::Server),
         ] {
             let body = format!(
                 "<Response><Errors><Error><Code>{code}</Code><Message>m</Message></Error></Errors></Response>"
             );
-            assert_eq!(read_refusal(status, body.as_bytes()).cause, cause, "{code}");
+            assert_eq!(parse_api_error(status, body.as_bytes()).cause, cause, "{code}");
         }
     }
 }

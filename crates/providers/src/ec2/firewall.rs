@@ -5,7 +5,7 @@ use super::{
     api::{Query, items, parse, text},
 };
 use crate::{
-    http::{Cause, Effect, Refusal},
+    http::{ApiError, ErrorCause, RequestKind},
     names,
 };
 use mainstay_drivers::provider::{FirewallRule, INSTALLATION_LABEL};
@@ -18,17 +18,17 @@ use std::{
 
 /// The pauses between these attempts add up to about a minute, which a new group may need to be
 /// listed.
-const ATTEMPTS: u32 = 12;
+const MAX_ATTEMPTS: u32 = 12;
 /// The default limit of inbound rules in a group, for IPv4 and for IPv6 each.
 const DEFAULT_QUOTA: usize = 60;
-const GROUP_FULL: &str = "RulesPerSecurityGroupLimitExceeded";
+const GROUP_FULL_CODE: &str = "RulesPerSecurityGroupLimitExceeded";
 const QUOTA_HINT: &str = "shorten the clusters' allow-lists, or raise \"Inbound or outbound rules per security group\" in the Service Quotas of Amazon VPC";
-const IPV4: &str = "IpRanges.1.CidrIp";
-const IPV6: &str = "Ipv6Ranges.1.CidrIpv6";
+const IPV4_PARAMETER: &str = "IpRanges.1.CidrIp";
+const IPV6_PARAMETER: &str = "Ipv6Ranges.1.CidrIpv6";
 /// For each kind of peer: its list and its field in a reply, and its parameter in a request.
 const PEERS: [(&str, &str, &str); 4] = [
-    ("ipRanges", "cidrIp", IPV4),
-    ("ipv6Ranges", "cidrIpv6", IPV6),
+    ("ipRanges", "cidrIp", IPV4_PARAMETER),
+    ("ipv6Ranges", "cidrIpv6", IPV6_PARAMETER),
     ("groups", "groupId", "Groups.1.GroupId"),
     ("prefixListIds", "prefixListId", "PrefixListIds.1.PrefixListId"),
 ];
@@ -52,7 +52,7 @@ fn all_outbound() -> BTreeSet<Permission> {
     BTreeSet::from([Permission {
         protocol: "-1".into(),
         ports: None,
-        parameter: IPV4,
+        parameter: IPV4_PARAMETER,
         peer: "0.0.0.0/0".into(),
     }])
 }
@@ -65,7 +65,7 @@ fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
             permissions.insert(Permission {
                 protocol: "tcp".into(),
                 ports,
-                parameter: if peer.contains(':') { IPV6 } else { IPV4 },
+                parameter: if peer.contains(':') { IPV6_PARAMETER } else { IPV4_PARAMETER },
                 peer,
             });
         }
@@ -75,7 +75,7 @@ fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
 
 /// Returns how many rules count against the quota, with `extra_ipv4` more IPv4 rules.
 fn needed_rules(wanted: &BTreeSet<Permission>, extra_ipv4: usize) -> usize {
-    let ipv6 = wanted.iter().filter(|permission| permission.parameter == IPV6).count();
+    let ipv6 = wanted.iter().filter(|permission| permission.parameter == IPV6_PARAMETER).count();
     ipv6.max(wanted.len() - ipv6 + extra_ipv4)
 }
 
@@ -117,7 +117,7 @@ fn read_group(group: Node) -> Option<Group> {
 
 /// Returns the queries that give the group the wanted rules. Rules are added first, so that traffic
 /// which stays allowed is never interrupted.
-fn changes(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
+fn rule_change_queries(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
     let outbound = all_outbound();
     let mut queries = vec![];
     for (action, permissions) in [
@@ -145,7 +145,7 @@ fn changes(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
 impl Ec2 {
     pub(super) async fn has_group(&self, region: &str) -> Result<bool> {
         let Some(vpc) = self.default_vpc(region).await? else { return Ok(false) };
-        Ok(self.group(region, &vpc).await?.is_some())
+        Ok(self.find_group(region, &vpc).await?.is_some())
     }
 
     pub(super) async fn set_group(&self, region: &str, rules: &[FirewallRule]) -> Result<String> {
@@ -157,7 +157,7 @@ impl Ec2 {
             let hint = format!("create one with `aws ec2 create-default-vpc --region {region}`");
             return Err(Error::failed(ErrorCode::ProviderRefused, message).with_hint(hint));
         };
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             tokio::time::sleep(Duration::from_secs(1) * attempt).await;
             if let Some(id) = self.try_set_group(region, &vpc, &wanted).await? {
                 return Ok(id);
@@ -177,24 +177,24 @@ impl Ec2 {
         vpc: &str,
         wanted: &BTreeSet<Permission>,
     ) -> Result<Option<String>> {
-        let group = match self.group(region, vpc).await? {
+        let group = match self.find_group(region, vpc).await? {
             None => self.create_group(region, vpc).await?,
             found => found,
         };
         let Some(group) = group else { return Ok(None) };
-        let mut queries: VecDeque<Query> = changes(&group, wanted).into();
+        let mut queries: VecDeque<Query> = rule_change_queries(&group, wanted).into();
         let mut was_full = false;
         while let Some(query) = queries.pop_front() {
-            match self.api.send_with_group(Effect::Write, region, query.clone()).await? {
+            match self.api.send_with_group(RequestKind::Write, region, query.clone()).await? {
                 Ok(_) => {}
                 // Revoke the old rules first, then retry. They must not stay open, even if the new
                 // ones never fit.
-                Err(refusal) if refusal.code == GROUP_FULL && !was_full => {
+                Err(refusal) if refusal.code == GROUP_FULL_CODE && !was_full => {
                     was_full = true;
                     queries.push_back(query);
                 }
-                Err(refusal) if refusal.code == GROUP_FULL => {
-                    return Err(self.group_full(region, wanted, &refusal));
+                Err(refusal) if refusal.code == GROUP_FULL_CODE => {
+                    return Err(self.group_full_error(region, wanted, &refusal));
                 }
                 Err(refusal)
                     if matches!(
@@ -204,13 +204,18 @@ impl Ec2 {
                 {
                     return Ok(None);
                 }
-                Err(refusal) => return Err(self.api.http.refused(&refusal)),
+                Err(refusal) => return Err(self.api.http.refusal_error(&refusal)),
             }
         }
         Ok(Some(group.id))
     }
 
-    fn group_full(&self, region: &str, wanted: &BTreeSet<Permission>, refusal: &Refusal) -> Error {
+    fn group_full_error(
+        &self,
+        region: &str,
+        wanted: &BTreeSet<Permission>,
+        refusal: &ApiError,
+    ) -> Error {
         let message = format!(
             "the security group of provider {} in {region} needs {} inbound rules, which is over the account's quota ({}), so new \
              addresses are not let in",
@@ -226,7 +231,7 @@ impl Ec2 {
         Ok(self.api.list(region, query, "vpcSet", |vpc| text(vpc, "vpcId")).await?.pop())
     }
 
-    async fn group(&self, region: &str, vpc: &str) -> Result<Option<Group>> {
+    async fn find_group(&self, region: &str, vpc: &str) -> Result<Option<Group>> {
         let query = Query::new("DescribeSecurityGroups")
             .filter("group-name", &names::firewall_name(&self.installation))
             .filter("vpc-id", vpc);
@@ -240,12 +245,12 @@ impl Ec2 {
             .with("GroupDescription", "Managed by Mainstay. Manual changes are overwritten.")
             .with("VpcId", vpc)
             .tags(1, "security-group", &[(INSTALLATION_LABEL, self.installation.as_str())]);
-        let reply = self.api.send(Effect::Write, region, query).await?;
-        let Some(body) = self.api.http.accept_unless(Cause::Exists, reply)? else {
+        let reply = self.api.send(RequestKind::Write, region, query).await?;
+        let Some(body) = self.api.http.require_success_unless(ErrorCause::Exists, reply)? else {
             return Ok(None);
         };
         let id = parse(&body, |root| text(root, "groupId"))
-            .ok_or_else(|| self.api.http.unreadable("groupId is missing"))?;
+            .ok_or_else(|| self.api.http.unexpected_reply_error("groupId is missing"))?;
         Ok(Some(Group { id, inbound: BTreeSet::new(), outbound: all_outbound() }))
     }
 }
@@ -263,7 +268,7 @@ mod tests {
     fn forms(source: &str) -> Vec<String> {
         let wanted =
             wanted_permissions(&[FirewallRule { ports: 22..=22, sources: vec![source.into()] }]);
-        changes(&parse(GROUP.as_bytes(), read_group).unwrap(), &wanted)
+        rule_change_queries(&parse(GROUP.as_bytes(), read_group).unwrap(), &wanted)
             .into_iter()
             .map(|query| query.form)
             .collect()

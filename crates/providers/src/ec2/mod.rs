@@ -6,7 +6,7 @@ mod prices;
 mod zones;
 
 use crate::{
-    http::{Cause, Effect, Http, not_ordered},
+    http::{AuthScheme, ErrorCause, Http, RequestKind, mark_not_ordered},
     names::{self, AARCH64, GIB, MIB, X86_64},
 };
 use api::{Api, Query, child, items, parse, text};
@@ -41,7 +41,7 @@ const ACCELERATORS: [&str; 5] =
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
     Ok(Arc::new(Ec2 {
-        api: Api { http: Http::new(spec, true, api::read_refusal)? },
+        api: Api { http: Http::new(spec, AuthScheme::AccessKey, api::parse_api_error)? },
         installation: spec.installation.clone(),
     }))
 }
@@ -77,18 +77,34 @@ fn has_cpu_credits(plan: &str) -> bool {
     plan.strip_prefix('t').is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
-/// Returns `Some(None)` for a region that is not enabled.
-fn read_region(region: Node) -> Option<Option<ProviderRegion>> {
-    let name = text(region, "regionName")?;
-    let title = text(region, "geographySet/item/name").unwrap_or_else(|| name.clone());
-    Some(
-        (text(region, "optInStatus").as_deref() != Some("not-opted-in"))
-            .then_some(ProviderRegion { name, title }),
-    )
+/// An item of a listing that was read without an error.
+enum Listed<T> {
+    Offered(T),
+    /// Mainstay does not offer the item.
+    Skipped,
 }
 
-/// Returns `Some(None)` for a type that Mainstay does not offer.
-fn read_plan(info: Node) -> Option<Option<MachinePlan>> {
+impl<T> Listed<T> {
+    fn offered(self) -> Option<T> {
+        match self {
+            Listed::Offered(item) => Some(item),
+            Listed::Skipped => None,
+        }
+    }
+}
+
+/// Skips a region that is not enabled. Returns `None` if the XML is incomplete.
+fn read_region(region: Node) -> Option<Listed<ProviderRegion>> {
+    let name = text(region, "regionName")?;
+    let title = text(region, "geographySet/item/name").unwrap_or_else(|| name.clone());
+    if text(region, "optInStatus").as_deref() == Some("not-opted-in") {
+        return Some(Listed::Skipped);
+    }
+    Some(Listed::Offered(ProviderRegion { name, title }))
+}
+
+/// Skips an instance type that Mainstay does not offer. Returns `None` if the XML is incomplete.
+fn read_plan(info: Node) -> Option<Listed<MachinePlan>> {
     let name = text(info, "instanceType")?;
     let lists =
         |path: &str, value: &str| items(info, path).iter().any(|item| item.text() == Some(value));
@@ -99,13 +115,13 @@ fn read_plan(info: Node) -> Option<Option<MachinePlan>> {
         .iter()
         .find(|(ec2_name, ..)| lists("processorInfo/supportedArchitectures", ec2_name));
     let Some(&(_, architecture, _)) = architecture.filter(|_| is_offered) else {
-        return Some(None);
+        return Some(Listed::Skipped);
     };
     let number = |path: &str| text(info, path)?.parse::<u64>().ok();
     let cpus = number("vCpuInfo/defaultVCpus")?;
     let memory_bytes = number("memoryInfo/sizeInMiB")?.saturating_mul(MIB);
     let storage_bytes = disk_gib(cpus).saturating_mul(GIB);
-    Some(Some(MachinePlan {
+    Some(Listed::Offered(MachinePlan {
         name,
         cpus,
         memory_bytes,
@@ -156,7 +172,7 @@ fn debian_release(name: &str, architecture: &str) -> Option<(u32, u32, u32)> {
 }
 
 impl Ec2 {
-    fn labelled(&self, action: &'static str) -> Query {
+    fn installation_query(&self, action: &'static str) -> Query {
         Query::new(action).filter(&format!("tag:{INSTALLATION_LABEL}"), &self.installation)
     }
 
@@ -166,7 +182,7 @@ impl Ec2 {
         let Instance { id, plan, state, address, tags } = instance;
         let name = tags.get("Name").unwrap_or(&id).clone();
         let is_ours = tags.get(INSTALLATION_LABEL) == Some(&self.installation);
-        let (machine, is_labelled) = names::identify(
+        let (machine, is_labelled) = names::identify_machine(
             &self.installation,
             &name,
             is_ours,
@@ -186,7 +202,7 @@ impl Ec2 {
     }
 
     async fn machines_in(&self, region: &str) -> Result<Vec<FoundMachine>> {
-        let query = self.labelled("DescribeInstances").with("MaxResults", "1000");
+        let query = self.installation_query("DescribeInstances").with("MaxResults", "1000");
         let reservations = self.api.list(region, query, "reservationSet", read_reservation).await?;
         Ok(reservations
             .into_iter()
@@ -197,7 +213,7 @@ impl Ec2 {
 
     async fn orphans_in(&self, region: &str) -> Result<Vec<String>> {
         let query = self
-            .labelled("DescribeVolumes")
+            .installation_query("DescribeVolumes")
             .filter("status", "available")
             .with("MaxResults", "500");
         let volumes =
@@ -208,8 +224,10 @@ impl Ec2 {
                 text(address, "associationId").or(text(address, "instanceId")).is_some(),
             ))
         };
-        let addresses =
-            self.api.list(region, self.labelled("DescribeAddresses"), "addressesSet", read).await?;
+        let addresses = self
+            .api
+            .list(region, self.installation_query("DescribeAddresses"), "addressesSet", read)
+            .await?;
         let unused = addresses
             .iter()
             .filter(|(_, is_used)| !is_used)
@@ -218,10 +236,10 @@ impl Ec2 {
     }
 
     async fn find_image(&self, region: &str, architecture: &str) -> Result<Image> {
-        let missing = || self.api.http.no_image(region, architecture);
+        let missing = || self.api.http.no_image_error(region, architecture);
         let &(ec2_name, _, debian) =
             ARCHITECTURES.iter().find(|(_, name, _)| *name == architecture).ok_or_else(missing)?;
-        let fits = |image: &Image| {
+        let is_usable = |image: &Image| {
             image.is_available
                 && image.architecture.as_deref().is_none_or(|found| found == ec2_name)
         };
@@ -232,9 +250,9 @@ impl Ec2 {
             }
             let images = self
                 .api
-                .by_id(region, query.with("ImageId.1", chosen), "imagesSet", read_image)
+                .list_by_id(region, query.with("ImageId.1", chosen), "imagesSet", read_image)
                 .await?;
-            return images.into_iter().find(fits).ok_or_else(missing);
+            return images.into_iter().find(is_usable).ok_or_else(missing);
         }
         let query = query
             .with("Owner.1", DEBIAN_OWNER)
@@ -243,7 +261,7 @@ impl Ec2 {
         let images = self.api.list(region, query, "imagesSet", read_image).await?;
         let releases = images
             .into_iter()
-            .filter(fits)
+            .filter(is_usable)
             .filter_map(|image| Some((debian_release(&image.name, debian)?, image)));
         releases.max_by_key(|(release, _)| *release).map(|(_, image)| image).ok_or_else(missing)
     }
@@ -256,13 +274,14 @@ impl Provider for Ec2 {
             .api
             .list(GLOBAL_REGION, Query::new("DescribeRegions"), "regionInfo", read_region)
             .await?;
-        let mut regions: Vec<ProviderRegion> = regions.into_iter().flatten().collect();
+        let mut regions: Vec<ProviderRegion> =
+            regions.into_iter().filter_map(Listed::offered).collect();
         regions.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(regions)
     }
 
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
-        names::check_region(self.api.http.name(), &self.regions().await?, region)?;
+        names::validate_region(self.api.http.name(), &self.regions().await?, region)?;
         let offerings = Query::new("DescribeInstanceTypeOfferings")
             .with("LocationType", "region")
             .with("MaxResults", "1000");
@@ -282,8 +301,11 @@ impl Provider for Ec2 {
         );
         let prices =
             prices.inspect_err(|e| tracing::warn!("the prices of EC2 are unknown: {e}")).ok();
-        let mut plans: Vec<MachinePlan> =
-            types?.into_iter().flatten().filter(|plan| offered.contains(&plan.name)).collect();
+        let mut plans: Vec<MachinePlan> = types?
+            .into_iter()
+            .filter_map(Listed::offered)
+            .filter(|plan| offered.contains(&plan.name))
+            .collect();
         for plan in &mut plans {
             plan.price =
                 prices.as_ref().and_then(|prices| prices.price(&plan.name, disk_gib(plan.cpus)));
@@ -317,14 +339,14 @@ impl Provider for Ec2 {
         let query = Query::new("DescribeInstances").with("InstanceId.1", remote_id);
         match self
             .api
-            .by_id(region, query, "reservationSet", read_reservation)
+            .list_by_id(region, query, "reservationSet", read_reservation)
             .await?
             .into_iter()
             .flatten()
             .next()
         {
             Some(instance) if instance.id != remote_id => {
-                Err(self.api.http.unreadable("the reply is about another instance"))
+                Err(self.api.http.unexpected_reply_error("the reply is about another instance"))
             }
             instance => Ok(instance.and_then(|instance| self.to_machine(region, instance))),
         }
@@ -350,10 +372,10 @@ impl Provider for Ec2 {
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         let image =
-            self.find_image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
+            self.find_image(&new.region, &new.plan.architecture).await.map_err(mark_not_ordered)?;
         let root_device = image
             .root_device
-            .ok_or_else(|| self.api.http.unreadable("the image has no root device"))?;
+            .ok_or_else(|| self.api.http.unexpected_reply_error("the image has no root device"))?;
         let name = names::machine_name(&self.installation, new);
         let tags = [
             ("Name", name.as_str()),
@@ -385,11 +407,12 @@ impl Provider for Ec2 {
             query = query.with("CreditSpecification.CpuCredits", "standard");
         }
         if let Some(zone) = &new.placement {
-            let subnet = self.default_subnet(&new.region, zone).await.map_err(not_ordered)?;
+            let subnet = self.default_subnet(&new.region, zone).await.map_err(mark_not_ordered)?;
             query = query.with("NetworkInterface.1.SubnetId", &subnet);
         }
-        let reply = self.api.send_with_group(Effect::CreateMachine, &new.region, query).await?;
-        let remote_id = self.api.http.created(reply, &new.region, |body| {
+        let reply =
+            self.api.send_with_group(RequestKind::CreateMachine, &new.region, query).await?;
+        let remote_id = self.api.http.created_machine_id(reply, &new.region, |body| {
             parse(body, |root| text(root, "instancesSet/item/instanceId"))
         })?;
         Ok(AcceptedOrder { remote_id, actions: vec![] })
@@ -399,12 +422,12 @@ impl Provider for Ec2 {
         let reply = self
             .api
             .send(
-                Effect::Write,
+                RequestKind::Write,
                 region,
                 Query::new("TerminateInstances").with("InstanceId.1", remote_id),
             )
             .await?;
-        self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
+        self.api.http.require_success_unless(ErrorCause::NotFound, reply).map(drop)
     }
 
     async fn set_firewall(&self, region: &str, rules: &[FirewallRule]) -> Result<String> {

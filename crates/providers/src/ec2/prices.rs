@@ -1,7 +1,7 @@
 //! On-demand prices from the Price List API.
 
 use super::{GLOBAL_REGION, api::Api};
-use crate::http::{Effect, MAX_PAGES};
+use crate::http::{MAX_PAGES, RequestKind};
 use mainstay_model::{
     Result,
     provider::{HOURS_PER_MONTH, Price},
@@ -43,9 +43,9 @@ impl Prices {
     pub async fn fetch(api: &Api, region: &str) -> Result<Self> {
         let usd = |products: Vec<Product>, usage: &str| {
             let found = products.iter().find(|product| product.usage.ends_with(usage));
-            found
-                .map(|product| product.usd)
-                .ok_or_else(|| api.http.unreadable(format!("the price of {usage} is missing")))
+            found.map(|product| product.usd).ok_or_else(|| {
+                api.http.unexpected_reply_error(format!("the price of {usage} is missing"))
+            })
         };
         let gib_per_month = usd(
             products(api, "AmazonEC2", region, &[("volumeApiName", "gp3")]).await?,
@@ -89,21 +89,22 @@ async fn products(
     ];
     let mut all = vec![];
     for _ in 0..MAX_PAGES {
-        let request = api.signed(
-            Effect::Read,
+        let request = api.signed_request(
+            RequestKind::Read,
             "pricing",
             GLOBAL_REGION,
             url.clone(),
             &headers,
             body.to_string(),
         );
-        let reply = api.http.accept(api.http.send(&request).await?)?;
-        let page: Page = serde_json::from_slice(&reply).map_err(|e| api.http.unreadable(e))?;
+        let reply = api.http.require_success(api.http.send(&request).await?)?;
+        let page: Page =
+            serde_json::from_slice(&reply).map_err(|e| api.http.unexpected_reply_error(e))?;
         all.extend(page.price_list.iter().filter_map(|document| read_product(document)));
         let Some(token) = page.next_token.filter(|token| !token.is_empty()) else { return Ok(all) };
         body["NextToken"] = token.into();
     }
-    Err(api.http.endless_list())
+    Err(api.http.endless_list_error())
 }
 
 fn read_product(document: &str) -> Option<Product> {

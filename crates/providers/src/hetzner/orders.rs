@@ -28,7 +28,8 @@ impl Hetzner {
     /// Registers the SSH key unless it exists, and returns its name.
     pub(super) async fn ensure_key(&self, public_key: &str) -> Result<String> {
         let name = names::ssh_key_name(&self.installation);
-        let registered = self.ensure("ssh_key", &name, json!({ "public_key": public_key })).await;
+        let registered =
+            self.find_or_create("ssh_key", &name, json!({ "public_key": public_key })).await;
         registered
             .map_err(|e| e.context("the SSH key for new machines could not be registered"))?;
         Ok(name)
@@ -36,13 +37,14 @@ impl Hetzner {
 
     pub(super) async fn ensure_group(&self, placement: &str) -> Result<u64> {
         let name = format!("mainstay-{}-{}", self.installation, placement.replace('_', "-"));
-        let created = self.ensure("placement_group", &name, json!({ "type": "spread" })).await;
+        let created =
+            self.find_or_create("placement_group", &name, json!({ "type": "spread" })).await;
         created.map_err(|e| e.context("the placement group for new machines could not be created"))
     }
 
     /// Returns the ID of the object of this kind and name. A missing one is created with the fields
     /// of `body`.
-    async fn ensure(&self, kind: &str, name: &str, mut body: Value) -> Result<u64> {
+    async fn find_or_create(&self, kind: &str, name: &str, mut body: Value) -> Result<u64> {
         let plural = format!("{kind}s");
         let path = format!("/{plural}");
         let listed: Vec<ListedResource> = self.api.list(&path, &plural, &[("name", name)]).await?;
@@ -52,12 +54,12 @@ impl Hetzner {
         body["name"] = json!(name);
         body["labels"] = json!({ INSTALLATION_LABEL: self.installation });
         let reply = self.api.write(Method::POST, &path, Some(&body)).await?;
-        let created = self.api.http.accept(reply)?;
+        let created = self.api.http.require_success(reply)?;
         Ok(self.api.read::<ListedResource>(&created, kind)?.id)
     }
 
     pub(super) async fn delete_empty_groups(&self) -> Result<()> {
-        let selector = self.selector();
+        let selector = self.label_selector();
         let groups: Vec<Group> = self
             .api
             .list("/placement_groups", "placement_groups", &[("label_selector", selector.as_str())])
@@ -71,7 +73,7 @@ impl Hetzner {
     }
 
     pub(super) async fn delete_keys(&self) -> Result<()> {
-        let selector = self.selector();
+        let selector = self.label_selector();
         let keys: Vec<ListedResource> = self
             .api
             .list("/ssh_keys", "ssh_keys", &[("label_selector", selector.as_str())])
@@ -84,16 +86,16 @@ impl Hetzner {
 
     /// Whether all these actions have succeeded. One that Hetzner no longer knows counts as ended;
     /// the boot shows whether the server runs.
-    pub(super) async fn have_succeeded(&self, actions: &[String]) -> Result<bool> {
+    pub(super) async fn have_actions_succeeded(&self, actions: &[String]) -> Result<bool> {
         let http = &self.api.http;
         for id in actions {
-            let path = format!("/actions/{}", names::numeric_id(id)?);
+            let path = format!("/actions/{}", names::parse_numeric_id(id)?);
             let Some(action) = self.api.get::<Action>(&path, "action").await? else { continue };
             if action.status == "running" {
                 return Ok(false);
             }
             if action.status != "success" {
-                let reason = http.clean(
+                let reason = http.sanitize_message(
                     &action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)),
                 );
                 let message = format!(

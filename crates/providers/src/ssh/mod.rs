@@ -7,9 +7,9 @@ use mainstay_drivers::{
     egress::EgressPolicy,
     ssh::{RemoteMachine, SshClient, SshCredential, SshPublicKey},
 };
-use mainstay_logins::ssh::{self, NotConnected};
+use mainstay_logins::ssh::{self, ConnectError};
 use mainstay_model::{Error, ErrorCode, Result, Secret, fleet::SshLogin};
-use remote::unreachable;
+use remote::unreachable_error;
 use russh::keys::{Algorithm, PrivateKey, known_hosts, ssh_key::LineEnding};
 use std::{net::SocketAddr, time::Duration};
 
@@ -35,7 +35,7 @@ impl SshClient for OpenSsh {
     }
 
     fn public_key(&self, private: &Secret) -> Result<SshPublicKey> {
-        let key = ssh::private_key(private.reveal())?;
+        let key = ssh::parse_private_key(private.reveal())?;
         let line = key.public_key().to_openssh().map_err(Error::internal)?;
         Ok(SshPublicKey {
             line: format!("{} mainstay", line.trim()),
@@ -51,8 +51,9 @@ impl SshClient for OpenSsh {
     ) -> Result<Box<dyn RemoteMachine>> {
         let addresses =
             EgressPolicy::new(own_addresses).resolve("ssh", &login.host, login.port).await?;
-        let timed_out =
-            |_| unreachable(login, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
+        let timed_out = |_| {
+            unreachable_error(login, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()))
+        };
         tokio::time::timeout(CONNECT_TIMEOUT, sign_in(login, credential, addresses))
             .await
             .map_err(timed_out)?
@@ -68,24 +69,30 @@ async fn sign_in(
     let peer = addresses
         .into_iter()
         .min_by_key(SocketAddr::is_ipv6)
-        .ok_or_else(|| unreachable(login, "it has no address"))?;
+        .ok_or_else(|| unreachable_error(login, "it has no address"))?;
     let (mut connection, _) =
         ssh::connect(&[peer], login.fingerprint.as_deref(), None, Some(KEEPALIVE)).await.map_err(
             |e| match e {
-                NotConnected::OtherKeys(shown) => host_key_mismatch(login, shown),
-                NotConnected::Failed(e) => unreachable(login, e),
+                ConnectError::HostKeyMismatch(shown) => host_key_mismatch(login, shown),
+                ConnectError::Failed(e) => unreachable_error(login, e),
             },
         )?;
     let (is_accepted, credential_kind) = match credential {
         SshCredential::Key(key) => (
-            ssh::key_fits(&mut connection, &login.user, ssh::private_key(key.reveal())?).await,
+            ssh::authenticate_with_key(
+                &mut connection,
+                &login.user,
+                ssh::parse_private_key(key.reveal())?,
+            )
+            .await,
             "key",
         ),
-        SshCredential::Password(password) => {
-            (ssh::password_fits(&mut connection, &login.user, password.reveal()).await, "password")
-        }
+        SshCredential::Password(password) => (
+            ssh::authenticate_with_password(&mut connection, &login.user, password.reveal()).await,
+            "password",
+        ),
     };
-    if !is_accepted.map_err(|e| unreachable(login, e))? {
+    if !is_accepted.map_err(|e| unreachable_error(login, e))? {
         return Err(Error::conflict(
             ErrorCode::SshRefused,
             format!("{login} does not accept the {credential_kind}"),

@@ -23,10 +23,10 @@ use tokio::{
 };
 
 const SCRIPT: &str = include_str!("host.sh");
-const UNIT: &str = include_str!("../../../../packaging/mainstay.service");
+const SERVICE_UNIT: &str = include_str!("../../../../packaging/mainstay.service");
 const SHUTDOWN_UNIT: &str = include_str!("../../../../packaging/mainstay-shutdown.service");
-const OPTIONS: &str = include_str!("../../../../packaging/mainstay.default");
-const UPLOAD: &str = "dd of=/usr/local/bin/mainstay.new bs=64k status=none";
+const DEFAULT_OPTIONS_FILE: &str = include_str!("../../../../packaging/mainstay.default");
+const UPLOAD_COMMAND: &str = "dd of=/usr/local/bin/mainstay.new bs=64k status=none";
 /// This path works even after an upgrade has replaced the program's file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 /// How long a command may accept no input, or keep running after the end of its input.
@@ -36,10 +36,11 @@ const MAX_OUTPUT: usize = 64 << 10;
 pub(super) struct Machine {
     connection: Connection,
     login: SshLogin,
+    /// This host's address on the route to the machine, and the machine's address.
     addresses: (IpAddr, IpAddr),
 }
 
-pub(super) fn unreachable(login: &SshLogin, reason: impl std::fmt::Display) -> Error {
+pub(super) fn unreachable_error(login: &SshLogin, reason: impl std::fmt::Display) -> Error {
     let hint =
         "check the address, that sshd runs there, and that no firewall blocks the first host";
     Error::unavailable(
@@ -71,7 +72,7 @@ impl Machine {
         if self.login.user == "root" { command.into() } else { format!("sudo -n {command}") }
     }
 
-    async fn call(&self, function: &str, values: &[&str]) -> Result<String> {
+    async fn call_script_function(&self, function: &str, values: &[&str]) -> Result<String> {
         self.run(&self.as_root("sh -s"), script(function, values).as_bytes(), &Progress::default())
             .await
     }
@@ -83,9 +84,9 @@ impl Machine {
         mut input: impl AsyncRead + Unpin + Send,
         progress: &Progress,
     ) -> Result<String> {
-        let lost = |e: russh::Error| unreachable(&self.login, e);
+        let lost = |e: russh::Error| unreachable_error(&self.login, e);
         let timed_out =
-            |_| unreachable(&self.login, format!("no progress for {} s", TIMEOUT.as_secs()));
+            |_| unreachable_error(&self.login, format!("no progress for {} s", TIMEOUT.as_secs()));
         let (mut reader, writer) = timeout(TIMEOUT, self.connection.channel_open_session())
             .await
             .map_err(timed_out)?
@@ -106,6 +107,7 @@ impl Machine {
                 progress.add(read as u64);
             }
             let _ = writer.eof().await;
+            // All input is sent. This branch now ends only if the command does not exit in time.
             timeout(TIMEOUT, std::future::pending::<Error>()).await.map_err(timed_out)
         };
         let receive = async {
@@ -130,7 +132,7 @@ impl Machine {
                 ErrorCode::SshFailed,
                 format!("{}: {}", self.login, last_lines(&output, status)),
             )),
-            (_, None) => Err(unreachable(&self.login, "the connection was lost")),
+            (_, None) => Err(unreachable_error(&self.login, "the connection was lost")),
         }
     }
 }
@@ -172,21 +174,22 @@ async fn own_sha256() -> Result<&'static str> {
     .map(String::as_str)
 }
 
-/// Parses the output of the function `parse_facts`. The user's shell may print other lines too.
-fn parse_facts(output: &str, own_hash: &str, now: i64) -> Option<MachineInspection> {
+/// Parses the `name=value` lines that the script's function `facts` prints. The user's shell may
+/// print other lines too.
+fn parse_inspection(output: &str, own_hash: &str, now: i64) -> Option<MachineInspection> {
     let values: HashMap<&str, &str> =
         output.lines().filter_map(|line| line.trim().split_once('=')).collect();
-    let fact = |name: &str| values.get(name).copied().filter(|value| !value.is_empty());
+    let value_of = |name: &str| values.get(name).copied().filter(|value| !value.is_empty());
     Some(MachineInspection {
-        architecture: fact("architecture")?.into(),
-        glibc: fact("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
-        clock_skew_seconds: fact("time")?.parse::<i64>().ok()?.saturating_sub(now),
-        has_systemd: fact("systemd").is_some(),
-        is_packaged: fact("packaged").is_some(),
-        has_same_binary: fact("installed") == Some(own_hash),
-        runs_program: fact("running") == Some(own_hash),
-        has_nodes: fact("nodes").is_some(),
-        host: fact("host").and_then(HostId::parse),
+        architecture: value_of("architecture")?.into(),
+        glibc: value_of("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
+        clock_skew_seconds: value_of("time")?.parse::<i64>().ok()?.saturating_sub(now),
+        has_systemd: value_of("systemd").is_some(),
+        is_packaged: value_of("packaged").is_some(),
+        has_same_binary: value_of("installed") == Some(own_hash),
+        runs_program: value_of("running") == Some(own_hash),
+        has_nodes: value_of("nodes").is_some(),
+        host: value_of("host").and_then(HostId::parse),
     })
 }
 
@@ -199,7 +202,7 @@ impl RemoteMachine for Machine {
     async fn inspect(&self) -> Result<MachineInspection> {
         let own_hash = own_sha256().await?;
         let login = &self.login;
-        let output = self.call("facts", &[]).await.map_err(|e| match e.code {
+        let output = self.call_script_function("facts", &[]).await.map_err(|e| match e.code {
             ErrorCode::SshFailed => Error::conflict(ErrorCode::MachineUnfit, e.message)
                 .context("no command runs as root")
                 .with_hint("sign in as root, or as a user who may use sudo without a password"),
@@ -211,11 +214,12 @@ impl RemoteMachine for Machine {
                 format!("{login} does not run commands: {}", last_lines(&output, 0)),
             )
         };
-        parse_facts(&output, own_hash, jiff::Timestamp::now().as_second()).ok_or_else(unreadable)
+        parse_inspection(&output, own_hash, jiff::Timestamp::now().as_second())
+            .ok_or_else(unreadable)
     }
 
     async fn inspect_etcd(&self) -> Result<MachineEtcd> {
-        let output = self.call("etcd_facts", &[]).await?;
+        let output = self.call_script_function("etcd_facts", &[]).await?;
         let value = |prefix: &str| {
             output
                 .lines()
@@ -247,7 +251,7 @@ impl RemoteMachine for Machine {
     }
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()> {
-        self.call("replace_host_key", &[private.reveal().trim()]).await.map(drop)
+        self.call_script_function("replace_host_key", &[private.reveal().trim()]).await.map(drop)
     }
 
     async fn install(&self, progress: &Progress) -> Result<()> {
@@ -255,22 +259,24 @@ impl RemoteMachine for Machine {
         if !has_same_binary {
             let program = tokio::fs::File::open(OWN_PROGRAM).await?;
             progress.set_total(program.metadata().await?.len());
-            self.call("prepare_upload", &[]).await?;
-            self.run(&self.as_root(UPLOAD), program, progress).await?;
-            self.call("replace_program", &[own_sha256().await?]).await?;
+            self.call_script_function("prepare_upload", &[]).await?;
+            self.run(&self.as_root(UPLOAD_COMMAND), program, progress).await?;
+            self.call_script_function("replace_program", &[own_sha256().await?]).await?;
         }
-        let unit = UNIT.replace("ExecStart=/usr/bin/", "ExecStart=/usr/local/bin/");
+        let unit = SERVICE_UNIT.replace("ExecStart=/usr/bin/", "ExecStart=/usr/local/bin/");
         let shutdown_unit =
             SHUTDOWN_UNIT.replace(" /usr/bin/mainstay ", " /usr/local/bin/mainstay ");
         if is_packaged {
             Ok(())
         } else {
-            self.call("add_service", &[&unit, OPTIONS, &shutdown_unit]).await.map(drop)
+            self.call_script_function("add_service", &[&unit, DEFAULT_OPTIONS_FILE, &shutdown_unit])
+                .await
+                .map(drop)
         }
     }
 
     async fn roll_back(&self) -> Result<()> {
-        self.call("roll_back", &[]).await.map(drop)
+        self.call_script_function("roll_back", &[]).await.map(drop)
     }
 
     async fn join(
@@ -278,19 +284,21 @@ impl RemoteMachine for Machine {
         JoinArguments { server, token, name, address }: &JoinArguments,
     ) -> Result<()> {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
-        self.call("join", &[&server.to_string(), token.reveal(), name, &address]).await.map(drop)
+        self.call_script_function("join", &[&server.to_string(), token.reveal(), name, &address])
+            .await
+            .map(drop)
     }
 
     async fn restart(&self) -> Result<()> {
-        self.call("restart", &[]).await.map(drop)
+        self.call_script_function("restart", &[]).await.map(drop)
     }
 
     async fn last_log_message(&self) -> Result<String> {
-        self.call("log", &[]).await.map(|output| last_lines(&output, 0))
+        self.call_script_function("log", &[]).await.map(|output| last_lines(&output, 0))
     }
 
     async fn leave(&self, host: &HostId) -> Result<()> {
-        self.call("leave", &[host.as_str()]).await.map(drop)
+        self.call_script_function("leave", &[host.as_str()]).await.map(drop)
     }
 }
 
@@ -306,7 +314,7 @@ mod tests {
     #[test]
     fn facts_are_found_among_other_output() {
         let found =
-            parse_facts("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
+            parse_inspection("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
         let expected = MachineInspection {
             architecture: "x86_64".into(),
             glibc: Some("2.36".into()),
@@ -314,6 +322,6 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(found, MachineInspection { has_same_binary: true, ..expected });
-        assert_eq!(parse_facts("Please login as the user \"admin\"", "ab", 0), None);
+        assert_eq!(parse_inspection("Please login as the user \"admin\"", "ab", 0), None);
     }
 }

@@ -15,15 +15,15 @@ use std::{
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
 pub fn check(path: &Path) -> StorageReport {
-    let mut rows = vec![check_path(path), check_placement(path)];
-    if rows.iter().any(|row| !row.ok) {
-        return StorageReport { rows, free_bytes: None, total_bytes: None };
+    let mut checks = vec![check_path(path), check_placement(path)];
+    if checks.iter().any(|check| !check.ok) {
+        return StorageReport { rows: checks, free_bytes: None, total_bytes: None };
     }
-    rows.extend(ensure_directory(path));
-    rows.push(check_permissions(path));
+    checks.extend(ensure_directory(path));
+    checks.push(check_permissions(path));
     let written = test_write(path);
     let is_disk_full = is_full(&written);
-    rows.push(write_row(
+    checks.push(write_test_check(
         "writable",
         written,
         "a test file was written, synced, renamed, read back and deleted",
@@ -33,32 +33,32 @@ pub fn check(path: &Path) -> StorageReport {
         usable_blocks(stats.f_blocks, stats.f_bfree, stats.f_bavail).saturating_mul(stats.f_frsize)
     };
     let free_bytes = space.as_ref().map(|stats| stats.f_bavail * stats.f_frsize);
-    rows.extend(
-        free_bytes.or(is_disk_full.then_some(0)).map(|free| space_row(path, free, is_disk_full)),
+    checks.extend(
+        free_bytes.or(is_disk_full.then_some(0)).map(|free| space_check(path, free, is_disk_full)),
     );
-    StorageReport { rows, free_bytes, total_bytes: space.as_ref().map(usable_bytes) }
+    StorageReport { rows: checks, free_bytes, total_bytes: space.as_ref().map(usable_bytes) }
 }
 
-fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
+fn outcome_check(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
         Err(e) => Check::new(name, false, e),
     }
 }
 
-/// Returns the row for a test write. On a full disk it is skipped and only the row `space` fails,
-/// because backups can still be read and deleted.
-pub fn write_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
+/// Returns the check for a test write. On a full disk it is skipped and only the check `space`
+/// fails, because backups can still be read and deleted.
+pub fn write_test_check(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match is_full(&outcome) {
         true => Check::skipped(name, "unknown: there is no space for a test file"),
-        false => outcome_row(name, outcome, success_detail),
+        false => outcome_check(name, outcome, success_detail),
     }
 }
 
-/// Returns a failed row named after the setting that caused the previous row's failure, with the
-/// command that changes it. The error itself cannot give that advice, because a storage is also
+/// Returns a failed check named after the setting that caused the previous check's failure, with
+/// the command that changes it. The error itself cannot give that advice, because a storage is also
 /// checked before it is added.
-pub fn wrong_setting_row(setting: &str, storage: &str, options: &str) -> Check {
+pub fn wrong_setting_check(setting: &str, storage: &str, options: &str) -> Check {
     let change = ActionKind::ChangeStorage.target(storage).with_args(options);
     Check::new(setting, false, Message::new(format!("to change it, run {change}"), [change]))
 }
@@ -104,7 +104,7 @@ fn check_placement(path: &Path) -> Check {
 
 fn ensure_directory(path: &Path) -> Vec<Check> {
     let existed = path.is_dir();
-    let exists = outcome_row("directory", make_dir(path), "the directory exists");
+    let exists = outcome_check("directory", make_dir(path), "the directory exists");
     let created = (exists.ok && !existed)
         .then(|| Check::new("directory_created", true, "the directory was created"));
     [exists].into_iter().chain(created).collect()
@@ -126,7 +126,7 @@ fn check_permissions(path: &Path) -> Check {
                 ))),
             }
         });
-    outcome_row("permissions", outcome, "only its owner can access it")
+    outcome_check("permissions", outcome, "only its owner can access it")
 }
 
 /// Returns the advice for a directory that other users can read. It suggests `chmod` only if the
@@ -188,9 +188,9 @@ pub fn usable_blocks(blocks: u64, free: u64, available: u64) -> u64 {
     blocks.saturating_sub(free).saturating_add(available)
 }
 
-/// Returns the row `space`. `is_disk_full` can be true although there is free space, if a quota is
-/// used up.
-fn space_row(path: &Path, free: u64, is_disk_full: bool) -> Check {
+/// Returns the check `space`. `is_disk_full` can be true although there is free space, if a quota
+/// is used up.
+fn space_check(path: &Path, free: u64, is_disk_full: bool) -> Check {
     let mib = free >> 20;
     match free >= MIN_FREE_BYTES && !is_disk_full {
         true => Check::new("space", true, format!("{mib} MiB free")),

@@ -4,7 +4,7 @@
 //! its directory is synced. After a power cut, an object is therefore either complete or absent.
 
 use super::{
-    LOCKS, MIN_FREE_FOR_RESERVE, Object, Objects, RESERVE_NAME, SideFiles, reserve_content,
+    LOCKS_DIR, MIN_FREE_FOR_RESERVE, Object, Objects, RESERVE_NAME, SideFiles, reserve_content,
 };
 use crate::rate_limiter::{PIECE_BYTES, RateLimiter};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub struct LocalObjects {
     limiter: Arc<RateLimiter>,
 }
 
-const TMP: &str = "tmp";
+const TMP_DIR: &str = "tmp";
 
 impl LocalObjects {
     pub fn new(root: PathBuf, limiter: Arc<RateLimiter>) -> Self {
@@ -66,7 +66,7 @@ impl LocalObjects {
 
     /// Writes and syncs `content` under a temporary name, and returns that path.
     fn stage(&self, content: &[Bytes]) -> Result<PathBuf> {
-        let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
+        let path = self.root.join(TMP_DIR).join(format!("{:032x}", rand::random::<u128>()));
         let write = || -> io::Result<()> {
             let mut file =
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -96,7 +96,7 @@ impl LocalObjects {
             }
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 let _ = fs::remove_file(staged);
-                ensure_same_content(path, content)?;
+                require_same_content(path, content)?;
             }
             other => other.map_err(|e| io_error("naming", path, e))?,
         }
@@ -161,7 +161,7 @@ impl Objects for LocalObjects {
 
     fn create(&self) -> Result<()> {
         make_dir(&self.root)?;
-        for dir in ["keys", "snapshots", "index", "data", LOCKS, TMP] {
+        for dir in ["keys", "snapshots", "index", "data", LOCKS_DIR, TMP_DIR] {
             make_dir(&self.root.join(dir))?;
         }
         for byte in 0..=255u8 {
@@ -257,7 +257,7 @@ impl Objects for LocalObjects {
     }
 
     fn sweep(&self, age: Duration) -> Result<()> {
-        let dir = self.root.join(TMP);
+        let dir = self.root.join(TMP_DIR);
         make_dir(&dir)?;
         for entry in fs::read_dir(&dir).map_err(|e| io_error("listing", &dir, e))?.flatten() {
             let modified = entry.metadata().and_then(|meta| meta.modified());
@@ -309,7 +309,7 @@ pub fn repositories(root: &Path) -> Result<Vec<RepositoryId>> {
             clusters
                 .iter()
                 .filter_map(|name| parse_directory(name))
-                .map(|(cluster, edition)| (project.clone(), cluster, edition)),
+                .map(|(cluster, repository_number)| (project.clone(), cluster, repository_number)),
         );
     }
     repositories.sort();
@@ -349,7 +349,7 @@ fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-fn ensure_same_content(path: &Path, content: &[Bytes]) -> Result<()> {
+fn require_same_content(path: &Path, content: &[Bytes]) -> Result<()> {
     let existing = fs::read(path).map_err(|e| io_error("reading", path, e))?;
     if existing == content.concat() {
         return Ok(());

@@ -33,12 +33,12 @@ pub struct Object {
 }
 
 /// The directory of restic's lock files.
-pub const LOCKS: &str = "locks";
+pub const LOCKS_DIR: &str = "locks";
 /// The directory with one marker file for each damaged pack, named after the pack. restic ignores
 /// it.
-pub const DAMAGED: &str = "damaged";
+pub const DAMAGED_DIR: &str = "damaged";
 
-/// Access to the small files in [`LOCKS`] and [`DAMAGED`], for which `rustic_core` has no
+/// Access to the small files in [`LOCKS_DIR`] and [`DAMAGED_DIR`], for which `rustic_core` has no
 /// [`FileType`].
 pub trait SideFiles: Send + Sync + 'static {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>>;

@@ -7,7 +7,7 @@ use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use std::net::{IpAddr, SocketAddr};
 
-pub fn ensure_allowed(address: IpAddr) -> Result<()> {
+pub fn require_allowed_address(address: IpAddr) -> Result<()> {
     // The port matters only for Mainstay's own addresses, which the control plane checks.
     EgressPolicy::default().check_address("host", SocketAddr::new(address, 0)).map_err(|_| {
         Error::forbidden(format!(
@@ -44,11 +44,14 @@ pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
 
 /// Returns the allowed ones of a host's addresses, or an error if there are none.
 fn allowed_addresses(host: &str, addresses: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
-    let allowed: Vec<SocketAddr> =
-        addresses.iter().copied().filter(|address| ensure_allowed(address.ip()).is_ok()).collect();
+    let allowed: Vec<SocketAddr> = addresses
+        .iter()
+        .copied()
+        .filter(|address| require_allowed_address(address.ip()).is_ok())
+        .collect();
     match (allowed.is_empty(), addresses.first()) {
         (false, _) => Ok(allowed),
-        (true, Some(first)) => Err(ensure_allowed(first.ip())
+        (true, Some(first)) => Err(require_allowed_address(first.ip())
             .err()
             .unwrap_or_else(|| Error::internal("an address changed"))),
         (true, None) => Err(Error::unavailable(

@@ -22,13 +22,13 @@ pub struct ReadOnly(Arc<Mutex<HashMap<String, Arc<Snapshots>>>>);
 
 impl ReadOnly {
     pub(crate) fn wrap(&self, inner: Arc<dyn Objects>) -> Arc<dyn Objects> {
-        Arc::new(ReadOnlyObjects { inner, frozen: self.clone() })
+        Arc::new(ReadOnlyObjects { inner, cache: self.clone() })
     }
 }
 
 struct ReadOnlyObjects {
     inner: Arc<dyn Objects>,
-    frozen: ReadOnly,
+    cache: ReadOnly,
 }
 
 pub(crate) fn read_only_error() -> Error {
@@ -39,7 +39,7 @@ impl ReadOnlyObjects {
     /// Returns the snapshot files as they were at the first call.
     fn snapshots(&self) -> Result<Arc<Snapshots>> {
         let location = self.inner.location();
-        if let Some(cached) = self.frozen.0.lock().get(&location) {
+        if let Some(cached) = self.cache.0.lock().get(&location) {
             return Ok(cached.clone());
         }
         let mut snapshots = Snapshots::new();
@@ -57,7 +57,7 @@ impl ReadOnlyObjects {
                 break;
             }
         }
-        Ok(self.frozen.0.lock().entry(location).or_insert(Arc::new(snapshots)).clone())
+        Ok(self.cache.0.lock().entry(location).or_insert(Arc::new(snapshots)).clone())
     }
 }
 
@@ -92,12 +92,12 @@ impl Objects for ReadOnlyObjects {
         }
     }
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
-        let frozen = if kind == FileType::Snapshot {
+        let cached = if kind == FileType::Snapshot {
             self.snapshots()?.get(id).map(|(_, bytes)| bytes.clone())
         } else {
             None
         };
-        frozen.map_or_else(|| self.inner.read(kind, id), Ok)
+        cached.map_or_else(|| self.inner.read(kind, id), Ok)
     }
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
         self.inner.read_at(kind, id, offset, length)

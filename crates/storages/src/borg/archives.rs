@@ -78,7 +78,7 @@ pub fn label_comment(label: &SnapshotLabel) -> Result<String> {
 
 /// Returns the published snapshots, oldest first. Fails if an archive has a backup's name but no
 /// valid label, because a list without it would look complete.
-pub fn published(archives: &[BorgArchive]) -> Result<Vec<Snapshot>> {
+pub fn published_snapshots(archives: &[BorgArchive]) -> Result<Vec<Snapshot>> {
     let mut snapshots = Vec::new();
     for archive in archives {
         let Some(backup) = archive.backup() else { continue };
@@ -90,10 +90,10 @@ pub fn published(archives: &[BorgArchive]) -> Result<Vec<Snapshot>> {
             })?;
         snapshots.push(Snapshot { id: archive.name.clone(), label, time: archive.time()? });
     }
-    Ok(oldest_first(snapshots))
+    Ok(sort_oldest_first(snapshots))
 }
 
-pub fn oldest_first(mut snapshots: Vec<Snapshot>) -> Vec<Snapshot> {
+pub fn sort_oldest_first(mut snapshots: Vec<Snapshot>) -> Vec<Snapshot> {
     snapshots.sort_by(|a, b| {
         (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
     });
@@ -109,7 +109,7 @@ pub fn parse_archives(output: &ToolOutput) -> Result<Vec<BorgArchive>> {
 }
 
 impl Repo {
-    pub async fn archives(&self) -> Result<Vec<BorgArchive>> {
+    pub async fn list_archives(&self) -> Result<Vec<BorgArchive>> {
         parse_archives(&self.run(&LIST_ARGS, std::slice::from_ref(&self.url), SHORT_TIMEOUT).await?)
     }
 

@@ -19,7 +19,9 @@ use std::sync::Arc;
 const PROBE_NAME: &str = "mainstay-probe";
 
 /// The test repository.
-struct Probe(UnencryptedRepo);
+struct Probe {
+    repo: UnencryptedRepo,
+}
 
 pub async fn check(
     borg: &Arc<Borg>,
@@ -39,7 +41,7 @@ pub async fn check(
         let path = path.clone();
         report = pool.run(PoolLane::Quick, move |_| Ok(local_check::check(&path))).await?;
     }
-    if report.rows.iter().any(|row| !row.ok && row.name != "space") {
+    if report.rows.iter().any(|check| !check.ok && check.name != "space") {
         return Ok(report);
     }
     let url = address.url(PROBE_NAME);
@@ -51,11 +53,11 @@ pub async fn check(
         login: spec.secret.clone(),
     };
     let list = RepositoryList::for_storage(&probe_repo);
-    report.rows.extend(Probe(probe_repo).rows(&spec.name).await);
+    report.rows.extend(Probe { repo: probe_repo }.run_checks(&spec.name).await);
     if let Some(list) = list
-        && report.rows.iter().all(|row| row.ok)
+        && report.rows.iter().all(|check| check.ok)
     {
-        report.rows.push(list.health_row().await);
+        report.rows.push(list.health_check().await);
     }
     Ok(report)
 }
@@ -63,55 +65,57 @@ pub async fn check(
 impl Probe {
     /// Runs the steps of the check. It stops early if Borg is unusable or the repository cannot be
     /// created.
-    async fn rows(&self, storage: &str) -> Vec<Check> {
-        let mut rows = Vec::new();
+    async fn run_checks(&self, storage: &str) -> Vec<Check> {
+        let mut checks = Vec::new();
         match self.check_version().await {
-            Ok(version) => rows.push(Check::new("borg", true, version)),
+            Ok(version) => checks.push(Check::new("borg", true, version)),
             Err(e) => return vec![Check::new("borg", false, e)],
         }
-        let created = self.0.create().await;
+        let created = self.repo.create().await;
         if local_check::is_full(&created) {
-            rows.push(Check::new("reachable", true, "Borg answers"));
-            rows.push(Check::new("space", false, "the storage is full; free some space"));
-            return rows;
+            checks.push(Check::new("reachable", true, "Borg answers"));
+            checks.push(Check::new("space", false, "the storage is full; free some space"));
+            return checks;
         }
         if let Err(e) = created {
-            rows.push(Check::new("reachable", false, &e));
-            rows.extend(match e.code {
+            checks.push(Check::new("reachable", false, &e));
+            checks.extend(match e.code {
                 ErrorCode::HostKeyMismatch | ErrorCode::HostKeyChanged => {
-                    Some(local_check::wrong_setting_row("host_key", storage, "--host-key KEY"))
+                    Some(local_check::wrong_setting_check("host_key", storage, "--host-key KEY"))
                 }
-                ErrorCode::LoginRefused => {
-                    Some(local_check::wrong_setting_row("ssh_key", storage, "--ssh-key-file FILE"))
-                }
+                ErrorCode::LoginRefused => Some(local_check::wrong_setting_check(
+                    "ssh_key",
+                    storage,
+                    "--ssh-key-file FILE",
+                )),
                 _ => None,
             });
-            return rows;
+            return checks;
         }
-        rows.push(Check::new(
+        checks.push(Check::new(
             "reachable",
             true,
-            format!("repositories can be created at {}", self.0.url),
+            format!("repositories can be created at {}", self.repo.url),
         ));
         match self.write_and_compare().await {
-            Ok(()) => rows.push(Check::new(
+            Ok(()) => checks.push(Check::new(
                 "writable",
                 true,
                 "a test archive was written, read back and compared",
             )),
-            Err(e) => rows.push(Check::new("writable", false, e)),
+            Err(e) => checks.push(Check::new("writable", false, e)),
         }
-        rows.push(self.check_deletion().await);
-        rows
+        checks.push(self.check_deletion().await);
+        checks
     }
 
     async fn check_version(&self) -> Result<String> {
         let run_dir = self
-            .0
+            .repo
             .borg
-            .new_run_directory(&self.0.pool, &self.0.address, self.0.login.clone())
+            .new_run_directory(&self.repo.pool, &self.repo.address, self.repo.login.clone())
             .await?;
-        let version = self.0.borg.version(run_dir).await?;
+        let version = self.repo.borg.version(run_dir).await?;
         let mut numbers =
             version.trim_start_matches("borg ").split('.').map(|n| n.parse::<u32>().unwrap_or(0));
         match (numbers.next(), numbers.next()) {
@@ -127,22 +131,22 @@ impl Probe {
 
     async fn write_and_compare(&self) -> Result<()> {
         let content = format!("probe {:032x}", rand::random::<u128>());
-        let archive = format!("{}::{:016x}", self.0.url, rand::random::<u64>());
-        self.0
+        let archive = format!("{}::{:016x}", self.repo.url, rand::random::<u64>());
+        self.repo
             .run(&["create", "--stdin-name=probe"], &[archive.clone(), "-".into()], &content)
             .await?;
-        let output = self.0.run(&["extract", "--stdout"], &[archive], "").await?;
+        let output = self.repo.run(&["extract", "--stdout"], &[archive], "").await?;
         match output.stdout == content.as_bytes() {
             true => Ok(()),
             false => Err(Error::integrity(format!(
                 "{} returned different data than was written; check its disk",
-                self.0.url
+                self.repo.url
             ))),
         }
     }
 
     async fn check_deletion(&self) -> Check {
-        match self.0.run(&["delete"], std::slice::from_ref(&self.0.url), "").await {
+        match self.repo.run(&["delete"], std::slice::from_ref(&self.repo.url), "").await {
             Ok(_) => Check::new("deletion", true, "the test archive was deleted"),
             Err(e) if e.kind == ErrorKind::NotFound => {
                 Check::new("deletion", true, "the test archive was already deleted")

@@ -1,5 +1,8 @@
 //! Claims on a Borg server. It stores no plain files, so each claim is an empty archive in a
 //! repository without encryption.
+//!
+//! A claim is a fencing token: a Mainstay that sees a higher one than its own was replaced, and
+//! stops using the storage.
 
 use super::{Repositories, address::Address, unencrypted::UnencryptedRepo};
 use crate::claim_files::CLAIMS_DIRECTORY;
@@ -31,7 +34,7 @@ impl Repositories {
         spec: &StorageSpec,
         location: &BorgLocation,
     ) -> Result<Vec<String>> {
-        match self.claims_repo(spec, location)?.archives().await {
+        match self.claims_repo(spec, location)?.list_archives().await {
             // If the server does not allow this path, a recovered Mainstay cannot have written
             // there either.
             Err(e) if e.kind == ErrorKind::NotFound || e.code == ErrorCode::Forbidden => Ok(vec![]),
@@ -52,7 +55,7 @@ impl Repositories {
         claims
             .run_once(
                 &["create", "--files-cache=disabled"],
-                &[claims.archive(name), ".".into()],
+                &[claims.archive_url(name), ".".into()],
                 "",
             )
             .await

@@ -72,7 +72,7 @@ pub fn log_messages(output: &ToolOutput) -> Vec<String> {
 }
 
 /// Returns an error that explains Borg's output, unless it exited with 0.
-pub fn check_exit(verb: &str, url: &str, output: &ToolOutput) -> Result<()> {
+pub fn require_success(verb: &str, url: &str, output: &ToolOutput) -> Result<()> {
     if output.status == 0 {
         return Ok(());
     }
@@ -165,8 +165,12 @@ mod tests {
     use super::*;
 
     fn error_for(line: &str) -> Error {
-        check_exit("list", "/r", &ToolOutput { status: 2, stdout: vec![], stderr: line.into() })
-            .unwrap_err()
+        require_success(
+            "list",
+            "/r",
+            &ToolOutput { status: 2, stdout: vec![], stderr: line.into() },
+        )
+        .unwrap_err()
     }
 
     #[test]

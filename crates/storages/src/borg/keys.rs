@@ -8,7 +8,9 @@
 
 use super::{
     archives::BorgArchive,
-    error_output::{WRONG_KEY, check_exit, is_append_only as is_append_only_error, pipe_error},
+    error_output::{
+        WRONG_KEY, is_append_only as is_append_only_error, pipe_error, require_success,
+    },
     maintenance,
     pipe::{self, Writer},
     process::SHORT_TIMEOUT,
@@ -51,7 +53,7 @@ impl Repo {
     /// Returns the `<repository>::<archive>` from which the owner of `key` can extract the
     /// passphrase.
     pub fn passphrase_archive(&self, key: &Secret) -> String {
-        self.key_repo(key).archive(PASSPHRASE_ARCHIVE)
+        self.key_repo(key).archive_url(PASSPHRASE_ARCHIVE)
     }
 
     /// Reads the passphrase from the key repository. Returns `NotFound` if the key has none.
@@ -60,7 +62,7 @@ impl Repo {
         let output = key_repo
             .run(
                 &["extract", "--stdout"],
-                &[key_repo.archive(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()],
+                &[key_repo.archive_url(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()],
                 SHORT_TIMEOUT,
             )
             .await?;
@@ -95,7 +97,7 @@ impl Repo {
             .chain([self.url.clone(), format!("../{EXPORT_FILE}")]);
         let output =
             self.borg.exec(self.invocation(&run_dir, args.collect(), SHORT_TIMEOUT)).await?;
-        check_exit("key export", &self.url, &output)?;
+        require_success("key export", &self.url, &output)?;
         run_dir.read(EXPORT_FILE).map(Secret::new)
     }
 
@@ -111,7 +113,7 @@ impl Repo {
             // Archive the empty working directory, as only the archive's name matters.
             self.run(
                 &["create", "--files-cache=disabled"],
-                &[self.archive(&key_name), ".".into()],
+                &[self.archive_url(&key_name), ".".into()],
                 SHORT_TIMEOUT,
             )
             .await?;
@@ -121,7 +123,7 @@ impl Repo {
 
     /// Adds these keys, and removes all others.
     pub async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
-        let archives = self.archives().await?;
+        let archives = self.list_archives().await?;
         self.add_keys(keys, &archives).await?;
         let wanted: Vec<String> = all_keys(keys).map(|key| self.key_name(key)).collect();
         let unwanted = key_names(&archives).filter(|key_name| !wanted.contains(key_name));
@@ -137,7 +139,7 @@ impl Repo {
 
     /// Deletes all key repositories. Call it before deleting the repository, which records them.
     pub async fn delete_key_repos(&self) -> Result<()> {
-        let archives = match self.archives().await {
+        let archives = match self.list_archives().await {
             Err(e) if e.kind == ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
@@ -160,7 +162,7 @@ impl Repo {
 
     /// Stores the passphrase in this key repository, and reads it back to prove that the key works.
     async fn store_passphrase(&self, passphrase: &Secret) -> Result<()> {
-        match self.archives().await {
+        match self.list_archives().await {
             Err(e) if e.kind == ErrorKind::NotFound => self.create().await?,
             // An interrupted attempt has left the repository behind.
             found => {
@@ -170,13 +172,13 @@ impl Repo {
         }
         let run_dir = self.new_run_directory().await?;
         let args = ["create", "--read-special", "--files-cache=disabled"].map(String::from);
-        let fifo = run_dir.tree().join(PASSPHRASE_FILE);
+        let fifo = run_dir.working_dir().join(PASSPHRASE_FILE);
         pipe::create(&fifo, 0o600).map_err(|e| run_dir_error("making", &fifo, &e))?;
         let (is_cancelled, _guard) = cancel_on_drop();
         let content = passphrase.clone();
         let args = args
             .into_iter()
-            .chain([self.archive(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()])
+            .chain([self.archive_url(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()])
             .collect();
         let write = move |session: &pipe::PipeSession| {
             let mut writer = Writer::open(&fifo, session).map_err(pipe_error)?;
@@ -186,7 +188,7 @@ impl Repo {
         let output = self
             .run(
                 &["extract", "--stdout"],
-                &[self.archive(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()],
+                &[self.archive_url(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()],
                 SHORT_TIMEOUT,
             )
             .await?;

@@ -1,6 +1,9 @@
 //! A cache of the labels of a repository's archives, one file for each. Borg needs a round trip for
 //! each label, during which no WAL can be stored. A label that is missing here is read from the
 //! repository again, so errors only cost time.
+//!
+//! A label is Mainstay's description of a backup (ID, cluster, kind, time). Borg stores it as the
+//! archive's comment.
 
 use super::run_directory::create_private_dir;
 use mainstay_drivers::storage::Snapshot;
@@ -12,24 +15,26 @@ use std::{
 };
 
 #[derive(Clone)]
-pub struct Labels(PathBuf);
+pub struct LabelCache {
+    dir: PathBuf,
+}
 
-impl Labels {
-    pub fn new(cache_dir: PathBuf, url: &str) -> Labels {
-        Labels(cache_dir.join(hex::encode(&Sha256::digest(url)[..16])))
+impl LabelCache {
+    pub fn new(cache_dir: PathBuf, url: &str) -> LabelCache {
+        LabelCache { dir: cache_dir.join(hex::encode(&Sha256::digest(url)[..16])) }
     }
 
     pub fn write(&self, snapshot: &Snapshot) {
-        if let (Ok(()), Ok(json)) = (create_private_dir(&self.0), serde_json::to_vec(snapshot)) {
-            let _ = fs::write(self.0.join(&snapshot.id), json);
+        if let (Ok(()), Ok(json)) = (create_private_dir(&self.dir), serde_json::to_vec(snapshot)) {
+            let _ = fs::write(self.dir.join(&snapshot.id), json);
         }
     }
 
     /// Returns the labels of these archives, and removes all others.
-    pub fn retain(&self, names: &[String]) -> HashMap<String, Snapshot> {
+    pub fn load_and_prune(&self, names: &[String]) -> HashMap<String, Snapshot> {
         let names: HashSet<&String> = names.iter().collect();
         let mut snapshots = HashMap::new();
-        for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let snapshot = fs::read(file.path())
                 .ok()
                 .and_then(|json| serde_json::from_slice::<Snapshot>(&json).ok());
@@ -42,10 +47,10 @@ impl Labels {
     }
 
     pub fn remove(&self, name: &str) {
-        let _ = fs::remove_file(self.0.join(name));
+        let _ = fs::remove_file(self.dir.join(name));
     }
 
     pub fn remove_all(&self) {
-        let _ = fs::remove_dir_all(&self.0);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }

@@ -16,14 +16,16 @@ use mainstay_model::{Error, ErrorCode, Result, Time};
 use serde::Deserialize;
 use std::{collections::HashSet, ffi::OsStr, fs, path::Path, sync::Arc};
 
+const ARCHIVES_PER_DELETION: usize = 50;
+
 /// A pending archive that is older than this counts as abandoned.
-const STALE_MICROS: i64 = 24 * 3600 * 1_000_000;
+const ABANDONED_AFTER_MICROS: i64 = 24 * 3600 * 1_000_000;
 
 /// Deletes the backups with these IDs, unless the repository is append-only.
 pub async fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let wanted: HashSet<&String> = ids.iter().collect();
     let existing: Vec<String> = repo
-        .archives()
+        .list_archives()
         .await?
         .into_iter()
         .filter(|archive| archive.backup().is_some() && wanted.contains(&archive.name))
@@ -39,7 +41,7 @@ pub async fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
 }
 
 pub async fn delete_archives(repo: &Repo, names: &[String]) -> Result<()> {
-    for batch in names.chunks(50) {
+    for batch in names.chunks(ARCHIVES_PER_DELETION) {
         let operands: Vec<String> =
             std::iter::once(repo.url.clone()).chain(batch.iter().cloned()).collect();
         repo.run_with_reserve(&["delete"], &operands).await?;
@@ -131,10 +133,17 @@ pub async fn prune(repo: &Repo) -> Result<u64> {
     let now = Time::from(jiff::Timestamp::now());
     let is_stale = |archive: &BorgArchive| {
         archive.is_pending()
-            && archive.time().is_ok_and(|time| now.micros() - time.micros() > STALE_MICROS)
+            && archive
+                .time()
+                .is_ok_and(|time| now.micros() - time.micros() > ABANDONED_AFTER_MICROS)
     };
-    let names: Vec<String> =
-        repo.archives().await?.into_iter().filter(is_stale).map(|archive| archive.name).collect();
+    let names: Vec<String> = repo
+        .list_archives()
+        .await?
+        .into_iter()
+        .filter(is_stale)
+        .map(|archive| archive.name)
+        .collect();
     delete_archives(repo, &names).await?;
     let freed =
         compact(repo).await?.ok_or_else(|| append_only_error(repo, "no space can be freed"))?;
@@ -167,7 +176,8 @@ pub async fn stored_bytes(repo: &Repo) -> Result<u64> {
 pub async fn usage(repo: &Repo) -> Result<StorageUsage> {
     let repository_bytes = stored_bytes(repo).await?;
     let snapshots =
-        repo.archives().await?.iter().filter(|archive| archive.backup().is_some()).count() as u64;
+        repo.list_archives().await?.iter().filter(|archive| archive.backup().is_some()).count()
+            as u64;
     Ok(StorageUsage { repository_bytes, snapshots })
 }
 

@@ -234,7 +234,7 @@ impl Repo {
     /// Opens the repository with its passphrase or an additional key, or creates it if `mode`
     /// allows.
     async fn open(self, keys: &RepositoryKeys, mode: OpenMode) -> Result<Repo> {
-        let (repo, archives) = match self.archives().await {
+        let (repo, archives) = match self.list_archives().await {
             Err(e) if e.kind == ErrorKind::NotFound && mode == OpenMode::CreateIfMissing => {
                 self.create().await?;
                 (self, Vec::new())
@@ -243,7 +243,7 @@ impl Repo {
                 let repo = self.open_with_any_key(keys).await.map_err(|key_error| {
                     if key_error.code == error_output::WRONG_KEY { e } else { key_error }
                 })?;
-                let archives = repo.archives().await?;
+                let archives = repo.list_archives().await?;
                 (repo, archives)
             }
             other => {
@@ -296,7 +296,7 @@ impl BorgStorage {
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         if archives::is_wal_part(snapshot) {
-            return self.wal.exclusively(work).await;
+            return self.wal.run_exclusively(work).await;
         }
         let _guard = self.repo.state.run_lock.read().await;
         self.repo.uncache_if_missing(work.await)
@@ -356,9 +356,10 @@ impl Storage for BorgStorage {
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
         let _guard = self.repo.state.run_lock.read().await;
-        let backups =
-            archives::published(&self.repo.uncache_if_missing(self.repo.archives().await)?)?;
-        Ok(archives::oldest_first([backups, self.wal.list().await?].concat()))
+        let backups = archives::published_snapshots(
+            &self.repo.uncache_if_missing(self.repo.list_archives().await)?,
+        )?;
+        Ok(archives::sort_oldest_first([backups, self.wal.list().await?].concat()))
     }
 
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
@@ -458,7 +459,7 @@ impl Storage for BorgStorage {
         lines.push(format!("borg check --verify-data {}", shell_quote(&repo.url)));
         lines.push(format!(
             "mkdir -p {target} && (cd {target} && borg extract {})",
-            shell_quote(&repo.archive(snapshot))
+            shell_quote(&repo.archive_url(snapshot))
         ));
         lines.push(format!(
             "# With point-in-time recovery, the same passphrase opens the WAL archive in {}",
@@ -484,16 +485,16 @@ impl KeyManager for BorgStorage {
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let _guard = self.repo.state.run_lock.write().await;
-        let archives = self.repo.uncache_if_missing(self.repo.archives().await)?;
+        let archives = self.repo.uncache_if_missing(self.repo.list_archives().await)?;
         self.repo.add_keys(keys, &archives).await
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
         let _guard = self.repo.state.run_lock.read().await;
         if *key == self.repo.passphrase {
-            return self.repo.uncache_if_missing(self.repo.archives().await).map(drop);
+            return self.repo.uncache_if_missing(self.repo.list_archives().await).map(drop);
         }
-        self.repo.open_with_key(key).await?.archives().await.map(drop)
+        self.repo.open_with_key(key).await?.list_archives().await.map(drop)
     }
 
     async fn export_key(&self) -> Result<Option<Secret>> {

@@ -49,7 +49,7 @@ impl PipeSession {
     pub fn keep_open(&self, pipe: Writer) {
         self.open_pipes.lock().push(pipe.file);
     }
-    fn ensure_running(&self) -> io::Result<()> {
+    fn require_running(&self) -> io::Result<()> {
         match self.has_ended() || self.is_cancelled() {
             true => Err(io::ErrorKind::BrokenPipe.into()),
             false => Ok(()),
@@ -90,7 +90,7 @@ impl Writer {
                 Err(e) if e.raw_os_error() == Some(Errno::NXIO.raw_os_error()) => {}
                 Err(e) => return Err(e),
             }
-            session.ensure_running()?;
+            session.require_running()?;
             std::thread::sleep(pause);
             pause = (pause * 2).min(Duration::from_millis(4));
         }
@@ -105,7 +105,7 @@ impl Write for Writer {
                 result => return result,
             }
             poll_file(&self.file, PollFlags::OUT)?;
-            self.session.ensure_running()?;
+            self.session.require_running()?;
         }
     }
     fn flush(&mut self) -> io::Result<()> {

@@ -4,7 +4,7 @@ use super::{
     address::Address,
     connections::{Connection, Connections, RunKind},
     run_directory::{RunDirectory, create_private_dir, run_dir_error},
-    takeover::{GRACE, Takeovers},
+    takeover::{LOCK_GRACE, Takeovers},
 };
 use crate::{
     backends::sftp,
@@ -28,7 +28,7 @@ pub const SHORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How many seconds Borg waits for another process's lock. Borg breaks a lock by itself only if its
 /// owner ran on this host and is gone; it then sleeps a tenth of this time.
-const LOCK_WAIT: &str = "5";
+const LOCK_WAIT_SECONDS: &str = "5";
 /// How long to retry while another process uses the repository.
 pub const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -98,7 +98,7 @@ impl Borg {
             host_keys: Mutex::default(),
             self_tested: Mutex::default(),
             connections: Connections::default(),
-            takeovers: Takeovers::new(GRACE),
+            takeovers: Takeovers::new(LOCK_GRACE),
             repository_mutexes: Mutex::default(),
             is_read_only: false,
         }
@@ -126,7 +126,7 @@ impl Borg {
 
     /// Whether reads of this repository neither take its lock nor wait for it.
     pub(super) fn bypasses_lock(&self, address: &Address, url: &str) -> bool {
-        self.is_read_only || self.takeovers.is_pending(address, url)
+        self.is_read_only || self.takeovers.may_have_old_lock(address, url)
     }
 
     pub fn is_installed(&self) -> bool {
@@ -278,12 +278,12 @@ impl Borg {
         }
         let installed_at = self.installed_at();
         let is_verb = invocation.args.first().is_some_and(|arg| !arg.starts_with('-'));
-        let common = ["--log-json", "--lock-wait", LOCK_WAIT].map(String::from);
+        let common = ["--log-json", "--lock-wait", LOCK_WAIT_SECONDS].map(String::from);
         let command = ToolCommand {
             program: self.program()?.to_owned(),
             args: common.into_iter().chain(invocation.args).collect(),
             env: self.env(matches!(invocation.input, Input::Passphrase(_)))?,
-            working_dir: invocation.run_dir.tree(),
+            working_dir: invocation.run_dir.working_dir(),
             user: None,
             stdin: match invocation.input {
                 Input::Passphrase(secret) => secret.reveal().as_bytes().to_vec(),
@@ -319,7 +319,7 @@ impl Borg {
                 .chain(["borg".into(), "--version".into()])
                 .collect(),
             env: self.env(true)?,
-            working_dir: run_dir.tree(),
+            working_dir: run_dir.working_dir(),
             user: None,
             stdin: Vec::new(),
             timeout: Duration::from_secs(60),

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     pool::PoolLane,
     record::{self, ListedFile, Record},
-    source::{FileTicket, PathOrderCheck, Tally, UnopenedFile},
+    source::{FileTicket, JobTracker, PathOrderCheck, UnopenedFile},
 };
 use mainstay_drivers::{
     engine::Chunking,
@@ -69,7 +69,7 @@ pub async fn put(
     progress: &Progress,
 ) -> Result<StoredSnapshot> {
     let pending = pending_name(&label.backup);
-    let archives = repo.archives().await?;
+    let archives = repo.list_archives().await?;
     if archives.iter().any(|archive| archive.name == label.backup.as_str()) {
         return existing_snapshot(repo, label).await;
     }
@@ -90,14 +90,15 @@ pub async fn write(
 ) -> Result<(StoredSnapshot, u64)> {
     let pending = pending_name(&label.backup);
     let abandon = AbandonOnDrop(Arc::default());
-    let tally = Tally::new(progress, abandon.0.clone());
+    let tracker = JobTracker::new(progress, abandon.0.clone());
     progress.start_phase("reading");
     progress.set_total(source.expected_bytes().unwrap_or(0));
-    let created = create_archive(repo, label, source, &tally).await?;
-    let checked = read_back(repo, &pending, &created, progress, &tally)
+    let created = create_archive(repo, label, source, &tracker).await?;
+    let checked = read_back(repo, &pending, &created, progress, &tracker)
         .await
         .map_err(|e| with_remedy(repo, e));
-    if let Err(e) = checked.as_ref().map_err(Clone::clone).and(tally.ensure_running()) {
+    let still_running = tracker.require_running();
+    if let Err(e) = checked.as_ref().map_err(Clone::clone).and(still_running) {
         // A pending archive is no backup, so deleting it only frees space.
         if let Err(cleanup_error) = maintenance::delete_archives(repo, &[pending]).await {
             tracing::warn!("data of a failed backup stays until the next prune: {cleanup_error}");
@@ -107,7 +108,7 @@ pub async fn write(
     let verified_at = Time::from(jiff::Timestamp::now());
     repo.run(
         &["rename"],
-        &[repo.archive(&pending), repo.archive_name(&label.backup)],
+        &[repo.archive_url(&pending), repo.archive_name(&label.backup)],
         SHORT_TIMEOUT,
     )
     .await?;
@@ -138,7 +139,7 @@ fn with_remedy(repo: &Repo, mut e: Error) -> Error {
 pub async fn existing_snapshot(repo: &Repo, label: &SnapshotLabel) -> Result<StoredSnapshot> {
     let name = repo.archive_name(&label.backup);
     let contents = read::contents(repo, &name).await?;
-    let output = repo.run(&["info", "--json"], &[repo.archive(&name)], SHORT_TIMEOUT).await?;
+    let output = repo.run(&["info", "--json"], &[repo.archive_url(&name)], SHORT_TIMEOUT).await?;
     let info: InfoOutput = serde_json::from_slice(&output.stdout).map_err(Error::internal)?;
     let archive = info.archives.first().ok_or_else(|| Error::not_found("snapshot", &name))?;
     let mut stored = stored_snapshot(
@@ -207,7 +208,7 @@ async fn create_archive(
     repo: &Repo,
     label: &SnapshotLabel,
     source: Box<dyn SnapshotSource>,
-    tally: &Arc<Tally>,
+    tracker: &Arc<JobTracker>,
 ) -> Result<CreatedArchive> {
     let run_dir = repo.new_run_directory().await?;
     run_dir.pipe("paths")?;
@@ -225,19 +226,19 @@ async fn create_archive(
         format!("--comment={}", archives::label_comment(label)?),
         "--paths-from-command".into(),
         r"--paths-delimiter=\0".into(),
-        repo.archive(&pending_name(&label.backup)),
+        repo.archive_url(&pending_name(&label.backup)),
         "cat".into(),
         "../paths".into(),
     ];
     args.extend(rate_limit_option(repo));
     let label = label.clone();
-    let tally = tally.clone();
+    let tracker = tracker.clone();
     let feeder_dir = run_dir.clone();
     let repo = repo.clone();
-    let is_cancelled = cancel_check(&tally);
+    let is_cancelled = cancel_check(&tracker);
     let feeder_repo = repo.clone();
     let feed = move |session: &PipeSession| {
-        BorgFeeder::open(&feeder_dir, session, &tally, &feeder_repo)?.run(label, source)
+        BorgFeeder::open(&feeder_dir, session, &tracker, &feeder_repo)?.run(label, source)
     };
     let ((record, files), output) =
         repo.run_with_pipes(&run_dir, args, (PoolLane::Write, is_cancelled), feed).await?;
@@ -267,12 +268,13 @@ fn rate_limit_option(repo: &Repo) -> Option<String> {
     ))
 }
 
-fn cancel_check(tally: &Arc<Tally>) -> CancelCheck {
-    let tally = tally.clone();
-    Arc::new(move || tally.is_stopped())
+fn cancel_check(tracker: &Arc<JobTracker>) -> CancelCheck {
+    let tracker = tracker.clone();
+    Arc::new(move || tracker.is_stopped())
 }
 
-/// Returns `--chunker-params`. Borg's fixed-size chunker cannot read pipes. Its content-defined
+/// Returns `--chunker-params`: the minimum, maximum and average chunk size as powers of two, and
+/// the size of the hash window. Borg's fixed-size chunker cannot read pipes. Its content-defined
 /// chunker, with that size as the average, finds unchanged pages as well.
 fn chunker_params(chunking: Chunking) -> String {
     match chunking {
@@ -289,7 +291,7 @@ struct BorgFeeder<'a> {
     repo: &'a Repo,
     tree: PathBuf,
     session: &'a PipeSession,
-    tally: &'a Arc<Tally>,
+    tracker: &'a Arc<JobTracker>,
     paths: Writer,
     files: Vec<ListedFile>,
     links: Vec<(PathBuf, PathBuf)>,
@@ -304,12 +306,12 @@ impl<'a> BorgFeeder<'a> {
     fn open(
         run_dir: &RunDirectory,
         session: &'a PipeSession,
-        tally: &'a Arc<Tally>,
+        tracker: &'a Arc<JobTracker>,
         repo: &'a Repo,
     ) -> Result<Self> {
-        let tree = run_dir.tree();
+        let tree = run_dir.working_dir();
         let paths = Writer::open(&tree.with_file_name("paths"), session).map_err(pipe_error)?;
-        Ok(BorgFeeder { repo, tree, session, tally, paths, files: Vec::new(), links: Vec::new() })
+        Ok(BorgFeeder { repo, tree, session, tracker, paths, files: Vec::new(), links: Vec::new() })
     }
 
     fn run(
@@ -334,17 +336,23 @@ impl<'a> BorgFeeder<'a> {
         let mut order = PathOrderCheck::default();
         while let Some(entry) = source.next() {
             let entry = entry?;
-            order.check_entry(&entry)?;
-            self.tally.ensure_running()?;
+            order.validate_entry(&entry)?;
+            self.tracker.require_running()?;
             self.feed_entry(entry)?;
         }
-        self.tally.ensure_running()?;
-        let facts = source.finish()?;
-        self.tally.ensure_running()?;
-        let data_bytes = self.tally.bytes();
-        let files = self.tally.files();
-        let record =
-            Record { version: 1, label, facts, data_bytes, files, checks: self.tally.checks() };
+        self.tracker.require_running()?;
+        let metadata = source.finish()?;
+        self.tracker.require_running()?;
+        let data_bytes = self.tracker.bytes();
+        let files = self.tracker.files();
+        let record = Record {
+            version: 1,
+            label,
+            facts: metadata,
+            data_bytes,
+            files,
+            checks: self.tracker.checks(),
+        };
         let mtime = record.label.created_at;
         self.feed_metadata_file(record::FILE_LIST, &record::to_lines(&self.files)?, mtime)?;
         self.feed_metadata_file(record::NAME, &record.to_json()?, mtime)?;
@@ -365,7 +373,7 @@ impl<'a> BorgFeeder<'a> {
                 (SnapshotEntryKind::Dir, None)
             }
             SourceEntryKind::Symlink { target } => {
-                self.tally.count_link();
+                self.tracker.count_link();
                 self.links.push((path.clone(), target.clone()));
                 (SnapshotEntryKind::Symlink { target }, None)
             }
@@ -375,11 +383,11 @@ impl<'a> BorgFeeder<'a> {
                     may_vanish,
                     open,
                     reused_bytes: 0,
-                    ticket: FileTicket::new(self.tally),
+                    ticket: FileTicket::new(self.tracker),
                 };
-                let Some(mut reader) = file
-                    .open()
-                    .map_err(|e| self.tally.ensure_running().err().unwrap_or_else(|| e.into()))?
+                let Some(mut reader) = file.open().map_err(|e| {
+                    self.tracker.require_running().err().unwrap_or_else(|| e.into())
+                })?
                 else {
                     return Ok(());
                 };
@@ -441,7 +449,7 @@ impl<'a> BorgFeeder<'a> {
                 Ok(read) => read,
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => continue,
                 Err(e) => {
-                    return Err(self.tally.ensure_running().err().unwrap_or_else(|| e.into()));
+                    return Err(self.tracker.require_running().err().unwrap_or_else(|| e.into()));
                 }
             };
             hash.update(&block[..read]);
@@ -503,7 +511,7 @@ async fn read_back(
     archive: &str,
     created: &CreatedArchive,
     progress: &Progress,
-    tally: &Arc<Tally>,
+    tracker: &Arc<JobTracker>,
 ) -> Result<Check> {
     progress.start_phase("verifying");
     let (count, bytes) = read::compare_files(
@@ -511,7 +519,7 @@ async fn read_back(
         archive,
         created.files.clone(),
         progress,
-        (PoolLane::Write, cancel_check(tally)),
+        (PoolLane::Write, cancel_check(tracker)),
     )
     .await?;
     let detail = format!(

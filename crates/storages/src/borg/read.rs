@@ -82,7 +82,7 @@ async fn for_each_file<T: Send + 'static>(
     };
     let run_dir = repo.new_run_directory().await?;
     let pipe = run_dir.pipe("out")?;
-    let mut args = vec!["export-tar".to_owned(), repo.archive(archive), "../out".into()];
+    let mut args = vec!["export-tar".to_owned(), repo.archive_url(archive), "../out".into()];
     args.extend(names.iter().map(|&name| name.to_owned()));
     let limiter = repo.limiter.clone();
     let work = move |session: &PipeSession| {
@@ -233,7 +233,11 @@ fn mismatch_error(archive: &str, path: &Path, reason: &str) -> Error {
     Error::integrity(format!("{} in archive {archive} {reason}", path.display()))
 }
 
-fn ensure_matches(archive: &str, listed: &ListedFile, (size, sha256): (u64, String)) -> Result<()> {
+fn require_listed_content(
+    archive: &str,
+    listed: &ListedFile,
+    (size, sha256): (u64, String),
+) -> Result<()> {
     match listed.entry.kind == (SnapshotEntryKind::File { size })
         && listed.sha256.as_ref() == Some(&sha256)
     {
@@ -276,7 +280,7 @@ pub async fn compare_files(
                 Ok(())
             })?;
             *bytes += actual.0;
-            ensure_matches(&name, &listed, actual)
+            require_listed_content(&name, &listed, actual)
         })
         .await?;
     match unseen.keys().min() {
@@ -359,7 +363,7 @@ impl SinkWriter {
             self.progress.add(block.len() as u64);
             target.write(block).map_err(|e| write_error(path, e))
         })?;
-        ensure_matches(&self.archive, &listed, actual)?;
+        require_listed_content(&self.archive, &listed, actual)?;
         target.finish().map_err(|e| write_error(path, e))
     }
 }

@@ -78,7 +78,7 @@ pub struct WalState {
     /// The number of archives deleted since the last compaction.
     pub deletions: usize,
     /// Whether the alternative chunk size is in use, to avoid a damaged chunk.
-    pub has_other_chunks: bool,
+    pub uses_alternative_chunking: bool,
     /// Whether it was logged that the server does not allow this repository.
     pub is_refused: bool,
 }
@@ -103,7 +103,7 @@ pub struct Repo {
 }
 
 impl Repo {
-    pub fn archive(&self, name: &str) -> String {
+    pub fn archive_url(&self, name: &str) -> String {
         format!("{}::{name}", self.url)
     }
 
@@ -157,13 +157,16 @@ impl Repo {
         loop {
             match self.run_once(options, operands, timeout).await {
                 Err(e) if e.code == error_output::LOCKED && start.elapsed() < LOCK_TIMEOUT => {}
+                // Setting `is_full` makes the next attempt bypass the lock. This happens only once.
                 Err(e)
                     if e.kind == ErrorKind::NoSpace
                         && is_read_only_verb(options[0])
                         && !self.state.is_full.swap(true, Ordering::Relaxed) => {}
                 result => {
                     let has_written = result.is_ok() && !is_read_only_verb(options[0]);
-                    self.state.is_full.fetch_and(!has_written, Ordering::Relaxed);
+                    if has_written {
+                        self.state.is_full.store(false, Ordering::Relaxed);
+                    }
                     return result;
                 }
             }
@@ -181,7 +184,7 @@ impl Repo {
             .borg
             .exec(self.invocation(&run_dir, join_args(options, operands), timeout))
             .await?;
-        let outcome = error_output::check_exit(options[0], &self.url, &output);
+        let outcome = error_output::require_success(options[0], &self.url, &output);
         // Writers hold `BorgRepoState::run_lock`, so no other run of this process has Borg's lock.
         self.without_passphrase().clear_old_lock(options[0], &outcome).await?;
         outcome.map(|()| output)
@@ -198,7 +201,9 @@ impl Repo {
     ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
         // A source can be read only once, so a repeatable run deals with an old lock first.
-        if !is_read_only_verb(&verb) && self.borg.takeovers.is_pending(&self.address, &self.url) {
+        if !is_read_only_verb(&verb)
+            && self.borg.takeovers.may_have_old_lock(&self.address, &self.url)
+        {
             self.run(&["with-lock"], &[self.url.clone(), "true".into()], SHORT_TIMEOUT).await?;
         }
         let session = PipeSession::new(is_cancelled);
@@ -278,11 +283,11 @@ fn combine_results<T>(
     match (worker_result, borg_result) {
         (_, Some(Err(e))) => Err(e),
         (Some(worker_result), Some(Ok(output))) => {
-            error_output::check_exit(verb, url, &output)?;
+            error_output::require_success(verb, url, &output)?;
             Ok((worker_result?, output))
         }
         (None, Some(Ok(output))) => {
-            error_output::check_exit(verb, url, &output).and(Err(cancelled()))
+            error_output::require_success(verb, url, &output).and(Err(cancelled()))
         }
         (_, None) => Err(cancelled()),
     }

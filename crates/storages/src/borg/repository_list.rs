@@ -9,28 +9,32 @@ use mainstay_model::{
     Error, ErrorCode, ErrorKind, ProjectId, Result, backup::Check, text::pluralize,
 };
 
-const NAME: &str = "mainstay-index";
+const LIST_REPOSITORY_NAME: &str = "mainstay-index";
 const OLD_ADDRESS_HINT: &str =
     ". If Mainstay 0.3 or earlier added this storage, write / for /./ in its address";
 
-pub struct RepositoryList(UnencryptedRepo);
+pub struct RepositoryList {
+    repo: UnencryptedRepo,
+}
 
 impl RepositoryList {
     /// Returns `None` for a local directory, which can be listed directly.
     pub fn for_storage(repo: &UnencryptedRepo) -> Option<RepositoryList> {
         match *repo.address {
             Address::Local(_) => None,
-            Address::Ssh { .. } => Some(RepositoryList(UnencryptedRepo {
-                url: repo.address.url(NAME),
-                ..repo.clone()
-            })),
+            Address::Ssh { .. } => Some(RepositoryList {
+                repo: UnencryptedRepo {
+                    url: repo.address.url(LIST_REPOSITORY_NAME),
+                    ..repo.clone()
+                },
+            }),
         }
     }
 
     /// Lists the repositories. A storage without the list has no repositories, or only ones that an
     /// old version of Mainstay wrote last.
     pub async fn list(&self) -> Result<Vec<RepositoryId>> {
-        match self.0.archives().await {
+        match self.repo.list_archives().await {
             Ok(archives) => Ok(archives
                 .iter()
                 .filter_map(|archive| parse_archive_name(&archive.name))
@@ -40,8 +44,8 @@ impl RepositoryList {
                 format!(
                     "there is no list of repositories at {}: it has no backups, or only backups of an old Mainstay version; list the \
                      directory on the Borg server and restore with borg yourself{}",
-                    self.0.url,
-                    if self.0.url.contains("/./") { OLD_ADDRESS_HINT } else { "" }
+                    self.repo.url,
+                    if self.repo.url.contains("/./") { OLD_ADDRESS_HINT } else { "" }
                 ),
             )),
             Err(e) => Err(e),
@@ -50,7 +54,7 @@ impl RepositoryList {
 
     /// Adds a repository to the list, unless it is there.
     pub async fn add(&self, repository: &RepositoryId) -> Result<()> {
-        match self.0.archives().await {
+        match self.repo.list_archives().await {
             Ok(archives)
                 if archives.iter().any(|archive| {
                     parse_archive_name(&archive.name).as_ref() == Some(repository)
@@ -58,14 +62,14 @@ impl RepositoryList {
             {
                 return Ok(());
             }
-            Err(e) if e.kind == ErrorKind::NotFound => self.0.create().await?,
+            Err(e) if e.kind == ErrorKind::NotFound => self.repo.create().await?,
             found => drop(found?),
         }
         // Archive the empty working directory, as only the archive's name matters.
-        self.0
+        self.repo
             .run(
                 &["create", "--files-cache=disabled"],
-                &[self.0.archive(&archive_name(repository)), ".".into()],
+                &[self.repo.archive_url(&archive_name(repository)), ".".into()],
                 "",
             )
             .await
@@ -73,13 +77,17 @@ impl RepositoryList {
     }
 
     pub async fn remove(&self, repository: &RepositoryId) -> Result<()> {
-        match self.0.run(&["delete"], &[self.0.archive(&archive_name(repository))], "").await {
+        match self
+            .repo
+            .run(&["delete"], &[self.repo.archive_url(&archive_name(repository))], "")
+            .await
+        {
             Err(e) if e.kind == ErrorKind::NotFound || error_output::is_append_only(&e) => Ok(()),
             result => result.map(drop),
         }
     }
 
-    pub async fn health_row(&self) -> Check {
+    pub async fn health_check(&self) -> Check {
         match self.list().await {
             Ok(archives) => Check::new(
                 "index",
@@ -100,21 +108,21 @@ impl RepositoryList {
                 format!(
                     "the list of repositories, which disaster recovery needs, is not readable; delete {}, and Mainstay creates it again \
                      ({e})",
-                    self.0.url
+                    self.repo.url
                 ),
             ),
         }
     }
 }
 
-fn archive_name((project, cluster, edition): &RepositoryId) -> String {
-    format!("{project}.{}", directory_name(cluster, *edition))
+fn archive_name((project, cluster, repository_number): &RepositoryId) -> String {
+    format!("{project}.{}", directory_name(cluster, *repository_number))
 }
 
 fn parse_archive_name(name: &str) -> Option<RepositoryId> {
     let (project, directory) = name.split_once('.')?;
-    let (cluster, edition) = parse_directory(directory)?;
-    Some((ProjectId::parse(project)?, cluster, edition))
+    let (cluster, repository_number) = parse_directory(directory)?;
+    Some((ProjectId::parse(project)?, cluster, repository_number))
 }
 
 #[cfg(test)]
@@ -126,8 +134,8 @@ mod tests {
     fn only_what_mainstay_writes_is_a_name() {
         let project = ProjectId::new();
         let cluster = ClusterId::new();
-        for edition in [1, 2] {
-            let repository = (project.clone(), cluster.clone(), edition);
+        for repository_number in [1, 2] {
+            let repository = (project.clone(), cluster.clone(), repository_number);
             assert_eq!(parse_archive_name(&archive_name(&repository)), Some(repository));
         }
         for other in ["", ".", "a.b", "../x.cl_1", &format!("{project}."), project.as_str()] {

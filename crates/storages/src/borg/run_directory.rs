@@ -42,7 +42,7 @@ impl RunDirectory {
             path: runs_dir.join(format!("{:016x}", rand::random::<u64>())),
             ssh_args: address.ssh_args(),
         };
-        create_private_dir(&run_dir.tree())?;
+        create_private_dir(&run_dir.working_dir())?;
         if let Some(known_hosts) = address.known_hosts_line(host_key) {
             let key = login.ok_or_else(|| {
                 Error::invalid(
@@ -66,7 +66,7 @@ impl RunDirectory {
     }
 
     /// Returns Borg's working directory. The pipes are in its parent, such as `../paths`.
-    pub fn tree(&self) -> PathBuf {
+    pub fn working_dir(&self) -> PathBuf {
         self.path.join("tree")
     }
 

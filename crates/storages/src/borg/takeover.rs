@@ -19,10 +19,10 @@ use std::{
 
 /// How long a lock must stay before it is broken. A busy Mainstay checks for claims at least every
 /// 75 seconds, and its ssh gives up on a silent server after a minute.
-pub const GRACE: Duration = Duration::from_secs(3 * 60);
+pub const LOCK_GRACE: Duration = Duration::from_secs(3 * 60);
 /// A lock that is seen again after a longer time than this may be a different one.
-const MAX_GAP: Duration = Duration::from_secs(15 * 60);
-const WINDOW_SECONDS: f64 = 24.0 * 3600.0;
+const MAX_SIGHTING_GAP: Duration = Duration::from_secs(15 * 60);
+const TAKEOVER_WINDOW_SECONDS: f64 = 24.0 * 3600.0;
 
 pub struct Takeovers {
     grace: Duration,
@@ -50,9 +50,9 @@ enum LockState {
 }
 
 impl Takeover {
-    fn is_pending(&self, url: &str) -> bool {
+    fn may_have_old_lock(&self, url: &str) -> bool {
         let age = Time::from(jiff::Timestamp::now()).seconds_since(self.at);
-        age < WINDOW_SECONDS && self.locks.get(url) != Some(&LockState::Cleared)
+        age < TAKEOVER_WINDOW_SECONDS && self.locks.get(url) != Some(&LockState::Cleared)
     }
 }
 
@@ -79,8 +79,11 @@ impl Takeovers {
     }
 
     /// Whether the repository may still have a lock of the replaced Mainstay.
-    pub fn is_pending(&self, address: &Address, url: &str) -> bool {
-        self.storages.lock().get(&address.url("")).is_some_and(|takeover| takeover.is_pending(url))
+    pub fn may_have_old_lock(&self, address: &Address, url: &str) -> bool {
+        self.storages
+            .lock()
+            .get(&address.url(""))
+            .is_some_and(|takeover| takeover.may_have_old_lock(url))
     }
 
     pub fn record_cleared(&self, address: &Address, url: &str) {
@@ -90,22 +93,26 @@ impl Takeovers {
     }
 
     /// Records that a write has found a lock, and returns whether to break it.
-    pub fn record_locked(&self, address: &Address, url: &str, now: Instant) -> bool {
+    pub fn should_break_lock(&self, address: &Address, url: &str, now: Instant) -> bool {
         let mut storages = self.storages.lock();
         let Some(takeover) = storages.get_mut(&address.url("")) else { return false };
         // A lock on the claims' repository keeps the claim from being written, so it is broken
         // without one. A run there takes only seconds.
-        let has_claims = url == takeover.claims_url;
-        let is_fenced = takeover.is_claimed || has_claims;
-        if !is_fenced || !takeover.is_pending(url) {
+        let is_claims_repository = url == takeover.claims_url;
+        let is_fenced = takeover.is_claimed || is_claims_repository;
+        if !is_fenced || !takeover.may_have_old_lock(url) {
             return false;
         }
         let first = match takeover.locks.get(url) {
-            Some(&LockState::Seen { first, last }) if now.duration_since(last) < MAX_GAP => first,
+            Some(&LockState::Seen { first, last })
+                if now.duration_since(last) < MAX_SIGHTING_GAP =>
+            {
+                first
+            }
             _ => now,
         };
         takeover.locks.insert(url.to_owned(), LockState::Seen { first, last: now });
-        let grace = if has_claims { self.grace / 6 } else { self.grace };
+        let grace = if is_claims_repository { self.grace / 6 } else { self.grace };
         now.duration_since(first) >= grace
     }
 }
@@ -122,7 +129,7 @@ mod tests {
     }
 
     fn taken_over(days_ago: i64, is_claimed: bool) -> Takeovers {
-        let takeovers = Takeovers::new(GRACE);
+        let takeovers = Takeovers::new(LOCK_GRACE);
         let at = Time::from(jiff::Timestamp::now()).plus_days(-days_ago);
         takeovers.record(&address(), CLAIMS, at, is_claimed);
         takeovers
@@ -131,28 +138,28 @@ mod tests {
     /// Whether a lock is broken when it is seen again `after` this time.
     fn is_broken_after(takeovers: &Takeovers, url: &str, after: Duration) -> bool {
         let start = Instant::now();
-        assert!(!takeovers.record_locked(&address(), url, start));
-        takeovers.record_locked(&address(), url, start + after)
+        assert!(!takeovers.should_break_lock(&address(), url, start));
+        takeovers.should_break_lock(&address(), url, start + after)
     }
 
     #[test]
     fn only_a_lock_that_outlasts_the_claim_is_broken() {
-        assert!(is_broken_after(&taken_over(0, true), URL, GRACE));
-        assert!(!is_broken_after(&taken_over(0, true), URL, GRACE / 2));
-        assert!(!is_broken_after(&taken_over(0, true), URL, MAX_GAP));
-        assert!(!is_broken_after(&taken_over(0, false), URL, GRACE));
-        assert!(is_broken_after(&taken_over(0, false), CLAIMS, GRACE));
-        assert!(!is_broken_after(&taken_over(2, true), URL, GRACE));
-        assert!(!is_broken_after(&Takeovers::new(GRACE), URL, GRACE));
+        assert!(is_broken_after(&taken_over(0, true), URL, LOCK_GRACE));
+        assert!(!is_broken_after(&taken_over(0, true), URL, LOCK_GRACE / 2));
+        assert!(!is_broken_after(&taken_over(0, true), URL, MAX_SIGHTING_GAP));
+        assert!(!is_broken_after(&taken_over(0, false), URL, LOCK_GRACE));
+        assert!(is_broken_after(&taken_over(0, false), CLAIMS, LOCK_GRACE));
+        assert!(!is_broken_after(&taken_over(2, true), URL, LOCK_GRACE));
+        assert!(!is_broken_after(&Takeovers::new(LOCK_GRACE), URL, LOCK_GRACE));
     }
 
     #[test]
     fn a_lock_after_the_first_write_is_respected() {
         let takeovers = taken_over(0, true);
-        assert!(takeovers.is_pending(&address(), URL));
+        assert!(takeovers.may_have_old_lock(&address(), URL));
         takeovers.record_cleared(&address(), URL);
-        assert!(!takeovers.is_pending(&address(), URL));
-        assert!(!is_broken_after(&takeovers, URL, GRACE));
-        assert!(is_broken_after(&takeovers, "/srv/p/c.log", GRACE));
+        assert!(!takeovers.may_have_old_lock(&address(), URL));
+        assert!(!is_broken_after(&takeovers, URL, LOCK_GRACE));
+        assert!(is_broken_after(&takeovers, "/srv/p/c.log", LOCK_GRACE));
     }
 }

@@ -56,7 +56,7 @@ impl UnencryptedRepo {
         let verb = options[0];
         if !is_read_only_verb(verb) || !self.borg.bypasses_lock(&self.address, &self.url) {
             let output = self.exec(options, operands, stdin).await?;
-            let outcome = error_output::check_exit(verb, &self.url, &output);
+            let outcome = error_output::require_success(verb, &self.url, &output);
             self.clear_old_lock(verb, &outcome).await?;
             if !is_read_only_verb(verb) || !is_locked(&outcome) {
                 return outcome.map(|()| output);
@@ -64,7 +64,7 @@ impl UnencryptedRepo {
         }
         let options = [options, &["--bypass-lock"][..]].concat();
         let output = self.exec(&options, operands, stdin).await?;
-        error_output::check_exit(verb, &self.url, &output).map(|()| output)
+        error_output::require_success(verb, &self.url, &output).map(|()| output)
     }
 
     /// Breaks the lock of a replaced Mainstay if that is due, after a run with this outcome. It
@@ -75,9 +75,11 @@ impl UnencryptedRepo {
             return Ok(());
         }
         let takeovers = &self.borg.takeovers;
-        if is_locked(outcome) && takeovers.record_locked(&self.address, &self.url, Instant::now()) {
+        if is_locked(outcome)
+            && takeovers.should_break_lock(&self.address, &self.url, Instant::now())
+        {
             let output = self.exec(&["break-lock"], std::slice::from_ref(&self.url), "").await?;
-            error_output::check_exit("break-lock", &self.url, &output)?;
+            error_output::require_success("break-lock", &self.url, &output)?;
             tracing::warn!("the lock that the replaced Mainstay left on {} was broken", self.url);
         } else if outcome.is_err() {
             return Ok(());
@@ -120,11 +122,11 @@ impl UnencryptedRepo {
         }
     }
 
-    pub async fn archives(&self) -> Result<Vec<BorgArchive>> {
+    pub async fn list_archives(&self) -> Result<Vec<BorgArchive>> {
         parse_archives(&self.run(&LIST_ARGS, std::slice::from_ref(&self.url), "").await?)
     }
 
-    pub fn archive(&self, name: &str) -> String {
+    pub fn archive_url(&self, name: &str) -> String {
         format!("{}::{name}", self.url)
     }
 }

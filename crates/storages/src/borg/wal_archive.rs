@@ -4,11 +4,14 @@
 //!
 //! Its archives are named `log-<id>`, so the id of a snapshot tells where it is. Earlier versions
 //! stored parts beside the backups.
+//!
+//! A part is one snapshot with a stretch of WAL. The newest part is uploaded again as it grows, and
+//! replaces its previous upload.
 
 use super::{
     archives::{self, LIST_ARGS, PENDING_PREFIX, WAL_PREFIX, parse_archives},
     error_output::{self, NO_REPOSITORY},
-    labels::Labels,
+    labels::LabelCache,
     maintenance,
     process::{LONG_TIMEOUT, SHORT_TIMEOUT},
     put, read,
@@ -24,7 +27,7 @@ use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-pub const SUFFIX: &str = ".log";
+pub const REPOSITORY_SUFFIX: &str = ".log";
 /// Each upload stores the last chunk again, which favours small chunks. But each chunk is an entry
 /// in the index.
 const CHUNKING: Chunking = Chunking::Fixed(256 << 10);
@@ -41,7 +44,7 @@ const MAX_UNTHROTTLED_BYTES: u64 = 128 << 20;
 pub struct WalArchive {
     pub repo: Repo,
     state: Arc<Mutex<WalState>>,
-    labels: Labels,
+    labels: LabelCache,
 }
 
 /// A server may restrict its key to the repositories that an earlier version of Mainstay used.
@@ -55,9 +58,9 @@ fn is_missing(e: &Error) -> bool {
 
 impl WalArchive {
     pub fn new(backups: &Repo) -> WalArchive {
-        let url = format!("{}{SUFFIX}", backups.url);
+        let url = format!("{}{REPOSITORY_SUFFIX}", backups.url);
         let state = backups.state.wal.get_or_init(Arc::default).clone();
-        let labels = Labels::new(backups.borg.labels_dir(), &url);
+        let labels = LabelCache::new(backups.borg.labels_dir(), &url);
         WalArchive {
             state: state.wal_state.clone(),
             labels,
@@ -65,7 +68,7 @@ impl WalArchive {
         }
     }
 
-    fn url(&self) -> &[String] {
+    fn url_operand(&self) -> &[String] {
         std::slice::from_ref(&self.repo.url)
     }
 
@@ -75,7 +78,7 @@ impl WalArchive {
         if !self.repo.address.may_exist(&self.repo.url) {
             return Err(error_output::no_repository_error(&self.repo.url));
         }
-        let output = self.repo.run(&["list", "--short"], self.url(), SHORT_TIMEOUT).await?;
+        let output = self.repo.run(&["list", "--short"], self.url_operand(), SHORT_TIMEOUT).await?;
         Ok(String::from_utf8_lossy(&output.stdout).lines().map(String::from).collect())
     }
 
@@ -107,7 +110,7 @@ impl WalArchive {
                 init.extend(
                     maintenance::is_append_only_locally(backups).then_some("--append-only"),
                 );
-                self.repo.run(&init, self.url(), SHORT_TIMEOUT).await?;
+                self.repo.run(&init, self.url_operand(), SHORT_TIMEOUT).await?;
                 self.repo.create_reserve().await;
                 state.names = Some(vec![]);
             }
@@ -135,13 +138,14 @@ impl WalArchive {
             source.expected_bytes().is_none_or(|bytes| bytes > MAX_UNTHROTTLED_BYTES);
         let repo = if is_throttled { self.repo.clone() } else { self.unthrottled() };
         let repo = Repo {
-            chunking: if state.has_other_chunks { ALTERNATIVE_CHUNKING } else { CHUNKING },
+            chunking: if state.uses_alternative_chunking { ALTERNATIVE_CHUNKING } else { CHUNKING },
             ..repo
         };
         let written = put::write(&repo, label, source, progress).await;
         // Borg would reuse a damaged chunk at every attempt, and WAL archiving would stall. So
         // switch to the other chunk size.
-        state.has_other_chunks ^= written.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity);
+        state.uses_alternative_chunking ^=
+            written.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity);
         let (stored, compressed_bytes) = written?;
         self.labels.write(&Snapshot {
             id: name.clone(),
@@ -176,7 +180,7 @@ impl WalArchive {
     }
 
     /// Runs `work` while no other run uses the repository.
-    pub async fn exclusively<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+    pub async fn run_exclusively<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let _guard = self.state.lock().await;
         work.await
     }
@@ -189,8 +193,9 @@ impl WalArchive {
         depth: ScrubDepth,
         progress: &Progress,
     ) -> Result<u64> {
-        let bytes =
-            self.exclusively(read::verify(&self.unthrottled(), snapshot, depth, progress)).await?;
+        let bytes = self
+            .run_exclusively(read::verify(&self.unthrottled(), snapshot, depth, progress))
+            .await?;
         self.wait_for_bandwidth(bytes, progress).await;
         Ok(bytes)
     }
@@ -203,14 +208,17 @@ impl WalArchive {
         };
         let labels = self.labels.clone();
         let listed = names.clone();
-        let mut snapshots =
-            self.repo.pool.run(PoolLane::Quick, move |_| Ok(labels.retain(&listed))).await?;
+        let mut snapshots = self
+            .repo
+            .pool
+            .run(PoolLane::Quick, move |_| Ok(labels.load_and_prune(&listed)))
+            .await?;
         if let Some(first) = names
             .iter()
             .position(|name| archives::is_wal_part(name) && !snapshots.contains_key(name))
         {
             let newest = [format!("--last={}", names.len() - first), self.repo.url.clone()];
-            for snapshot in archives::published(&parse_archives(
+            for snapshot in archives::published_snapshots(&parse_archives(
                 &self.repo.run(&LIST_ARGS, &newest, SHORT_TIMEOUT).await?,
             )?)? {
                 self.labels.write(&snapshot);
@@ -255,7 +263,7 @@ impl WalArchive {
     }
 
     pub async fn prune(&self) -> Result<u64> {
-        Ok(self.if_present(self.compact()).await?.unwrap_or(0))
+        Ok(self.run_if_present(self.compact()).await?.unwrap_or(0))
     }
 
     pub async fn usage(&self) -> Result<StorageUsage> {
@@ -268,20 +276,20 @@ impl WalArchive {
                 snapshots,
             })
         };
-        Ok(self.if_present(usage).await?.unwrap_or_default())
+        Ok(self.run_if_present(usage).await?.unwrap_or_default())
     }
 
     pub async fn export_key(&self) -> Result<Option<Secret>> {
-        self.if_present(self.repo.export_key()).await
+        self.run_if_present(self.repo.export_key()).await
     }
 
     /// Runs `work` exclusively. Returns `None` if the cluster never had a WAL archive in this
     /// storage.
-    async fn if_present<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+    async fn run_if_present<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
         if !self.repo.address.may_exist(&self.repo.url) {
             return Ok(None);
         }
-        match self.exclusively(work).await {
+        match self.run_exclusively(work).await {
             Err(e) if is_missing(&e) => Ok(None),
             result => result.map(Some),
         }
@@ -294,7 +302,7 @@ impl WalArchive {
         if !self.repo.address.is_remote() {
             return maintenance::destroy_local(&self.repo).await;
         }
-        match self.repo.run(&["delete", "--force"], self.url(), LONG_TIMEOUT).await {
+        match self.repo.run(&["delete", "--force"], self.url_operand(), LONG_TIMEOUT).await {
             Err(e) if is_missing(&e) => Ok(()),
             result => result.map(drop),
         }

@@ -3,7 +3,7 @@
 use super::directory::Staging;
 use crate::{
     backends::local::io_error,
-    source::{Tally, validate_path},
+    source::{JobTracker, validate_path},
 };
 use mainstay_drivers::storage::Reflinker;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
@@ -21,29 +21,32 @@ use std::{
 /// Clones the files of one snapshot, and tracks each clone until the source yields its entry.
 pub struct Clones {
     files_dir: PathBuf,
-    tally: Arc<Tally>,
+    tracker: Arc<JobTracker>,
     /// The clones whose entries have not arrived yet. `None` after `close`.
-    unclaimed: Mutex<Option<HashSet<PathBuf>>>,
+    awaiting_entry: Mutex<Option<HashSet<PathBuf>>>,
 }
 
 impl Clones {
-    pub fn new(staging: &Staging, tally: &Arc<Tally>) -> Arc<Self> {
+    pub fn new(staging: &Staging, tracker: &Arc<JobTracker>) -> Arc<Self> {
         Arc::new(Clones {
             files_dir: staging.files_dir(),
-            tally: tally.clone(),
-            unclaimed: Mutex::new(Some(HashSet::new())),
+            tracker: tracker.clone(),
+            awaiting_entry: Mutex::new(Some(HashSet::new())),
         })
     }
 
     /// Returns whether the file was cloned, and notes that its entry has arrived.
-    pub fn claim(&self, path: &Path) -> bool {
-        self.unclaimed.lock().as_mut().is_some_and(|unclaimed| unclaimed.remove(path))
+    pub fn take_cloned(&self, path: &Path) -> bool {
+        self.awaiting_entry
+            .lock()
+            .as_mut()
+            .is_some_and(|awaiting_entry| awaiting_entry.remove(path))
     }
 
     /// Waits for a running clone and refuses further ones, so that the directory can be deleted.
     /// Fails if a clone's entry never arrived, as that file would be missing in the list of files.
     pub fn close(&self) -> Result<()> {
-        match self.unclaimed.lock().take().unwrap_or_default().into_iter().next() {
+        match self.awaiting_entry.lock().take().unwrap_or_default().into_iter().next() {
             None => Ok(()),
             Some(path) => Err(Error::integrity(format!(
                 "{} was opened for the backup, but is missing in it",
@@ -70,8 +73,8 @@ impl Clones {
 
 impl Reflinker for Clones {
     fn reflink(&self, path: &Path, file: File, size: u64) -> File {
-        let mut unclaimed = self.unclaimed.lock();
-        let Some(paths) = unclaimed.as_mut().filter(|_| !self.tally.is_stopped()) else {
+        let mut awaiting_entry = self.awaiting_entry.lock();
+        let Some(paths) = awaiting_entry.as_mut().filter(|_| !self.tracker.is_stopped()) else {
             return file;
         };
         match self.clone_file(path, &file, size) {
@@ -80,7 +83,7 @@ impl Reflinker for Clones {
                 copy
             }
             Err(e) => {
-                self.tally.fail(e);
+                self.tracker.fail(e);
                 file
             }
         }

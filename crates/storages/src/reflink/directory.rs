@@ -1,5 +1,8 @@
 //! One cluster's snapshot directory: published snapshots in `snapshots/`, and unfinished ones in
 //! `tmp/`.
+//!
+//! A snapshot's record (`mainstay.json`) describes the backup. Its seal (`mainstay.published`)
+//! holds the hashes of the record and of the list of files, and is written last.
 
 use crate::{
     backends::{
@@ -27,12 +30,12 @@ use std::{
     sync::Arc,
 };
 
-const PUBLISHED: &str = "snapshots";
-const TMP: &str = "tmp";
-pub const FILES: &str = "files";
+const PUBLISHED_DIR: &str = "snapshots";
+const TMP_DIR: &str = "tmp";
+pub const FILES_DIR: &str = "files";
 /// The file with the hashes of the record and of the list of files. It is written last, before the
 /// snapshot is published.
-const SEAL: &str = "mainstay.published";
+const SEAL_FILE: &str = "mainstay.published";
 
 /// The directory of one cluster's snapshots.
 #[derive(Clone)]
@@ -65,13 +68,13 @@ impl SnapshotDirectory {
     }
 
     pub fn exists(&self) -> bool {
-        self.root.join(PUBLISHED).is_dir()
+        self.root.join(PUBLISHED_DIR).is_dir()
     }
 
     /// Creates the empty layout, unless it exists.
     pub fn create(&self) -> Result<()> {
-        make_dir(&self.root.join(PUBLISHED))?;
-        make_dir(&self.root.join(TMP))?;
+        make_dir(&self.root.join(PUBLISHED_DIR))?;
+        make_dir(&self.root.join(TMP_DIR))?;
         sync_dir(&self.root)?;
         self.root.parent().map_or(Ok(()), sync_dir)
     }
@@ -89,7 +92,7 @@ impl SnapshotDirectory {
     }
 
     pub fn snapshot_path(&self, id: &str) -> PathBuf {
-        self.root.join(PUBLISHED).join(id)
+        self.root.join(PUBLISHED_DIR).join(id)
     }
 
     /// Returns the snapshot's directory, or `NotFound`.
@@ -108,8 +111,9 @@ impl SnapshotDirectory {
 
     fn read_sealed_record(&self, dir: &Path) -> Result<(Record, Seal)> {
         let unreadable =
-            |e| Error::integrity(format!("{} is not readable: {e}", dir.join(SEAL).display()));
-        let seal: Seal = serde_json::from_slice(&read(&dir.join(SEAL))?).map_err(unreadable)?;
+            |e| Error::integrity(format!("{} is not readable: {e}", dir.join(SEAL_FILE).display()));
+        let seal: Seal =
+            serde_json::from_slice(&read(&dir.join(SEAL_FILE))?).map_err(unreadable)?;
         let record =
             Record::from_json(&read_verified(&dir.join(record::NAME), &seal.record_sha256)?)?;
         Ok((record, seal))
@@ -155,7 +159,7 @@ impl SnapshotDirectory {
     }
 
     fn ids(&self) -> Result<Vec<String>> {
-        let dir = self.root.join(PUBLISHED);
+        let dir = self.root.join(PUBLISHED_DIR);
         let entries = fs::read_dir(&dir).map_err(|e| io_error("listing", &dir, e))?;
         Ok(entries
             .flatten()
@@ -168,19 +172,20 @@ impl SnapshotDirectory {
     /// leaves nothing that looks like a snapshot.
     pub fn delete(&self, id: &str) -> Result<()> {
         let Ok(path) = self.find(id) else { return Ok(()) };
-        let renamed = self.root.join(TMP).join(format!("removed-{:016x}", rand::random::<u64>()));
-        make_dir(&self.root.join(TMP))?;
+        let renamed =
+            self.root.join(TMP_DIR).join(format!("removed-{:016x}", rand::random::<u64>()));
+        make_dir(&self.root.join(TMP_DIR))?;
         // Every upload of WAL sweeps, and would otherwise join in removing a large snapshot.
         let lock = File::open(&path).map_err(|e| io_error("removing", &path, e))?;
         let _ = flock(&lock, FlockOperation::NonBlockingLockExclusive);
         fs::rename(&path, &renamed).map_err(|e| io_error("removing", &path, e))?;
-        sync_dir(&self.root.join(PUBLISHED))?;
+        sync_dir(&self.root.join(PUBLISHED_DIR))?;
         fs::remove_dir_all(&renamed).map_err(|e| io_error("removing", &renamed, e))
     }
 
     /// Deletes unfinished snapshots in `tmp`.
     pub fn sweep(&self) -> Result<()> {
-        let tmp = self.root.join(TMP);
+        let tmp = self.root.join(TMP_DIR);
         let entries = match fs::read_dir(&tmp) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other.map_err(|e| io_error("listing", &tmp, e))?,
@@ -209,13 +214,13 @@ impl SnapshotDirectory {
 
     /// Creates a directory for a new snapshot, and locks it so that no sweep deletes it.
     pub fn stage(&self, has_few_files: bool) -> Result<Staging> {
-        make_dir(&self.root.join(TMP))?;
-        let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
+        make_dir(&self.root.join(TMP_DIR))?;
+        let path = self.root.join(TMP_DIR).join(format!("{:032x}", rand::random::<u128>()));
         let to_error = |e| io_error("creating", &path, e);
         DirBuilder::new().mode(0o700).create(&path).map_err(to_error)?;
         let lock = File::open(&path).map_err(to_error)?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|e| to_error(e.into()))?;
-        make_dir(&path.join(FILES))?;
+        make_dir(&path.join(FILES_DIR))?;
         Ok(Staging { path, lock, has_few_files, published: false })
     }
 
@@ -228,7 +233,7 @@ impl SnapshotDirectory {
             Err(rustix::io::Errno::EXIST) => return Ok(false),
             Err(e) => return Err(io_error("naming", &path, e.into())),
         }
-        sync_dir(&self.root.join(PUBLISHED)).map(|()| true)
+        sync_dir(&self.root.join(PUBLISHED_DIR)).map(|()| true)
     }
 }
 
@@ -244,7 +249,7 @@ pub struct Staging {
 
 impl Staging {
     pub fn files_dir(&self) -> PathBuf {
-        self.path.join(FILES)
+        self.path.join(FILES_DIR)
     }
 
     pub fn sync(&self) -> Result<()> {
@@ -260,7 +265,10 @@ impl Staging {
     pub fn write_metadata(&self, record: &[u8], list: &[u8], seal: &Seal) -> Result<()> {
         write(&self.path.join(record::NAME), record)?;
         write(&self.path.join(record::FILE_LIST), list)?;
-        write(&self.path.join(SEAL), &serde_json::to_vec_pretty(seal).map_err(Error::internal)?)
+        write(
+            &self.path.join(SEAL_FILE),
+            &serde_json::to_vec_pretty(seal).map_err(Error::internal)?,
+        )
     }
 }
 
@@ -358,7 +366,7 @@ impl FileTree {
         io_error(action, &self.path.join(path), e)
     }
 
-    pub fn damaged(&self, path: &Path, reason: &str) -> Error {
+    pub fn damaged_error(&self, path: &Path, reason: &str) -> Error {
         Error::integrity(format!(
             "{} is damaged: {reason}; delete this snapshot and make a new one",
             self.path.join(path).display()

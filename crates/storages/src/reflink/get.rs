@@ -1,7 +1,7 @@
 //! Restores and verifies reflink snapshots. Every restored file is checked against its hash,
 //! whether it is cloned or copied.
 
-use super::directory::{FILES, FileTree, SnapshotDirectory};
+use super::directory::{FILES_DIR, FileTree, SnapshotDirectory};
 use crate::{
     record::ListedFile,
     source::cancelled,
@@ -53,7 +53,7 @@ struct SnapshotRead {
 }
 
 impl SnapshotRead {
-    fn ensure_running(&self) -> Result<()> {
+    fn require_running(&self) -> Result<()> {
         match self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
             true => Err(cancelled()),
             false => Ok(()),
@@ -72,19 +72,19 @@ impl SnapshotRead {
         let mut write_error = None;
         let stopped = || io::Error::other("cancelled");
         let read = read_and_hash(&mut file, |bytes| {
-            self.ensure_running().map_err(|_| stopped())?;
+            self.require_running().map_err(|_| stopped())?;
             self.progress.add(bytes.len() as u64);
             consume(bytes)
                 .inspect_err(|e| write_error = Some(io::Error::new(e.kind(), e.to_string())))
         });
-        self.ensure_running()?;
+        self.require_running()?;
         if let Some(e) = write_error {
             return Err(e.into());
         }
         let (size, sha256) = read.map_err(|e| self.tree.io_error("reading", path, e))?;
         match &listed.sha256 {
             Some(expected) if *expected == sha256 => Ok(size),
-            _ => Err(self.tree.damaged(path, "its content has changed")),
+            _ => Err(self.tree.damaged_error(path, "its content has changed")),
         }
     }
 }
@@ -100,7 +100,7 @@ pub fn get(
     progress.start_phase("restoring");
     let loaded = snapshot_dir.load(snapshot)?;
     let reader = Arc::new(SnapshotRead {
-        tree: FileTree::open(snapshot_dir.snapshot_path(snapshot).join(FILES))?,
+        tree: FileTree::open(snapshot_dir.snapshot_path(snapshot).join(FILES_DIR))?,
         progress: progress.clone(),
         abandoned,
     });
@@ -110,7 +110,7 @@ pub fn get(
             checker.verify_file(listed, clone, |_| Ok(()))
         })?;
     for listed in loaded.files.into_iter().filter(|f| sink.wants(&f.entry)) {
-        reader.ensure_running()?;
+        reader.require_running()?;
         match &listed.entry.kind {
             SnapshotEntryKind::Dir => sink.create_dir(&listed.entry)?,
             SnapshotEntryKind::Symlink { target } => sink.create_symlink(&listed.entry, target)?,
@@ -155,7 +155,7 @@ pub fn verify(
     progress.start_phase("verifying");
     let loaded = snapshot_dir.load(snapshot)?;
     let reader = SnapshotRead {
-        tree: FileTree::open(snapshot_dir.snapshot_path(snapshot).join(FILES))?,
+        tree: FileTree::open(snapshot_dir.snapshot_path(snapshot).join(FILES_DIR))?,
         progress: progress.clone(),
         abandoned,
     };
@@ -163,10 +163,10 @@ pub fn verify(
     let mut read_bytes = 0;
     for listed in &loaded.files {
         let SnapshotEntryKind::File { size } = listed.entry.kind else { continue };
-        reader.ensure_running()?;
+        reader.require_running()?;
         let path = &listed.entry.path;
         if reader.tree.size(path)? != size {
-            return Err(reader.tree.damaged(path, "its size has changed"));
+            return Err(reader.tree.damaged_error(path, "its size has changed"));
         }
         if depth != ScrubDepth::Structure {
             read_bytes += reader.verify_file(listed, &reader.tree.open_file(path)?, |_| Ok(()))?;

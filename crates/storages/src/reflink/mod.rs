@@ -157,7 +157,7 @@ impl Storage for Snapshots {
     }
 
     fn manual_commands(&self, snapshot: &str, _key_file: &str, target: &str) -> Vec<String> {
-        let files = self.snapshot_dir.snapshot_path(snapshot).join(directory::FILES);
+        let files = self.snapshot_dir.snapshot_path(snapshot).join(directory::FILES_DIR);
         vec![
             format!("mkdir -p -m 700 {}", shell_quote(target)),
             format!(

@@ -1,15 +1,18 @@
 //! Writes a reflink snapshot: clones and hashes the files, writes and reads back data that cannot
 //! be cloned, then seals and publishes it.
+//!
+//! A snapshot's record (`mainstay.json`) describes the backup. Its seal (`mainstay.published`)
+//! holds the hashes of the record and of the list of files, and is written last.
 
 use super::{
     clones::{Clones, create_file},
-    directory::{FILES, FileTree, Seal, SnapshotDirectory, Staging, is_not_found, snapshot_id},
+    directory::{FILES_DIR, FileTree, Seal, SnapshotDirectory, Staging, is_not_found, snapshot_id},
     get::read_and_hash,
 };
 use crate::{
     backends::local::{io_error, make_dir},
     record::{self, ListedFile, Record},
-    source::{FileTicket, PathOrderCheck, Tally, UnopenedFile, validate_label},
+    source::{FileTicket, JobTracker, PathOrderCheck, UnopenedFile, validate_label},
 };
 use mainstay_drivers::{
     progress::Progress,
@@ -42,15 +45,16 @@ pub fn put(
     if let Some(stored) = find_published(snapshot_dir, &id)? {
         return Ok(stored);
     }
-    let tally = Tally::new(progress, abandoned);
-    let staging = snapshot_dir.stage(label.kind == WAL_KIND)?;
-    let clones = Clones::new(&staging, &tally);
-    let snapshot = SnapshotWriter::new(&staging, &tally, &clones).run(label, source, progress);
+    let tracker = JobTracker::new(progress, abandoned);
+    let has_few_files = label.kind == WAL_KIND;
+    let staging = snapshot_dir.stage(has_few_files)?;
+    let clones = Clones::new(&staging, &tracker);
+    let snapshot = SnapshotWriter::new(&staging, &tracker, &clones).run(label, source, progress);
     let closed = clones.close();
-    // A failed clone shows up as an error of the source. The tally has the real cause.
-    let snapshot = snapshot.map_err(|e| tally.ensure_running().err().unwrap_or(e))?;
+    // A failed clone shows up as an error of the source. The tracker has the real cause.
+    let snapshot = snapshot.map_err(|e| tracker.require_running().err().unwrap_or(e))?;
     closed?;
-    verify_and_publish(snapshot_dir, staging, &id, snapshot, progress, &tally)
+    verify_and_publish(snapshot_dir, staging, &id, snapshot, progress, &tracker)
 }
 
 /// Returns the snapshot if an earlier call has published it and its reply was lost.
@@ -83,7 +87,7 @@ struct WrittenSnapshot {
 
 struct SnapshotWriter<'a> {
     staging: &'a Staging,
-    tally: &'a Arc<Tally>,
+    tracker: &'a Arc<JobTracker>,
     clones: &'a Arc<Clones>,
     order: PathOrderCheck,
     files: Vec<ListedFile>,
@@ -93,10 +97,10 @@ struct SnapshotWriter<'a> {
 }
 
 impl<'a> SnapshotWriter<'a> {
-    fn new(staging: &'a Staging, tally: &'a Arc<Tally>, clones: &'a Arc<Clones>) -> Self {
+    fn new(staging: &'a Staging, tracker: &'a Arc<JobTracker>, clones: &'a Arc<Clones>) -> Self {
         SnapshotWriter {
             staging,
-            tally,
+            tracker,
             clones,
             order: PathOrderCheck::default(),
             files: vec![],
@@ -116,26 +120,26 @@ impl<'a> SnapshotWriter<'a> {
         source.offer_reflinker(self.clones.clone());
         while let Some(entry) = source.next() {
             let entry = entry?;
-            self.order.check_entry(&entry)?;
-            self.tally.ensure_running()?;
+            self.order.validate_entry(&entry)?;
+            self.tracker.require_running()?;
             self.add_entry(entry)?;
         }
-        self.tally.ensure_running()?;
-        let facts = source.finish()?;
-        self.tally.ensure_running()?;
+        self.tracker.require_running()?;
+        let metadata = source.finish()?;
+        self.tracker.require_running()?;
         for (path, target) in &self.links {
             let full_path = self.staging.files_dir().join(path);
             symlink(target, &full_path).map_err(|e| io_error("linking", &full_path, e))?;
         }
-        let data_bytes = self.tally.bytes();
-        let files = self.tally.files();
+        let data_bytes = self.tracker.bytes();
+        let files = self.tracker.files();
         let record = Record {
             version: 1,
             label: label.clone(),
-            facts,
+            facts: metadata,
             data_bytes,
             files,
-            checks: self.tally.checks(),
+            checks: self.tracker.checks(),
         };
         Ok(WrittenSnapshot { record, files: self.files, written: self.written })
     }
@@ -148,7 +152,7 @@ impl<'a> SnapshotWriter<'a> {
                 (SnapshotEntryKind::Dir, None)
             }
             SourceEntryKind::Symlink { target } => {
-                self.tally.count_link();
+                self.tracker.count_link();
                 self.links.push((path.clone(), target.clone()));
                 (SnapshotEntryKind::Symlink { target }, None)
             }
@@ -158,7 +162,7 @@ impl<'a> SnapshotWriter<'a> {
                     may_vanish,
                     open,
                     reused_bytes: 0,
-                    ticket: FileTicket::new(self.tally),
+                    ticket: FileTicket::new(self.tracker),
                 };
                 let Some((size, sha256)) = self.store_file(file)? else { return Ok(()) };
                 (SnapshotEntryKind::File { size }, Some(sha256))
@@ -176,9 +180,9 @@ impl<'a> SnapshotWriter<'a> {
     fn store_file(&mut self, file: UnopenedFile) -> Result<Option<(u64, String)>> {
         let path = file.path.clone();
         let first_error =
-            |e: std::io::Error| self.tally.ensure_running().err().unwrap_or_else(|| e.into());
+            |e: std::io::Error| self.tracker.require_running().err().unwrap_or_else(|| e.into());
         let Some(mut reader) = file.open().map_err(first_error)? else { return Ok(None) };
-        if self.clones.claim(&path) {
+        if self.clones.take_cloned(&path) {
             return read_and_hash(&mut reader, |_| Ok(())).map(Some).map_err(first_error);
         }
         let full_path = self.staging.files_dir().join(&path);
@@ -192,7 +196,7 @@ impl<'a> SnapshotWriter<'a> {
             target.write_all(bytes).inspect_err(record_error)
         });
         if let Some(e) = write_error {
-            self.tally.fail(e.clone());
+            self.tracker.fail(e.clone());
             return Err(e);
         }
         self.written.push(self.files.len());
@@ -206,11 +210,11 @@ fn verify_and_publish(
     id: &str,
     snapshot: WrittenSnapshot,
     progress: &Progress,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<StoredSnapshot> {
     progress.start_phase("verifying");
     staging.sync()?;
-    let (check, bytes) = read_back(&staging, &snapshot, progress, tally)?;
+    let (check, bytes) = read_back(&staging, &snapshot, progress, tracker)?;
     let record = snapshot.record.to_json()?;
     let list = record::to_lines(&snapshot.files)?;
     let mut checks = snapshot.record.checks.clone();
@@ -224,7 +228,7 @@ fn verify_and_publish(
         checks,
     };
     staging.write_metadata(&record, &list, &seal)?;
-    tally.ensure_running()?;
+    tracker.require_running()?;
     match snapshot_dir.publish(staging, id)? {
         true => Ok(stored_snapshot(id, snapshot.record, seal)),
         false => find_published(snapshot_dir, id)?
@@ -238,20 +242,22 @@ fn read_back(
     staging: &Staging,
     snapshot: &WrittenSnapshot,
     progress: &Progress,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<(Check, u64)> {
-    let tree = FileTree::open(staging.path.join(FILES))?;
+    let tree = FileTree::open(staging.path.join(FILES_DIR))?;
     let mut file_count = 0;
     for listed in &snapshot.files {
         let SnapshotEntryKind::File { size } = listed.entry.kind else { continue };
         file_count += 1;
         if tree.size(&listed.entry.path)? != size {
-            return Err(tree.damaged(&listed.entry.path, "its length differs from the source"));
+            return Err(
+                tree.damaged_error(&listed.entry.path, "its length differs from the source")
+            );
         }
     }
     let mut bytes = 0;
     for listed in snapshot.written.iter().map(|n| &snapshot.files[*n]) {
-        tally.ensure_running()?;
+        tracker.require_running()?;
         let path = &listed.entry.path;
         let mut file = tree.open_file(path)?;
         // Read from the disk, not from the page cache.
@@ -259,7 +265,7 @@ fn read_back(
         let (size, sha256) =
             read_and_hash(&mut file, |_| Ok(())).map_err(|e| tree.io_error("reading", path, e))?;
         if listed.sha256.as_deref() != Some(sha256.as_str()) {
-            return Err(tree.damaged(path, "it returned different data than was written"));
+            return Err(tree.damaged_error(path, "it returned different data than was written"));
         }
         bytes += size;
         progress.add(size);

@@ -1,6 +1,9 @@
 //! Stores the content of files. One thread reads the files and splits them into chunks, and other
 //! threads hash, compress and encrypt those. The blobs go into packs in the order of the files, so
 //! that a restore reads long ranges.
+//!
+//! To seal a chunk is to compress and encrypt it. A sealed chunk is a blob, and a pack is one
+//! stored object with many blobs.
 
 use super::{
     blobs::Blobs,

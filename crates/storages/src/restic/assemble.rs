@@ -1,6 +1,9 @@
 //! Writes the trees of a snapshot, once its files are stored. Unchanged data was not read, and gets
 //! the chunks of the base snapshot here. Chunks are named by the hash of their content, so only the
 //! engine's report of what has changed is taken on trust.
+//!
+//! A tree is restic's listing of one directory, with a node for each entry. The base is the earlier
+//! snapshot that an incremental backup builds on.
 
 use super::{
     base::BASE_LOST,

@@ -1,4 +1,6 @@
 //! Lists the files of an earlier snapshot that a new one can reuse.
+//!
+//! That snapshot is the base of an incremental backup.
 
 use super::{
     blobs::Blobs, chunk_finder::ChunkFinder, nodes, read_cache::ReadCache, repo::Repo, snapshots,
@@ -20,46 +22,51 @@ pub fn load(
     manifest_paths: &[String],
 ) -> Result<BaseSnapshot> {
     let mut stopwatch = Stopwatch::start();
-    let found = snapshots::get(repo, snapshot)?;
+    let parsed = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
     stopwatch.lap("read the index for the base");
-    let record = snapshots::read_record(&blobs, &found)?;
+    let record = snapshots::read_record(&blobs, &parsed)?;
     let mut base =
         BaseSnapshot { facts: record.facts, files: HashMap::new(), manifests: HashMap::new() };
-    let largest = blobs.walk(&found.file.tree, |path, node, content| {
+    let largest_tree = blobs.walk(&parsed.file.tree, |path, node, content| {
         let Some(entry) = nodes::entry(path, node) else { return Ok(()) };
         let SnapshotEntryKind::File { size } = entry.kind else { return Ok(()) };
         if manifest_paths.iter().any(|manifest| Path::new(manifest) == entry.path) {
             base.manifests.insert(entry.path.clone(), blobs.read_file(content.clone())?);
         }
-        if let Some(chunk_size) = reusable_chunk_size(&blobs, content, size) {
+        if let Some(ChunkLayout { chunk_size }) = inspect_chunks(&blobs, content, size) {
             base.files.insert(entry.path, BaseFile { size, mtime: entry.mtime, chunk_size });
         }
         Ok(())
     })?;
     stopwatch.lap("list the files of the base");
     cache.store_base_index(blobs.index);
-    if let Some((id, tree)) = largest {
+    if let Some((id, tree)) = largest_tree {
         cache.store_base_tree(id, tree);
     }
     Ok(base)
 }
 
-/// Returns `None` if a chunk of the file is missing. Otherwise it returns the size of its chunks,
-/// if there are several and all but the last have one size.
-fn reusable_chunk_size(blobs: &Blobs, content: FileChunks, size: u64) -> Option<Option<u64>> {
+struct ChunkLayout {
+    /// The size of the chunks, if there are several and all but the last have the same size.
+    chunk_size: Option<u64>,
+}
+
+/// Returns the layout of a file's chunks, or `None` if one of them is missing.
+fn inspect_chunks(blobs: &Blobs, content: FileChunks, size: u64) -> Option<ChunkLayout> {
     let mut finder = ChunkFinder::new(&blobs.index);
     let mut total = 0;
     let mut count = 0;
-    let mut first = None;
-    let mut are_alike = true;
+    let mut first_length = None;
+    let mut have_same_size = true;
     for id in content {
         let (_, blob) = finder.find(&id.ok()?).ok()??;
         let length = blob.size();
-        let first = *first.get_or_insert(length);
-        are_alike &= total == count * first && length <= first;
+        let first_length = *first_length.get_or_insert(length);
+        have_same_size &= total == count * first_length && length <= first_length;
         total += length;
         count += 1;
     }
-    (total == size).then_some(first.filter(|_| are_alike && count > 1))
+    let chunk_size = first_length.filter(|_| have_same_size && count > 1);
+    (total == size).then_some(ChunkLayout { chunk_size })
 }

@@ -1,4 +1,8 @@
 //! Reads blobs through the index, and verifies each against its hash.
+//!
+//! restic splits files into chunks, and stores each chunk and each directory listing (a tree) as a
+//! blob. Blobs are bundled into packs, and the index says which pack has which blob. A blob may
+//! have copies in several packs.
 
 use super::{
     checked_read::{MAX_READ_BYTES, repair_advice},
@@ -9,7 +13,7 @@ use super::{
     repo::Repo,
     table::IndexBlob,
     trees::{FileChunks, Tree},
-    window::Windows,
+    window::WindowCache,
 };
 use mainstay_model::{Error, ErrorKind, Result};
 use parking_lot::Mutex;
@@ -33,7 +37,7 @@ pub struct Blobs {
     /// A newer index, read once no copy in `index` was readable: a prune may have moved the blob,
     /// or an index file may be damaged.
     newer_index: Mutex<Option<Arc<Index>>>,
-    windows: Windows,
+    windows: WindowCache,
 }
 
 impl Blobs {
@@ -55,7 +59,7 @@ impl Blobs {
             repo: repo.clone(),
             index,
             newer_index: Mutex::default(),
-            windows: Windows::new(repo.objects.clone()),
+            windows: WindowCache::new(repo.objects.clone()),
         }
     }
 

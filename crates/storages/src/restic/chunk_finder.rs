@@ -1,5 +1,7 @@
 //! Finds the chunks of a file in the index. They were mostly stored in the order of the file, so
 //! the row after the last one is tried before the index is searched.
+//!
+//! The index is a table with one numbered row for each stored copy of a chunk.
 
 use super::{
     crypto::BlobId,

@@ -10,14 +10,22 @@ use rustic_core::{Id, repofile::MasterKey};
 use std::{
     cell::RefCell,
     io::{self, Read, Write},
+    ops::Range,
     thread::LocalKey,
 };
 use zstd::bulk::{Compressor, Decompressor};
 
 /// The bytes that sealing adds: the nonce before the ciphertext, and the tag after it.
-pub const OVERHEAD: usize = 32;
+pub const SEAL_OVERHEAD_BYTES: usize = 32;
 pub const NONCE_BYTES: usize = 16;
 pub const ZSTD_LEVEL: i32 = 1;
+
+/// The layout of restic's 64-byte key: the AES key, and the two halves of the Poly1305-AES key.
+const ENCRYPTION_KEY: Range<usize> = 0..32;
+const MAC_KEY_K: Range<usize> = 32..48;
+const MAC_KEY_R: Range<usize> = 48..64;
+/// The first byte of an object whose JSON is compressed with zstd.
+const COMPRESSED_FORMAT: u8 = 2;
 
 /// The hash of a blob's content.
 pub type BlobId = [u8; 32];
@@ -28,8 +36,8 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
     // Fresh memory costs a page fault for every 4 KiB, a fifth of the time of a backup with large
     // chunks.
-    static SEALED: RefCell<Vec<u8>> = RefCell::default();
-    static PLAIN: RefCell<Vec<u8>> = RefCell::default();
+    static SEALED_BUFFER: RefCell<Vec<u8>> = RefCell::default();
+    static PLAIN_BUFFER: RefCell<Vec<u8>> = RefCell::default();
 }
 
 /// Calls `work` with `size` bytes of a reusable buffer.
@@ -56,9 +64,9 @@ pub struct Cipher {
 impl From<[u8; 64]> for Cipher {
     fn from(key: [u8; 64]) -> Self {
         let mut master = MasterKey::new();
-        master.encrypt = key[..32].to_vec();
-        master.mac.k = key[32..48].to_vec();
-        master.mac.r = key[48..].to_vec();
+        master.encrypt = key[ENCRYPTION_KEY].to_vec();
+        master.mac.k = key[MAC_KEY_K].to_vec();
+        master.mac.r = key[MAC_KEY_R].to_vec();
         Cipher::new(master)
     }
 }
@@ -66,9 +74,9 @@ impl From<[u8; 64]> for Cipher {
 impl Cipher {
     pub fn new(master: MasterKey) -> Self {
         let mut key = Key::default();
-        key[..32].copy_from_slice(&master.encrypt);
-        key[32..48].copy_from_slice(&master.mac.k);
-        key[48..].copy_from_slice(&master.mac.r);
+        key[ENCRYPTION_KEY].copy_from_slice(&master.encrypt);
+        key[MAC_KEY_K].copy_from_slice(&master.mac.k);
+        key[MAC_KEY_R].copy_from_slice(&master.mac.r);
         Cipher { key, master }
     }
 
@@ -84,7 +92,7 @@ impl Cipher {
     pub fn open_in_place<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8]> {
         let undecryptable =
             || Error::integrity("it cannot be decrypted, because its content was changed");
-        let length = sealed.len().checked_sub(OVERHEAD).ok_or_else(undecryptable)?;
+        let length = sealed.len().checked_sub(SEAL_OVERHEAD_BYTES).ok_or_else(undecryptable)?;
         let (nonce, rest) = sealed.split_at_mut(NONCE_BYTES);
         let (text, tag) = rest.split_at_mut(length);
         let opened = Aes256CtrPoly1305Aes::new(&self.key).decrypt_in_place_detached(
@@ -97,7 +105,7 @@ impl Cipher {
     }
 
     pub fn seal(&self, plain: &[u8]) -> Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(plain.len() + OVERHEAD);
+        let mut bytes = Vec::with_capacity(plain.len() + SEAL_OVERHEAD_BYTES);
         bytes.extend_from_slice(&[0; NONCE_BYTES]);
         bytes.extend_from_slice(plain);
         self.seal_in_place(bytes)
@@ -135,7 +143,7 @@ impl Cipher {
     /// Decrypts and decompresses a blob. The caller must still compare it with its hash.
     pub fn unpack(&self, sealed: &[u8], is_compressed: bool, plain: &mut [u8]) -> Result<()> {
         let size = plain.len();
-        let length = with_buffer(&SEALED, sealed.len(), |copy| {
+        let length = with_buffer(&SEALED_BUFFER, sealed.len(), |copy| {
             copy.copy_from_slice(sealed);
             self.open_in_place(copy).map(|mut text| match is_compressed {
                 true => DECOMPRESSOR
@@ -155,15 +163,18 @@ impl Cipher {
     /// Compresses and seals a blob. The result is opened again, as faulty memory would otherwise go
     /// unnoticed until a restore.
     pub fn seal_blob(&self, plain: &[u8]) -> Result<Vec<u8>> {
-        let sealed =
-            with_buffer(&SEALED, zstd::zstd_safe::compress_bound(plain.len()), |compressed| {
+        let sealed = with_buffer(
+            &SEALED_BUFFER,
+            zstd::zstd_safe::compress_bound(plain.len()),
+            |compressed| {
                 let length = COMPRESSOR.with_borrow_mut(|compressor| {
                     compressor.set_compression_level(ZSTD_LEVEL)?;
                     compressor.compress_to_buffer(plain, compressed)
                 });
                 self.seal(&compressed[..length.map_err(Error::internal)?])
-            })?;
-        match with_buffer(&PLAIN, plain.len(), |reopened| {
+            },
+        )?;
+        match with_buffer(&PLAIN_BUFFER, plain.len(), |reopened| {
             self.unpack(&sealed, true, reopened).is_ok() && reopened == plain
         }) {
             true => Ok(sealed),
@@ -178,14 +189,14 @@ impl Cipher {
         let bytes = self.open(sealed)?;
         match bytes.first() {
             Some(b'{' | b'[') => Ok(bytes),
-            Some(2) => zstd::decode_all(&bytes[1..])
+            Some(&COMPRESSED_FORMAT) => zstd::decode_all(&bytes[1..])
                 .map_err(|e| Error::integrity(format!("it cannot be decompressed: {e}"))),
             _ => Err(Error::integrity("its format is unknown")),
         }
     }
 
     pub fn seal_object(&self, plain: &[u8]) -> Result<Vec<u8>> {
-        let mut bytes = vec![2];
+        let mut bytes = vec![COMPRESSED_FORMAT];
         zstd::stream::copy_encode(plain, &mut bytes, ZSTD_LEVEL).map_err(Error::internal)?;
         self.seal(&bytes)
     }

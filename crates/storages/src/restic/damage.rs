@@ -1,4 +1,10 @@
 //! Tracks which packs this process has found damaged or sound.
+//!
+//! A pack is one stored object with many chunks. It is in one of these states:
+//!
+//! - Damaged: a read returned wrong data, or the repository has a damage marker for it.
+//! - Suspect: another pack was found damaged, and this one was not read since.
+//! - Sound: it was read or written since the last damage, or no damage is known.
 
 use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
@@ -9,41 +15,41 @@ const RECENT_READ_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 #[derive(Default)]
 pub struct Damage {
     /// The packs that are known to be damaged.
-    pub known: HashSet<Id>,
+    pub damaged_packs: HashSet<Id>,
     /// Packs whose marker no longer counts, although a listing may still show it.
-    pub cleared: HashSet<Id>,
+    pub cleared_packs: HashSet<Id>,
     /// The packs that were found good since the last damage; `None` if no pack is suspect.
     sound: Option<HashSet<Id>>,
     /// When each pack was last read in full and found good.
     pub read_at: HashMap<Id, Timestamp>,
     /// Files of any kind that were seen damaged or missing.
-    seen: HashSet<Id>,
+    reported_files: HashSet<Id>,
     /// Whether new damage was seen since all snapshots were last checked.
-    pub is_new: bool,
+    pub has_new_damage: bool,
 }
 
 impl Damage {
     /// Records a damaged pack, and returns whether that is new. All other packs become suspect.
-    pub fn insert(&mut self, pack: Id) -> bool {
-        let is_new = self.known.insert(pack);
+    pub fn record_damaged(&mut self, pack: Id) -> bool {
+        let is_new = self.damaged_packs.insert(pack);
         if is_new {
             self.suspect_all();
-            self.is_new = true;
+            self.has_new_damage = true;
         }
         is_new
     }
 
     /// Records files that are damaged or missing. One that was not recorded before is new damage.
-    pub fn record_seen(&mut self, files: impl Iterator<Item = Id>) {
-        files.for_each(|file| self.is_new |= self.seen.insert(file));
+    pub fn record_bad_files(&mut self, files: impl Iterator<Item = Id>) {
+        files.for_each(|file| self.has_new_damage |= self.reported_files.insert(file));
     }
 
     pub fn suspect_all(&mut self) {
         self.sound = Some(HashSet::new());
     }
 
-    pub fn contains(&self, pack: &Id) -> bool {
-        self.known.contains(pack)
+    pub fn is_damaged(&self, pack: &Id) -> bool {
+        self.damaged_packs.contains(pack)
     }
 
     /// Whether damage was found since the pack was last read.
@@ -72,7 +78,7 @@ impl Damage {
     /// Forgets the packs that were deleted, to free memory.
     pub fn retain(&mut self, exists: impl Fn(&Id) -> bool) {
         self.read_at.retain(|id, _| exists(id));
-        self.seen.retain(&exists);
+        self.reported_files.retain(&exists);
         self.sound.iter_mut().for_each(|sound| sound.retain(&exists));
     }
 }

@@ -4,7 +4,7 @@
 
 use super::{checked_read::damaged_error, crypto::hash, repo::Repo, table::IndexBlob};
 use crate::backends::{
-    DAMAGED,
+    DAMAGED_DIR,
     local::{make_dir, sync_dir},
 };
 use bytes::Bytes;
@@ -18,20 +18,20 @@ impl Repo {
     /// Reads the markers, uploads the local ones, and returns all packs that are known to be
     /// damaged.
     pub fn load_damage(&self) -> Result<HashSet<Id>> {
-        let stored = self.objects.list_in(DAMAGED)?.into_iter().map(|marker| marker.id);
+        let stored = self.objects.list_in(DAMAGED_DIR)?.into_iter().map(|marker| marker.id);
         let local = self.local_markers();
         for pack in &local {
-            if self.objects.write_in(DAMAGED, pack, Bytes::from_static(MARKER)).is_ok() {
+            if self.objects.write_in(DAMAGED_DIR, pack, Bytes::from_static(MARKER)).is_ok() {
                 self.remove_local_marker(pack);
             }
         }
         let mut damage = self.state.damage.lock();
         for pack in stored.chain(local) {
-            if !damage.cleared.contains(&pack) {
-                damage.insert(pack);
+            if !damage.cleared_packs.contains(&pack) {
+                damage.record_damaged(pack);
             }
         }
-        Ok(damage.known.clone())
+        Ok(damage.damaged_packs.clone())
     }
 
     /// Marks the pack as damaged. No new backup reuses it, and no snapshot that needs it counts as
@@ -39,15 +39,15 @@ impl Repo {
     pub fn mark_damaged(&self, pack: &Id) {
         {
             let mut damage = self.state.damage.lock();
-            damage.cleared.remove(pack);
+            damage.cleared_packs.remove(pack);
             damage.read_at.remove(pack);
-            if !damage.insert(*pack) {
+            if !damage.record_damaged(*pack) {
                 return;
             }
         }
         let name = self.objects.name(FileType::Pack, pack);
         tracing::warn!("{name} is damaged");
-        if self.objects.write_in(DAMAGED, pack, Bytes::from_static(MARKER)).is_err()
+        if self.objects.write_in(DAMAGED_DIR, pack, Bytes::from_static(MARKER)).is_err()
             && let Err(e) = self.write_local_marker(pack)
         {
             let repair = ActionKind::RepairStorage.action();
@@ -61,11 +61,11 @@ impl Repo {
     pub fn clear_damage(&self, pack: &Id) {
         {
             let mut damage = self.state.damage.lock();
-            damage.known.remove(pack);
-            damage.cleared.insert(*pack);
+            damage.damaged_packs.remove(pack);
+            damage.cleared_packs.insert(*pack);
         }
         self.remove_local_marker(pack);
-        if let Err(e) = self.objects.remove_in(DAMAGED, pack) {
+        if let Err(e) = self.objects.remove_in(DAMAGED_DIR, pack) {
             tracing::warn!("the marker of a pack that is no longer damaged stays: {e}");
         }
     }
@@ -95,7 +95,7 @@ impl Repo {
         let view = if self.objects.is_past_view() { "-past" } else { "" };
         let name =
             format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));
-        Some(self.state_dir.as_ref()?.join(DAMAGED).join(name))
+        Some(self.state_dir.as_ref()?.join(DAMAGED_DIR).join(name))
     }
 
     fn local_markers(&self) -> Vec<Id> {

@@ -3,7 +3,7 @@
 
 use crate::{
     record::{self, Record},
-    source::{FileTicket, PathOrderCheck, Tally},
+    source::{FileTicket, JobTracker, PathOrderCheck},
 };
 use mainstay_drivers::{
     storage::{BaseReuse, SnapshotLabel, SnapshotSource, SourceEntry, SourceEntryKind},
@@ -29,35 +29,35 @@ type Item = (SourceEntry, FileTicket);
 
 pub struct SourceFeed {
     items: Receiver<Item>,
-    tally: Arc<Tally>,
+    tracker: Arc<JobTracker>,
     thread: JoinHandle<Option<Record>>,
 }
 
 impl SourceFeed {
-    /// Starts the source's thread. Its errors are recorded in `tally`.
+    /// Starts the source's thread. Its errors are recorded in `tracker`.
     pub fn start(
         source: Box<dyn SnapshotSource>,
         label: SnapshotLabel,
-        tally: &Arc<Tally>,
+        tracker: &Arc<JobTracker>,
     ) -> Result<SourceFeed> {
         let (sender, items) = sync_channel(QUEUE_LENGTH);
-        let thread_tally = tally.clone();
+        let thread_tracker = tracker.clone();
         let thread = thread::Builder::new().name("backup source".into()).spawn(move || {
             let result = catch_unwind(AssertUnwindSafe(|| {
-                send_entries(source, label, &sender, &thread_tally)
+                send_entries(source, label, &sender, &thread_tracker)
             }));
             result
                 .unwrap_or_else(|_| Err(Error::internal("the source panicked")))
-                .map_err(|e| thread_tally.fail(e))
+                .map_err(|e| thread_tracker.fail(e))
                 .ok()
                 .flatten()
         })?;
-        Ok(SourceFeed { items, tally: tally.clone(), thread })
+        Ok(SourceFeed { items, tracker: tracker.clone(), thread })
     }
 
     /// Returns the next entry, or `None` at the end and after an error.
     pub fn next(&self) -> Option<Item> {
-        while !self.tally.is_stopped() {
+        while !self.tracker.is_stopped() {
             match self.items.recv_timeout(CANCEL_CHECK_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
                 received => return received.ok(),
@@ -70,7 +70,7 @@ impl SourceFeed {
     /// seconds to clean up. If it hangs, its thread is detached, and ends when the source returns.
     pub fn finish(self) -> Result<Record> {
         drop(self.items);
-        if let Err(e) = self.tally.ensure_running() {
+        if let Err(e) = self.tracker.require_running() {
             let mut wait = Wait::new(Duration::from_secs(5), Duration::from_millis(5));
             while !self.thread.is_finished() && wait.tick_blocking() {}
             return Err(e);
@@ -88,24 +88,25 @@ fn send_entries(
     mut source: Box<dyn SnapshotSource>,
     label: SnapshotLabel,
     sender: &SyncSender<Item>,
-    tally: &Arc<Tally>,
+    tracker: &Arc<JobTracker>,
 ) -> Result<Option<Record>> {
     let mut order = PathOrderCheck::with_base(source.base_snapshot().is_some());
     while let Some(entry) = source.next() {
         let entry = entry?;
-        order.check_entry(&entry)?;
-        if tally.is_stopped() || sender.send((entry, FileTicket::new(tally))).is_err() {
+        order.validate_entry(&entry)?;
+        if tracker.is_stopped() || sender.send((entry, FileTicket::new(tracker))).is_err() {
             return Ok(None);
         }
     }
-    if !tally.wait_until_read() {
+    if !tracker.wait_until_read() {
         return Ok(None);
     }
-    let facts = source.finish()?;
-    let data_bytes = tally.bytes();
-    let files = tally.files();
-    let record = Record { version: 1, label, facts, data_bytes, files, checks: tally.checks() };
-    let sent = sender.send((record_entry(&record)?, FileTicket::new(tally))).is_ok();
+    let metadata = source.finish()?;
+    let data_bytes = tracker.bytes();
+    let files = tracker.files();
+    let record =
+        Record { version: 1, label, facts: metadata, data_bytes, files, checks: tracker.checks() };
+    let sent = sender.send((record_entry(&record)?, FileTicket::new(tracker))).is_ok();
     Ok(sent.then_some(record))
 }
 

@@ -56,9 +56,9 @@ const WAL_PART_LIMITS: Limits =
 
 /// Lists the snapshot's entries in path order, without `mainstay.json`.
 pub fn entries(repo: &Repo, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
-    let found = snapshots::get(repo, snapshot)?;
+    let parsed = snapshots::get(repo, snapshot)?;
     let mut entries = Vec::new();
-    Blobs::open(repo)?.walk(&found.file.tree, |path, node, _| {
+    Blobs::open(repo)?.walk(&parsed.file.tree, |path, node, _| {
         entries.extend(nodes::entry(path, node).filter(|e| !is_record(e)));
         Ok(())
     })?;
@@ -72,9 +72,9 @@ fn is_record(entry: &SnapshotEntry) -> bool {
 /// Passes each wanted file to `sink` with the checksums of its chunks as its content. Only trees
 /// and the index are read.
 pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Result<()> {
-    let found = snapshots::get(repo, snapshot)?;
+    let parsed = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
-    blobs.walk(&found.file.tree, |path, node, content| {
+    blobs.walk(&parsed.file.tree, |path, node, content| {
         let Some(entry) = nodes::entry(path, node)
             .filter(|entry| node.is_file() && !is_record(entry) && sink.wants(entry))
         else {
@@ -114,10 +114,10 @@ pub fn get(
     progress: &Progress,
     abandoned: &AtomicBool,
 ) -> Result<()> {
-    let found = snapshots::get(repo, snapshot)?;
+    let parsed = snapshots::get(repo, snapshot)?;
     let blobs = Arc::new(Blobs::open(repo)?);
     progress.start_phase("restoring");
-    let total_bytes = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
+    let total_bytes = parsed.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
     progress.set_total(selection.map_or(total_bytes, |selection| {
         selection.values().map(|ranges| total_length(ranges)).fold(0, u64::saturating_add)
     }));
@@ -128,7 +128,7 @@ pub fn get(
         batch_ranges: usize::MAX,
     };
     let writer = Writer { sink, selection, progress, abandoned, file: None };
-    restore_tree(repo, &blobs, &found.file.tree, limits, writer)
+    restore_tree(repo, &blobs, &parsed.file.tree, limits, writer)
 }
 
 /// Like `get`, for one of many parts of a WAL archive. The parts share one cached index, which
@@ -141,10 +141,10 @@ pub fn get_wal_part(
     progress: &Progress,
     abandoned: &AtomicBool,
 ) -> Result<()> {
-    let found = snapshots::get(repo, snapshot)?;
-    let blobs = cache.blobs_for(repo, &found)?;
+    let parsed = snapshots::get(repo, snapshot)?;
+    let blobs = cache.blobs_for(repo, &parsed)?;
     let writer = Writer { sink, selection: None, progress, abandoned, file: None };
-    restore_tree(repo, &blobs, &found.file.tree, WAL_PART_LIMITS, writer)
+    restore_tree(repo, &blobs, &parsed.file.tree, WAL_PART_LIMITS, writer)
 }
 
 fn restore_tree(

@@ -7,16 +7,19 @@ use rustic_core::{FileType, Id, repofile::BlobType};
 
 /// How much of a pack's end is read first. It covers the header of a full pack of database pages.
 const INITIAL_READ_BYTES: u64 = 64 << 10;
-const COMPRESSED: u8 = 2;
-const TREE: u8 = 1;
+const COMPRESSED_FLAG: u8 = 2;
+const TREE_TYPE: u8 = 1;
+const DATA_TYPE: u8 = 0;
+/// A pack ends with the length of its encrypted header, as a `u32`.
+pub const LENGTH_FIELD_BYTES: usize = 4;
 
 /// Encodes each blob as its type, its stored length, its plain length if it is compressed, and its
 /// ID.
 pub fn encode(blobs: &[IndexBlob]) -> Vec<u8> {
     let mut header = Vec::new();
     for blob in blobs {
-        let kind = if blob.kind == BlobType::Tree { TREE } else { 0 };
-        header.push(if blob.uncompressed_length.is_some() { kind | COMPRESSED } else { kind });
+        let kind = if blob.kind == BlobType::Tree { TREE_TYPE } else { DATA_TYPE };
+        header.push(if blob.uncompressed_length.is_some() { kind | COMPRESSED_FLAG } else { kind });
         header.extend_from_slice(&blob.length.to_le_bytes());
         header.extend(blob.uncompressed_length.iter().flat_map(|length| length.to_le_bytes()));
         header.extend_from_slice(&blob.id);
@@ -33,13 +36,13 @@ fn decode(mut header: &[u8]) -> Option<Vec<IndexBlob>> {
     let mut blobs = Vec::new();
     let mut offset = 0u32;
     while let Some([code]) = take(&mut header) {
-        let kind = match code & !COMPRESSED {
-            0 => BlobType::Data,
-            TREE => BlobType::Tree,
+        let kind = match code & !COMPRESSED_FLAG {
+            DATA_TYPE => BlobType::Data,
+            TREE_TYPE => BlobType::Tree,
             _ => return None,
         };
         let length = u32::from_le_bytes(take(&mut header)?);
-        let uncompressed_length = if code & COMPRESSED == 0 {
+        let uncompressed_length = if code & COMPRESSED_FLAG == 0 {
             None
         } else {
             Some(u32::from_le_bytes(take(&mut header)?))
@@ -59,13 +62,15 @@ pub fn read(repo: &Repo, pack: &Id, size: u64) -> Result<Vec<IndexBlob>> {
         let offset = size.checked_sub(length).ok_or_else(invalid)?;
         repo.track_read(|| repo.objects.read_at(FileType::Pack, pack, offset, length as usize))
     };
-    let mut end = read_end(INITIAL_READ_BYTES.min(size))?;
-    let length = u32::from_le_bytes(*end.last_chunk().ok_or_else(invalid)?) as usize + 4;
-    if length > end.len() {
-        end = read_end(length as u64)?;
+    let mut tail = read_end(INITIAL_READ_BYTES.min(size))?;
+    let length =
+        u32::from_le_bytes(*tail.last_chunk().ok_or_else(invalid)?) as usize + LENGTH_FIELD_BYTES;
+    if length > tail.len() {
+        tail = read_end(length as u64)?;
     }
     let blobs =
-        decode(&repo.cipher.open(&end[end.len() - length..end.len() - 4])?).ok_or_else(invalid)?;
+        decode(&repo.cipher.open(&tail[tail.len() - length..tail.len() - LENGTH_FIELD_BYTES])?)
+            .ok_or_else(invalid)?;
     let is_whole = blobs.last().is_some_and(|last| last.end() + length as u64 == size);
     if is_whole { Ok(blobs) } else { Err(invalid()) }
 }

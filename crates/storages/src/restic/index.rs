@@ -2,6 +2,9 @@
 //!
 //! Readers take no lock, so index files may be replaced while they are read. Their successors are
 //! written first, which is why the files are listed again until none has vanished.
+//!
+//! A blob is a chunk of a file or a directory listing, and a pack is one stored object with many
+//! blobs. A prune first marks an unused pack for deletion, and deletes it a day later.
 
 use super::{
     crypto::{BlobId, object_id},
@@ -44,12 +47,20 @@ pub enum PackHealth {
     Missing,
 }
 
+/// How an index file lists a pack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PackStatus {
+    InUse,
+    MarkedForDeletion,
+}
+
 pub struct Pack {
     pub id: Id,
     pub size: u64,
     pub health: PackHealth,
     /// The index file that lists the pack, as in use or as marked for deletion.
     pub file: Option<Id>,
+    /// Whether the pack is marked for deletion.
     pub is_marked: bool,
     /// When the pack was written, or marked for deletion.
     pub time: Option<Timestamp>,
@@ -86,14 +97,14 @@ impl Index {
     /// Builds an index of only these packs.
     pub fn with_packs(repo: &Repo, packs: &[IndexPack]) -> Index {
         let mut index = Index::empty(repo, Scope::SmallFiles);
-        packs.iter().for_each(|pack| index.add(pack, None, false));
+        packs.iter().for_each(|pack| index.add(pack, None, PackStatus::InUse));
         index.table.freeze();
         index
     }
 
     /// Reads the current index from the storage.
     pub fn read(repo: &Repo, scope: Scope) -> Result<Index> {
-        Index::complete(Index::empty(repo, scope), repo)
+        Index::load_remaining(Index::empty(repo, scope), repo)
     }
 
     /// Returns the same as [`Index::read`]. Every file is read from the storage again, but one that
@@ -105,7 +116,7 @@ impl Index {
             return Index::read(repo, scope);
         }
         self.packs.iter_mut().for_each(|pack| pack.health = PackHealth::Sound);
-        Index::complete(self, repo)
+        Index::load_remaining(self, repo)
     }
 
     /// Whether the storage still has all files that were read, with the same content.
@@ -127,7 +138,7 @@ impl Index {
     }
 
     /// Adds the files that `index` lacks, and finds the health of all packs.
-    fn complete(mut index: Index, repo: &Repo) -> Result<Index> {
+    fn load_remaining(mut index: Index, repo: &Repo) -> Result<Index> {
         let scope = index.scope;
         let uploads = repo.state.uploads.watch();
         let mut failures = HashMap::new();
@@ -179,7 +190,10 @@ impl Index {
             .iter()
             .filter(|pack| pack.health == PackHealth::Missing && !pack.is_marked)
             .map(|pack| pack.id);
-        repo.state.damage.lock().record_seen(missing.chain(index.damaged_files.iter().copied()));
+        repo.state
+            .damage
+            .lock()
+            .record_bad_files(missing.chain(index.damaged_files.iter().copied()));
         index.table.freeze();
         Ok(index)
     }
@@ -208,13 +222,15 @@ impl Index {
                 Err(e) => drop(failures.insert(id, e)),
                 Ok(file) => {
                     self.files.insert(id, size);
-                    file.packs.iter().for_each(|pack| self.add(pack, Some(id), false));
+                    file.packs.iter().for_each(|pack| self.add(pack, Some(id), PackStatus::InUse));
                     let marked = if self.scope == Scope::Everything {
                         &file.packs_to_delete[..]
                     } else {
                         &[]
                     };
-                    marked.iter().for_each(|pack| self.add(pack, Some(id), true));
+                    marked
+                        .iter()
+                        .for_each(|pack| self.add(pack, Some(id), PackStatus::MarkedForDeletion));
                 }
             }
             Ok(())
@@ -223,7 +239,8 @@ impl Index {
     }
 
     /// Adds a pack. It counts as marked for deletion only if no file lists it as in use.
-    fn add(&mut self, pack: &IndexPack, file: Option<Id>, is_marked: bool) {
+    fn add(&mut self, pack: &IndexPack, file: Option<Id>, status: PackStatus) {
+        let is_marked = status == PackStatus::MarkedForDeletion;
         let existing = self.pack_numbers.get(&pack.id).copied();
         if let Some(existing) = existing.map(|number| &self.packs[number]) {
             let is_better = existing.is_marked && !is_marked;
@@ -279,7 +296,7 @@ impl Index {
             blobs => Ok((IndexPack { id, blobs: blobs.unwrap_or_default(), time: None }, size)),
         };
         Workers::new(readers, readers, read)?.for_each(packs, |(pack, size)| {
-            self.add(&pack, None, false);
+            self.add(&pack, None, PackStatus::InUse);
             if let Some(added) = self.packs.last_mut() {
                 added.size = size;
                 added.health = PackHealth::Unindexed;

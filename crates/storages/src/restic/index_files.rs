@@ -58,6 +58,14 @@ impl<'a> IndexWriter<'a> {
         IndexWriter { repo, file: IndexFile::default(), blobs: 0 }
     }
 
+    pub fn add_in_use(&mut self, pack: IndexPack) -> Result<()> {
+        self.add(pack, false)
+    }
+
+    pub fn add_marked_for_deletion(&mut self, pack: IndexPack) -> Result<()> {
+        self.add(pack, true)
+    }
+
     pub fn add(&mut self, pack: IndexPack, is_to_delete: bool) -> Result<()> {
         self.blobs += pack.blobs.len().max(1);
         let list = if is_to_delete { &mut self.file.packs_to_delete } else { &mut self.file.packs };
@@ -68,7 +76,7 @@ impl<'a> IndexWriter<'a> {
     pub fn flush(&mut self) -> Result<()> {
         let file = std::mem::take(&mut self.file);
         if std::mem::take(&mut self.blobs) > 0 {
-            self.repo.with_reserve(|| file.write(self.repo))?;
+            self.repo.retry_without_reserve(|| file.write(self.repo))?;
         }
         Ok(())
     }

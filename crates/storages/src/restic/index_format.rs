@@ -1,11 +1,15 @@
 //! The JSON format of restic's index files.
 
-use super::{crypto::OVERHEAD, table::IndexBlob};
+use super::{crypto::SEAL_OVERHEAD_BYTES, header::LENGTH_FIELD_BYTES, table::IndexBlob};
 use jiff::Timestamp;
 use rustic_core::Id;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub const MAX_BLOBS_PER_FILE: usize = 50_000;
+/// The size of a blob's entry in a pack's header: its type, its stored length and its ID.
+const PLAIN_ENTRY_BYTES: u64 = 1 + 4 + 32;
+/// The entry of a compressed blob also has its uncompressed length.
+const COMPRESSED_ENTRY_BYTES: u64 = PLAIN_ENTRY_BYTES + 4;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub struct IndexFile {
@@ -43,9 +47,16 @@ impl IndexPack {
     /// header's length.
     pub fn size(&self) -> u64 {
         let with_header_entry = |blob: &IndexBlob| {
-            u64::from(blob.length) + if blob.uncompressed_length.is_some() { 41 } else { 37 }
+            u64::from(blob.length)
+                + if blob.uncompressed_length.is_some() {
+                    COMPRESSED_ENTRY_BYTES
+                } else {
+                    PLAIN_ENTRY_BYTES
+                }
         };
-        self.blobs.iter().map(with_header_entry).sum::<u64>() + OVERHEAD as u64 + 4
+        self.blobs.iter().map(with_header_entry).sum::<u64>()
+            + SEAL_OVERHEAD_BYTES as u64
+            + LENGTH_FIELD_BYTES as u64
     }
 }
 

@@ -55,19 +55,26 @@ pub fn write(objects: &dyn Objects, cipher: &Cipher, password: &Secret) -> Resul
     Ok(id)
 }
 
-/// Adds the missing keys. With `removes_others`, it then deletes all other key files.
-pub fn ensure(repo: &Repo, keys: &RepositoryKeys, removes_others: bool) -> Result<()> {
+/// What happens to the key files of all other passwords.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OtherKeys {
+    Keep,
+    Remove,
+}
+
+/// Adds a key file for each of `keys` that has none.
+pub fn add_missing(repo: &Repo, keys: &RepositoryKeys, other_keys: OtherKeys) -> Result<()> {
     let _guard = repo.state.keys_lock.lock();
-    let existing = by_fingerprint(repo)?;
+    let existing = key_files_by_fingerprint(repo)?;
     let mut wanted = Vec::new();
     for secret in std::iter::once(&keys.own).chain(&keys.recovery) {
         let fingerprint = repo.cipher.fingerprint(secret.reveal());
         wanted.push(match existing.get(&fingerprint) {
             Some(id) => *id,
-            None => repo.with_reserve(|| add(repo, secret))?,
+            None => repo.retry_without_reserve(|| add_and_verify(repo, secret))?,
         });
     }
-    if !removes_others {
+    if other_keys == OtherKeys::Keep {
         // `rustic_core` opens no repository with a damaged key file. All keys have a good one by
         // now.
         for id in damaged_files(repo.objects.as_ref())? {
@@ -144,14 +151,14 @@ pub fn try_password(repo: &Repo, secret: &Secret) -> Result<()> {
 }
 
 /// Returns the key files by fingerprint. A damaged file counts as absent.
-fn by_fingerprint(repo: &Repo) -> Result<HashMap<String, Id>> {
+fn key_files_by_fingerprint(repo: &Repo) -> Result<HashMap<String, Id>> {
     let mut existing = HashMap::new();
     for object in repo.objects.list(FileType::Key)? {
         let Ok(file) = read_key_file(repo, &object.id) else { continue };
         match file.username.as_deref().and_then(|name| name.strip_prefix(USERNAME_PREFIX)) {
             Some(fingerprint) => existing.insert(fingerprint.to_owned(), object.id),
-            None if repo.opened_with.1 == Some(object.id) => {
-                existing.insert(repo.opened_with.0.clone(), object.id)
+            None if repo.opening_key_file == Some(object.id) => {
+                existing.insert(repo.opening_fingerprint.clone(), object.id)
             }
             None => None,
         };
@@ -166,7 +173,7 @@ fn read_key_file(repo: &Repo, id: &Id) -> Result<KeyFile> {
 }
 
 /// Writes a key file, and opens it once to prove that the password works.
-fn add(repo: &Repo, password: &Secret) -> Result<Id> {
+fn add_and_verify(repo: &Repo, password: &Secret) -> Result<Id> {
     let id = write(repo.objects.as_ref(), &repo.cipher, password)?;
     read_key_file(repo, &id)?
         .key_from_password(&password.reveal())

@@ -1,5 +1,8 @@
 //! Opens several blobs of one size together. Hashing is most of the work of reading a backup, and
 //! SIMD hashes one blob in each lane at once.
+//!
+//! To open a blob is to decrypt and decompress it, and to compare it with its hash. A lane is one
+//! of the parallel slots of a SIMD instruction.
 
 use super::{
     crypto::{Cipher, hash},

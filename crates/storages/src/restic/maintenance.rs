@@ -10,7 +10,9 @@ pub fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let ids: Vec<Id> = ids.iter().filter_map(|id| snapshots::parse_id(id).ok()).collect();
     repo.objects.remove_all(FileType::Snapshot, &ids)?;
     // A deletion has succeeded, so lock files can be deleted again too.
-    repo.state.cannot_remove_locks.fetch_and(ids.is_empty(), Ordering::Relaxed);
+    if !ids.is_empty() {
+        repo.state.cannot_remove_locks.store(false, Ordering::Relaxed);
+    }
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use super::{
     index_format::IndexFile,
     maintenance::remove_unlocked,
     repo::Repo,
-    repository_lock::{self, Lock},
+    repository_lock::Lock,
 };
 use crate::{backends::Object, workers::Workers};
 use mainstay_drivers::storage::refuses_deletion;
@@ -20,23 +20,30 @@ pub const UPLOADS_PER_MERGE: usize = 30;
 /// The most files in one merge, as the repository is locked against restic meanwhile.
 const MAX_FILES_PER_MERGE: usize = 1000;
 
-/// Merges small index files. Returns `false` if more are left to merge.
-pub fn merge(repo: &Repo) -> Result<bool> {
+/// Whether another merge should follow.
+#[derive(Clone, Copy)]
+pub enum MergeOutcome {
+    Done,
+    MoreLeft,
+}
+
+/// Merges up to [`MAX_FILES_PER_MERGE`] small index files.
+pub fn merge(repo: &Repo) -> Result<MergeOutcome> {
     let cached = std::mem::take(&mut repo.state.wal_cache.lock().index_files);
     if repo.state.cannot_remove_locks.load(Ordering::Relaxed) {
-        return Ok(true);
+        return Ok(MergeOutcome::Done);
     }
     let _guard = repo.state.index_lock.lock();
     let uploads = repo.state.uploads.watch();
     let mut listed = repo.objects.list(FileType::Index)?;
     listed.retain(|file| !uploads.contains(&file.id));
-    let mut files = candidates(listed);
+    let mut files = select_files_to_merge(listed);
     let is_last = files.len() <= MAX_FILES_PER_MERGE;
     files.truncate(MAX_FILES_PER_MERGE);
     if files.len() < UPLOADS_PER_MERGE / 2 {
-        return Ok(true);
+        return Ok(MergeOutcome::Done);
     }
-    let lock = Lock::take(repo, true, |holder| Err(repository_lock::locked_error(repo, holder)))?;
+    let lock = Lock::try_exclusive(repo)?;
     let reader_repo = repo.clone();
     let readers = repo.readers();
     let read = move |id: &Id| {
@@ -64,15 +71,17 @@ pub fn merge(repo: &Repo) -> Result<bool> {
     })?;
     writer.flush()?;
     if lock.has_lapsed() {
-        return Ok(true);
+        return Ok(MergeOutcome::Done);
     }
     let removed = merged.len() - remove_unlocked(repo, FileType::Index, &merged)?.len();
-    Ok(is_last || removed < MAX_FILES_PER_MERGE / 2)
+    // If object lock keeps most of the files, another merge would only read them again.
+    let is_done = is_last || removed < MAX_FILES_PER_MERGE / 2;
+    Ok(if is_done { MergeOutcome::Done } else { MergeOutcome::MoreLeft })
 }
 
 /// Selects the smallest files, up to the last one that is no larger than all before it together. So
 /// a file is rewritten only when its size doubles, and few files are left.
-fn candidates(mut files: Vec<Object>) -> Vec<Id> {
+fn select_files_to_merge(mut files: Vec<Object>) -> Vec<Id> {
     files.retain(|file| file.size < SMALL_INDEX_BYTES);
     files.sort_by_key(|file| file.size);
     let mut smaller = 0;
@@ -98,7 +107,7 @@ pub fn rebuild(repo: &Repo) -> Result<usize> {
     });
     for pack in unindexed {
         repo.state.damage.lock().suspect_all();
-        writer.add(index.index_entry(pack)?, false)?;
+        writer.add_in_use(index.index_entry(pack)?)?;
     }
     writer.flush()?;
     match repo.objects.remove_all(FileType::Index, &index.damaged_files) {
@@ -123,7 +132,7 @@ mod tests {
         let mut rewritten = 0;
         for _ in 0..1000 {
             files.extend((0..UPLOADS_PER_MERGE).map(|_| file(400)));
-            let merged = candidates(files.clone());
+            let merged = select_files_to_merge(files.clone());
             let size =
                 files.iter().filter(|file| merged.contains(&file.id)).map(|file| file.size).sum();
             files.retain(|file| !merged.contains(&file.id));

@@ -2,6 +2,9 @@
 //!
 //! `rustic_core` creates and opens it. Everything else is implemented here (decisions 0027 and
 //! 0028).
+//!
+//! restic splits files into chunks, and stores each chunk and each directory listing (a tree) as a
+//! blob. Blobs are bundled into packs, and the index says which pack has which blob.
 
 mod archive;
 mod assemble;
@@ -105,7 +108,13 @@ impl Restic {
         let timeout = parameters.timeout;
         // The prune of another process waits longer than this for the lock.
         let wal_lock = Arc::new(WalLock::new(timeout / 2));
-        Ok(Restic { repo: parameters.run(mode)?, pool, timeout, cache: Arc::default(), wal_lock })
+        Ok(Restic {
+            repo: parameters.open_or_create(mode)?,
+            pool,
+            timeout,
+            cache: Arc::default(),
+            wal_lock,
+        })
     }
 
     /// Deletes the lock that is kept between WAL uploads. Blocks.
@@ -154,7 +163,7 @@ impl Restic {
 
     /// Takes the exclusive lock against backups. It polls instead of queueing, as a later backup
     /// would have to wait behind it. `may_wait` gets the time waited so far.
-    async fn without_backups(
+    async fn lock_out_backups(
         &self,
         may_wait: impl Fn(Duration) -> bool,
     ) -> Result<OwnedRwLockWriteGuard<()>> {
@@ -182,8 +191,8 @@ impl Restic {
         }
         let restic = self.clone();
         tokio::spawn(async move {
-            let mut merged = Ok(false);
-            while matches!(merged, Ok(false)) {
+            let mut merged = Ok(merge::MergeOutcome::MoreLeft);
+            while matches!(merged, Ok(merge::MergeOutcome::MoreLeft)) {
                 merged = restic.write(PoolLane::Write, (), |repo, _| merge::merge(repo)).await;
             }
             if let Err(e) = merged {
@@ -198,9 +207,9 @@ impl Restic {
         // Recovery describes hundreds of snapshots in a row.
         let cache = self.cache.clone();
         self.run(PoolLane::Quick, move |repo, _| {
-            let found = snapshots::get(repo, &snapshot)?;
-            let blobs = cache.blobs_for(repo, &found)?;
-            snapshots::read_record(&blobs, &found)
+            let parsed = snapshots::get(repo, &snapshot)?;
+            let blobs = cache.blobs_for(repo, &parsed)?;
+            snapshots::read_record(&blobs, &parsed)
         })
         .await
     }
@@ -338,7 +347,7 @@ impl Storage for Restic {
     }
 
     async fn repair(&self, progress: &Progress) -> Result<()> {
-        let guard = self.without_backups(|waited| {
+        let guard = self.lock_out_backups(|waited| {
             // Update the text regularly, as work without new progress counts as stuck.
             progress.start_phase(&format!(
                 "waiting for a running backup, for {} min",
@@ -364,7 +373,7 @@ impl Storage for Restic {
     async fn prune(&self) -> Result<u64> {
         let mut wait = Wait::new(self.timeout, self.timeout / 12);
         loop {
-            let guard = self.without_backups(|waited| waited < self.timeout / 12).await?;
+            let guard = self.lock_out_backups(|waited| waited < self.timeout / 12).await?;
             match self
                 .write(PoolLane::Write, guard, |repo, abandoned| {
                     prune::prune(repo, &Progress::default(), abandoned)
@@ -377,7 +386,7 @@ impl Storage for Restic {
                     }
                 }
                 Ok(pruned) => {
-                    return pruned.uncertainty.map_or(Ok(pruned.freed), |e| {
+                    return pruned.unreadable_snapshot_error.map_or(Ok(pruned.freed), |e| {
                         Err(e.context("no space is freed while a backup cannot be read"))
                     });
                 }
@@ -442,12 +451,18 @@ impl Storage for Restic {
 impl KeyManager for Restic {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.write(PoolLane::Quick, (), move |repo, _| keys::ensure(repo, &keys, true)).await
+        self.write(PoolLane::Quick, (), move |repo, _| {
+            keys::add_missing(repo, &keys, keys::OtherKeys::Remove)
+        })
+        .await
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.write(PoolLane::Quick, (), move |repo, _| keys::ensure(repo, &keys, false)).await
+        self.write(PoolLane::Quick, (), move |repo, _| {
+            keys::add_missing(repo, &keys, keys::OtherKeys::Keep)
+        })
+        .await
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {

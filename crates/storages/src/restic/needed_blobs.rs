@@ -1,13 +1,16 @@
 //! Finds the copies of blobs that a prune has to keep.
+//!
+//! A blob is a chunk of a file or a directory listing (a tree). It may have copies in several
+//! packs, and each copy is one numbered row of the index.
 
 use super::{
     blobs::Blobs,
     crypto::{BlobId, blob_id},
     index::PackHealth,
-    snapshots::Records,
+    snapshots::SnapshotFiles,
     table::Row,
 };
-use crate::source::Tally;
+use crate::source::JobTracker;
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{TreeId, repofile::BlobType};
@@ -21,53 +24,53 @@ pub struct NeededBlobs {
     /// One row of each needed blob that has several copies.
     duplicates: Vec<u32>,
     /// Whether a needed blob has no copy that could be good.
-    pub has_lost: bool,
+    pub has_lost_blobs: bool,
     /// Why it is unknown what some snapshot needs. All indexed data is then kept.
-    pub uncertainty: Option<Error>,
+    pub unreadable_snapshot_error: Option<Error>,
 }
 
 impl NeededBlobs {
     pub fn find(
         blobs: &Blobs,
-        records: &Records,
+        records: &SnapshotFiles,
         progress: &Progress,
-        tally: &Tally,
+        tracker: &JobTracker,
     ) -> Result<NeededBlobs> {
         let index = &blobs.index;
         let mut needed = NeededBlobs {
             rows: vec![0; index.table.len().div_ceil(64) as usize],
             bytes: vec![0; index.packs.len()],
             duplicates: vec![],
-            has_lost: false,
-            uncertainty: records.damaged.first().map(|(_, e)| e.clone()),
+            has_lost_blobs: false,
+            unreadable_snapshot_error: records.damaged.first().map(|(_, e)| e.clone()),
         };
         let mut pending_trees: Vec<TreeId> =
             records.sound.iter().map(|record| record.file.tree).collect();
         let mut visited_trees = HashSet::new();
         while let Some(id) = pending_trees.pop() {
-            tally.ensure_running()?;
+            tracker.require_running()?;
             if visited_trees.insert(id) {
                 needed.add_tree(blobs, &id, &mut pending_trees, progress)?;
             }
         }
-        if needed.uncertainty.is_some() {
+        if needed.unreadable_snapshot_error.is_some() {
             let unmarked_packs = index.packs.iter().filter(|pack| !pack.is_marked);
             for number in unmarked_packs.flat_map(|pack| pack.rows.clone()) {
                 let blob = index.table.row(number)?.blob;
                 needed.add(blobs, blob.kind, &blob.id)?;
             }
         }
-        needed.choose_copies(blobs, progress, tally)?;
+        needed.choose_copies(blobs, progress, tracker)?;
         Ok(needed)
     }
 
     /// Whether the copy in this row of the index is needed.
-    pub fn has(&self, row: u32) -> bool {
+    pub fn contains_row(&self, row: u32) -> bool {
         self.rows[row as usize / 64] & 1 << (row % 64) != 0
     }
 
     /// Flips the row's bit to `is_needed`. The caller knows that it has the other value now.
-    fn toggle(&mut self, row: &Row, is_needed: bool) {
+    fn set_needed(&mut self, row: &Row, is_needed: bool) {
         let bytes = &mut self.bytes[row.pack as usize];
         let length = u64::from(row.blob.length);
         *bytes = if is_needed { *bytes + length } else { *bytes - length };
@@ -84,7 +87,7 @@ impl NeededBlobs {
         self.add(blobs, BlobType::Tree, &blob_id(id))?;
         let tree = match blobs.tree(id) {
             Err(e) if e.kind == ErrorKind::Integrity => {
-                self.uncertainty.get_or_insert(e);
+                self.unreadable_snapshot_error.get_or_insert(e);
                 return Ok(());
             }
             tree => tree?,
@@ -101,11 +104,11 @@ impl NeededBlobs {
     fn add(&mut self, blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<()> {
         let copies = present_copies(blobs, kind, id)?;
         match copies.first() {
-            None => self.has_lost = true,
-            Some(first) if self.has(first.number) => {}
+            None => self.has_lost_blobs = true,
+            Some(first) if self.contains_row(first.number) => {}
             Some(first) => {
                 self.duplicates.extend((copies.len() > 1).then_some(first.number));
-                copies.iter().for_each(|row| self.toggle(row, true));
+                copies.iter().for_each(|row| self.set_needed(row, true));
             }
         }
         Ok(())
@@ -113,7 +116,12 @@ impl NeededBlobs {
 
     /// Keeps one copy of each duplicate blob, after verifying it. It prefers the pack with the
     /// least unused data.
-    fn choose_copies(&mut self, blobs: &Blobs, progress: &Progress, tally: &Tally) -> Result<()> {
+    fn choose_copies(
+        &mut self,
+        blobs: &Blobs,
+        progress: &Progress,
+        tracker: &JobTracker,
+    ) -> Result<()> {
         let index = &blobs.index;
         let packs = index.packs.iter().zip(&self.bytes);
         let ranks: Vec<_> = packs
@@ -125,7 +133,7 @@ impl NeededBlobs {
         // Sort by pack, so that adjacent blobs are read together.
         duplicates.sort_unstable();
         for number in duplicates {
-            tally.ensure_running()?;
+            tracker.require_running()?;
             let blob = index.table.row(number)?.blob;
             let mut copies = present_copies(blobs, blob.kind, &blob.id)?;
             copies.sort_by_key(|row| (ranks[row.pack as usize], row.number));
@@ -133,7 +141,7 @@ impl NeededBlobs {
                 copies
                     .iter()
                     .filter(|row| row.number != good_row)
-                    .for_each(|row| self.toggle(row, false));
+                    .for_each(|row| self.set_needed(row, false));
             }
             progress.add(blob.size());
         }

@@ -25,10 +25,10 @@ pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Ti
         + jiff::SignedDuration::from_secs(
             i64::try_from(duration.as_secs()).unwrap_or(i64::MAX / 4),
         );
-    let found = snapshots::get(repo, snapshot)?;
+    let parsed = snapshots::get(repo, snapshot)?;
     let needed_objects = |scope| {
         let blobs = Blobs::new(repo, Index::read(repo, scope)?);
-        let packs = snapshot_stats::collect(&blobs, &found.file.tree, &Progress::default())?.packs;
+        let packs = snapshot_stats::collect(&blobs, &parsed.file.tree, &Progress::default())?.packs;
         let files: HashSet<Id> = blobs
             .index
             .packs
@@ -41,7 +41,7 @@ pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Ti
     };
     // A WAL part is locked every hour, and the small index files list its packs, so try those
     // first.
-    let is_wal = found.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
+    let is_wal = parsed.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
     let recent: Option<Result<Vec<(FileType, Id)>>> =
         is_wal.then(|| needed_objects(Scope::SmallFiles));
     let mut to_lock =
@@ -54,6 +54,6 @@ pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Ti
         objects.lock(*kind, id, until)
     })?
     .for_each(to_lock, Ok)?;
-    repo.objects.lock(FileType::Snapshot, &found.id, until)?;
+    repo.objects.lock(FileType::Snapshot, &parsed.id, until)?;
     Ok(Some(until.into()))
 }

@@ -64,7 +64,7 @@ impl OpenParameters {
     }
 
     /// Opens the repository, or creates it if `mode` allows. Blocks for the key derivation.
-    pub fn run(mut self, mode: OpenMode) -> Result<Repo> {
+    pub fn open_or_create(mut self, mode: OpenMode) -> Result<Repo> {
         let keys = self.keys.clone();
         let backends = Backend::backends(&self.objects);
         let UnlockedRepo { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
@@ -76,7 +76,7 @@ impl OpenParameters {
             false => return Err(Error::not_found("repository", &self.objects.location())),
         };
         let cipher = Cipher::new(master);
-        let opened_with = (cipher.fingerprint(self.keys.own.reveal()), key_file);
+        let opening_fingerprint = cipher.fingerprint(self.keys.own.reveal());
         let OpenParameters {
             objects, scratch, state_dir, clock, state, keep_delete, owner, ..
         } = self;
@@ -90,11 +90,12 @@ impl OpenParameters {
             state,
             keep_delete,
             owner,
-            opened_with,
+            opening_fingerprint,
+            opening_key_file: key_file,
             pending_reads: Arc::default(),
         };
         if mode != OpenMode::Existing {
-            keys::ensure(&repo, &keys, false)?;
+            keys::add_missing(&repo, &keys, keys::OtherKeys::Keep)?;
             repo.create_reserve();
         }
         if let Err(e) = repo.objects.sweep(SWEEP_AFTER) {
@@ -143,7 +144,7 @@ impl OpenParameters {
             if keys::damaged_files(objects)?.len() < objects.list(FileType::Key)?.len() {
                 return Err(self.wrong_key_error());
             }
-            self.state.damage.lock().is_new = true;
+            self.state.damage.lock().has_new_damage = true;
             let repair = ActionKind::RepairStorage.action();
             let message = format!(
                 "all key files of the repository at {location} are damaged; put them back from a \

@@ -9,7 +9,7 @@ use super::{
     repo::{PACK_BYTES, Repo},
     table::{IndexBlob, Table},
 };
-use crate::{source::Tally, workers::Workers};
+use crate::{source::JobTracker, workers::Workers};
 use bytes::Bytes;
 use mainstay_model::Result;
 use parking_lot::{Mutex, MutexGuard};
@@ -49,16 +49,16 @@ impl WrittenObjects {
 /// Writes the objects of one backup.
 pub struct Uploader {
     repo: Repo,
-    tally: Arc<Tally>,
+    tracker: Arc<JobTracker>,
     written: Mutex<WrittenObjects>,
     in_progress: AtomicUsize,
 }
 
 impl Uploader {
-    pub fn new(repo: &Repo, tally: &Arc<Tally>) -> Arc<Uploader> {
+    pub fn new(repo: &Repo, tracker: &Arc<JobTracker>) -> Arc<Uploader> {
         Arc::new(Uploader {
             repo: repo.clone(),
-            tally: tally.clone(),
+            tracker: tracker.clone(),
             written: Mutex::default(),
             in_progress: AtomicUsize::new(0),
         })
@@ -75,9 +75,9 @@ impl Uploader {
     /// Runs one upload. Its error stops the whole backup at once.
     fn track_upload<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.in_progress.fetch_add(1, Ordering::Relaxed);
-        let result = self.tally.ensure_running().and_then(|()| work());
+        let result = self.tracker.require_running().and_then(|()| work());
         self.in_progress.fetch_sub(1, Ordering::Relaxed);
-        result.inspect_err(|e| self.tally.fail(e.clone()))
+        result.inspect_err(|e| self.tracker.fail(e.clone()))
     }
 
     fn upload_pack(&self, bytes: &Bytes) -> Result<Id> {
@@ -90,7 +90,7 @@ impl Uploader {
             objects
                 .write(FileType::Pack, &id, std::slice::from_ref(bytes))
                 .map_err(|e| e.context("writing to the repository"))?;
-            self.tally.ensure_running()?;
+            self.tracker.require_running()?;
             check_object(objects, FileType::Pack, &id, size).map(|()| id)
         })
     }
@@ -112,7 +112,7 @@ impl Uploader {
 
     /// Deletes the packs of failed work. Indexed packs may be used by another backup, and are left
     /// to a prune.
-    pub fn abandon(&self) {
+    pub fn delete_unindexed_packs(&self) {
         let written = self.written().clone();
         for (id, _) in written.packs.iter().filter(|(id, _)| !written.indexed.contains(id)) {
             if let Err(e) = self.repo.objects.remove(FileType::Pack, id) {
@@ -146,8 +146,9 @@ pub struct Packer {
     added: Table,
     open_pack: OpenPack,
     uploads: Workers<ClosedPack, Id>,
-    /// The packs that are in no index file yet, and when the last file was written.
-    unindexed: (IndexFile, Instant),
+    /// The packs that are in no index file yet.
+    unindexed: IndexFile,
+    index_written_at: Instant,
     /// The index files that were written, if the caller wants them.
     index_files: Option<Vec<(Id, IndexFile)>>,
 }
@@ -163,14 +164,15 @@ impl Packer {
             uploads: Workers::new(count, count, move |(bytes, _): &ClosedPack| {
                 worker_uploader.upload_pack(bytes)
             })?,
-            unindexed: (IndexFile::default(), Instant::now()),
+            unindexed: IndexFile::default(),
+            index_written_at: Instant::now(),
             index_files: None,
         })
     }
 
     /// Makes [`Packer::finish`] return the index files. Those of a large backup would not fit into
     /// memory.
-    pub fn returning_index_files(self) -> Packer {
+    pub fn collect_index_files(self) -> Packer {
         Packer { index_files: Some(vec![]), ..self }
     }
 
@@ -248,13 +250,12 @@ impl Packer {
     }
 
     fn add_to_index(&mut self, id: Id, blobs: &[IndexBlob]) -> Result<()> {
-        let (file, since) = &mut self.unindexed;
-        file.packs.push(IndexPack {
+        self.unindexed.packs.push(IndexPack {
             id,
             blobs: blobs.to_vec(),
             time: Some(self.uploader.repo.now()),
         });
-        if file.is_full() || since.elapsed() >= INDEX_INTERVAL {
+        if self.unindexed.is_full() || self.index_written_at.elapsed() >= INDEX_INTERVAL {
             self.write_index()
         } else {
             Ok(())
@@ -262,8 +263,8 @@ impl Packer {
     }
 
     fn write_index(&mut self) -> Result<()> {
-        let (file, _) =
-            std::mem::replace(&mut self.unindexed, (IndexFile::default(), Instant::now()));
+        let file = std::mem::take(&mut self.unindexed);
+        self.index_written_at = Instant::now();
         if file.packs.is_empty() {
             return Ok(());
         }

@@ -6,6 +6,9 @@
 //!
 //! No backup of this process runs meanwhile, but WAL archiving continues. The packs that it writes
 //! or reuses are kept.
+//!
+//! A pack is one stored object with many blobs, which are chunks of files and directory listings.
+//! Packs are referred to by their number in `Index::packs`.
 
 use super::{
     blobs::Blobs,
@@ -17,10 +20,10 @@ use super::{
     packer::{Packer, Uploader},
     put,
     repo::{PACK_BYTES, Repo},
-    repository_lock::{self, Lock},
+    repository_lock::Lock,
     snapshots,
 };
-use crate::source::Tally;
+use crate::source::JobTracker;
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
@@ -35,27 +38,36 @@ use std::{
 /// With less free space than this, unused packs are deleted at once instead of a day later.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 /// Packs are rewritten once the unused data exceeds the needed data divided by this.
-const UNUSED_DIVISOR: u64 = 20;
+const NEEDED_PER_UNUSED_BYTE: u64 = 20;
 /// Small packs are merged when there are more than this.
 const MAX_SMALL_PACKS: usize = 20;
 
 pub struct PruneReport {
     pub freed: u64,
     /// Why all data was kept, if it is unknown what some snapshot needs.
-    pub uncertainty: Option<Error>,
+    pub unreadable_snapshot_error: Option<Error>,
+}
+
+/// When unused packs are deleted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Deletion {
+    /// They are marked now, and deleted by a later prune.
+    MarkFirst,
+    /// They are deleted now, because the disk is nearly full.
+    Immediate,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PackAction {
     /// Index the pack as in use.
-    Keep,
+    IndexAsUsed,
     /// Leave the pack's index entry unchanged, if it has one.
-    Leave,
+    LeaveUnchanged,
     /// Mark the pack for deletion by a later prune.
-    Mark,
+    MarkForDeletion,
     Delete,
     /// Remove the index entry of a pack that is missing.
-    Forget,
+    DropFromIndex,
 }
 
 struct Prune<'a> {
@@ -73,8 +85,8 @@ struct Prune<'a> {
 
 pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<PruneReport> {
     let _guard = repo.state.index_lock.lock();
-    let lock = Lock::take(repo, true, |holder| Err(repository_lock::locked_error(repo, holder)))?;
-    let tally = Tally::new(progress, abandoned);
+    let lock = Lock::try_exclusive(repo)?;
+    let tracker = JobTracker::new(progress, abandoned);
     // The order matters: a WAL part that is published in between has its packs in one of the two
     // sets.
     let uploads = repo.state.uploads.watch();
@@ -85,36 +97,41 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
     let pack_ids = blobs.index.packs.iter().map(|pack| pack.id);
     let index_file_ids = blobs.index.files.keys().copied();
     pinned.extend(pack_ids.chain(index_file_ids).filter(|id| uploads.contains(id)));
-    let needed = NeededBlobs::find(&blobs, &records, progress, &tally)?;
+    let needed = NeededBlobs::find(&blobs, &records, progress, &tracker)?;
     let mut prune = Prune { repo, lock, blobs, needed, pinned, repacked: HashSet::new(), progress };
     let free_bytes = repo.objects.free_bytes().ok().flatten();
-    let repack_result = prune.repack(free_bytes, &tally);
+    let repack_result = prune.repack(free_bytes, &tracker);
     let is_full = repack_result.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace);
     let added = if is_full { 0 } else { repack_result? };
-    let deleted = match prune
-        .apply(is_full || free_bytes.is_some_and(|free_bytes| free_bytes < MIN_FREE_BYTES))
-    {
-        Err(e) if e.kind == ErrorKind::NoSpace => prune.apply(true)?,
+    let is_low_on_space =
+        is_full || free_bytes.is_some_and(|free_bytes| free_bytes < MIN_FREE_BYTES);
+    let deletion = if is_low_on_space { Deletion::Immediate } else { Deletion::MarkFirst };
+    let deleted = match prune.delete_unused(deletion) {
+        Err(e) if e.kind == ErrorKind::NoSpace => prune.delete_unused(Deletion::Immediate)?,
         deleted => deleted?,
     };
     repo.create_reserve();
     *repo.state.pruned_at.lock() = Some(repo.now());
-    Ok(PruneReport { freed: deleted.saturating_sub(added), uncertainty: prune.needed.uncertainty })
+    Ok(PruneReport {
+        freed: deleted.saturating_sub(added),
+        unreadable_snapshot_error: prune.needed.unreadable_snapshot_error,
+    })
 }
 
 impl Prune<'_> {
     fn is_damaged(&self, pack: &Pack) -> bool {
-        self.repo.state.damage.lock().contains(&pack.id)
+        self.repo.state.damage.lock().is_damaged(&pack.id)
     }
 
     /// Selects the packs to rewrite, by number: the damaged ones, the small ones, and those with
     /// the most unused data.
-    fn candidates(&self, free_bytes: Option<u64>) -> Vec<usize> {
+    fn select_packs_to_rewrite(&self, free_bytes: Option<u64>) -> Vec<usize> {
         let packs = &self.blobs.index.packs;
         let needed = &self.needed.bytes;
         let mut used: Vec<usize> = (0..packs.len()).filter(|number| needed[*number] > 0).collect();
         let unused = |number: &usize| packs[*number].size.saturating_sub(needed[*number]);
-        let allowed = used.iter().map(|number| needed[*number]).sum::<u64>() / UNUSED_DIVISOR;
+        let allowed =
+            used.iter().map(|number| needed[*number]).sum::<u64>() / NEEDED_PER_UNUSED_BYTE;
         let mut excess = used.iter().map(unused).sum::<u64>().saturating_sub(allowed);
         let is_small = |number: &usize| packs[*number].size < PACK_BYTES as u64 / 16;
         let has_many_small =
@@ -125,7 +142,7 @@ impl Prune<'_> {
         });
         used.retain(|number| {
             let pack = &packs[*number];
-            let has_unused = pack.rows.clone().any(|row| !self.needed.has(row));
+            let has_unused = pack.rows.clone().any(|row| !self.needed.contains_row(row));
             let is_wasteful = excess > 0 && has_unused || has_many_small && is_small(number);
             let is_chosen = (self.is_damaged(pack)
                 || is_wasteful && !self.pinned.contains(&pack.id))
@@ -142,11 +159,11 @@ impl Prune<'_> {
     }
 
     /// Copies the needed blobs of the selected packs into new packs. Returns the bytes written.
-    fn repack(&mut self, free_bytes: Option<u64>, tally: &Arc<Tally>) -> Result<u64> {
-        let candidates = self.candidates(free_bytes);
+    fn repack(&mut self, free_bytes: Option<u64>, tracker: &Arc<JobTracker>) -> Result<u64> {
+        let candidates = self.select_packs_to_rewrite(free_bytes);
         self.progress.start_phase("rewriting packs");
         self.progress.set_total(candidates.iter().map(|number| self.needed.bytes[*number]).sum());
-        let uploader = Uploader::new(self.repo, tally);
+        let uploader = Uploader::new(self.repo, tracker);
         let copy_all = || {
             let mut packer = Packer::new(self.repo, &uploader)?;
             let mut repacked = HashSet::new();
@@ -159,7 +176,7 @@ impl Prune<'_> {
             }
             ordered.sort_by_key(|(is_tree, _)| *is_tree);
             for (_, number) in ordered {
-                tally.ensure_running()?;
+                tracker.require_running()?;
                 let pack = &self.blobs.index.packs[number];
                 let can_wait = self.repo.state.is_backup_waiting.load(Ordering::Relaxed)
                     && !self.is_damaged(pack);
@@ -169,7 +186,7 @@ impl Prune<'_> {
             }
             packer.finish().map(|_| repacked)
         };
-        self.repacked = copy_all().inspect_err(|_| uploader.abandon())?;
+        self.repacked = copy_all().inspect_err(|_| uploader.delete_unindexed_packs())?;
         let written = uploader.written().bytes();
         Ok(written)
     }
@@ -177,7 +194,7 @@ impl Prune<'_> {
     /// Copies the pack's needed blobs that are good. Returns `false` if one is damaged.
     fn copy_needed_blobs(&self, pack: &Pack, packer: &mut Packer) -> Result<bool> {
         let mut is_complete = true;
-        for number in pack.rows.clone().filter(|row| self.needed.has(*row)) {
+        for number in pack.rows.clone().filter(|row| self.needed.contains_row(*row)) {
             let blob = self.blobs.index.table.row(number)?.blob;
             let mut plain = vec![0; blob.size() as usize];
             let sealed = self.blobs.read_sealed(&pack.id, &blob);
@@ -207,27 +224,27 @@ impl Prune<'_> {
         let age = pack.time.map(|marked| self.repo.now().duration_since(marked));
         let is_due = age
             .is_some_and(|age| !age.is_negative() && age.unsigned_abs() >= self.repo.keep_delete);
-        let may_have_lost_data =
-            pack.rows.is_empty() && (self.needed.has_lost || self.needed.uncertainty.is_some());
+        let may_hold_lost_blobs = pack.rows.is_empty()
+            && (self.needed.has_lost_blobs || self.needed.unreadable_snapshot_error.is_some());
         match pack.health {
-            PackHealth::Missing => PackAction::Forget,
+            PackHealth::Missing => PackAction::DropFromIndex,
             _ if is_needed
                 || self.pinned.contains(&pack.id)
                     && !pack.rows.is_empty()
                     && !self.is_damaged(pack) =>
             {
-                PackAction::Keep
+                PackAction::IndexAsUsed
             }
-            _ if may_have_lost_data => PackAction::Leave,
+            _ if may_hold_lost_blobs => PackAction::LeaveUnchanged,
             _ if is_urgent || pack.is_marked && is_due => PackAction::Delete,
-            _ if pack.is_marked && age.is_some() => PackAction::Leave,
-            _ => PackAction::Mark,
+            _ if pack.is_marked && age.is_some() => PackAction::LeaveUnchanged,
+            _ => PackAction::MarkForDeletion,
         }
     }
 
-    /// Rewrites the index and deletes packs, and returns their size. With `is_urgent`, packs are
-    /// deleted without being marked first.
-    fn apply(&self, is_urgent: bool) -> Result<u64> {
+    /// Rewrites the index and deletes packs, and returns their size.
+    fn delete_unused(&self, deletion: Deletion) -> Result<u64> {
+        let is_urgent = deletion == Deletion::Immediate;
         self.progress.start_phase("deleting unused data");
         let index = &self.blobs.index;
         let actions: Vec<PackAction> =
@@ -262,11 +279,11 @@ impl Prune<'_> {
             .collect();
         let deleted = || packs_with(PackAction::Delete).filter(|pack| !locked.contains(&pack.id));
         let removed: HashSet<Id> =
-            deleted().chain(packs_with(PackAction::Forget)).map(|pack| pack.id).collect();
+            deleted().chain(packs_with(PackAction::DropFromIndex)).map(|pack| pack.id).collect();
         let damaged = self.repo.load_damage()?;
         damaged.intersection(&removed).for_each(|pack| self.repo.clear_damage(pack));
         self.repo.state.damage.lock().retain(|pack| !removed.contains(pack));
-        if packs_with(PackAction::Forget).any(|pack| self.pinned.contains(&pack.id)) {
+        if packs_with(PackAction::DropFromIndex).any(|pack| self.pinned.contains(&pack.id)) {
             self.repo.state.wal_cache.lock().invalidate();
         }
         Ok(deleted().map(|pack| pack.size).sum())
@@ -276,8 +293,8 @@ impl Prune<'_> {
     fn rewrite_index(&self, actions: &[PackAction]) -> Result<()> {
         let index = &self.blobs.index;
         let is_unchanged = |pack: &Pack, action: PackAction| {
-            action == PackAction::Leave
-                || action == PackAction::Keep && pack.file.is_some() && !pack.is_marked
+            action == PackAction::LeaveUnchanged
+                || action == PackAction::IndexAsUsed && pack.file.is_some() && !pack.is_marked
         };
         let changed: Vec<&Pack> = index
             .packs
@@ -309,15 +326,15 @@ impl Prune<'_> {
             .filter(|(pack, _)| pack.file.is_none_or(|file| files.contains(&file)))
         {
             match action {
-                PackAction::Keep => writer.add(index.index_entry(pack)?, false)?,
-                PackAction::Leave if pack.file.is_some() => {
+                PackAction::IndexAsUsed => writer.add_in_use(index.index_entry(pack)?)?,
+                PackAction::LeaveUnchanged if pack.file.is_some() => {
                     writer.add(index.index_entry(pack)?, pack.is_marked)?
                 }
-                PackAction::Mark => writer.add(
-                    IndexPack { time: Some(self.repo.now()), ..index.index_entry(pack)? },
-                    true,
-                )?,
-                PackAction::Leave | PackAction::Delete | PackAction::Forget => {}
+                PackAction::MarkForDeletion => writer.add_marked_for_deletion(IndexPack {
+                    time: Some(self.repo.now()),
+                    ..index.index_entry(pack)?
+                })?,
+                PackAction::LeaveUnchanged | PackAction::Delete | PackAction::DropFromIndex => {}
             }
         }
         writer.flush()?;

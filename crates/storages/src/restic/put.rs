@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     record::{self, Record},
-    source::{Tally, UnopenedFile, validate_label},
+    source::{JobTracker, UnopenedFile, validate_label},
 };
 use mainstay_drivers::{
     progress::Progress,
@@ -88,28 +88,28 @@ pub fn put(
     if let Some(stored) = find_published(repo, label, candidates)? {
         return Ok(stored);
     }
-    let tally = Tally::new(progress, abandoned);
-    let lock = take_shared_lock(repo, progress, &tally)?;
-    let uploader = Uploader::new(repo, &tally);
+    let tracker = JobTracker::new(progress, abandoned);
+    let lock = take_shared_lock(repo, progress, &tracker)?;
+    let uploader = Uploader::new(repo, &tracker);
     stopwatch.lap("list the snapshots, and lock");
     let attempt = || {
         let (blobs, rebuilt_note) = open_and_repair_index(repo, base_index, progress)?;
         stopwatch.lap("read the index for the backup");
         let blobs = Arc::new(blobs);
         let packer = Packer::new(repo, &uploader)?;
-        let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tally)?;
+        let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tracker)?;
         let written = uploader.written().clone();
         // A stalled thread on the spare processor may still hold a reference.
         let index = Arc::into_inner(blobs)
             .map(|blobs| blobs.index)
             .filter(|_| written.indexes.len() <= MAX_ADDED_INDEX_FILES);
-        let older_note = verify_snapshot(repo, index, &contents, &written, progress, &tally)?;
+        let older_note = verify_snapshot(repo, index, &contents, &written, progress, &tracker)?;
         let mut stopwatch = Stopwatch::start();
         // Another process may have ignored the lock and deleted data of the unfinished backup.
         let new_lock =
-            lock.has_lapsed().then(|| take_shared_lock(repo, progress, &tally)).transpose()?;
+            lock.has_lapsed().then(|| take_shared_lock(repo, progress, &tracker)).transpose()?;
         if new_lock.is_some() {
-            verify_snapshot(repo, None, &contents, &written, progress, &tally)?;
+            verify_snapshot(repo, None, &contents, &written, progress, &tracker)?;
         }
         let _guard = repo.state.publishing.lock();
         let ids_before: HashSet<Id> = ids_before.into_iter().collect();
@@ -118,12 +118,12 @@ pub fn put(
             return Ok(stored);
         }
         let check = read_back_check(&written, &format!("{older_note}{rebuilt_note}"));
-        let (_, stored) = write_record(repo, contents, &written, &tally, check)?;
+        let (_, stored) = write_record(repo, contents, &written, &tracker, check)?;
         stopwatch.lap("publish the record");
         Ok(stored)
     };
     traffic::with_progress(repo, progress, || uploader.is_busy(), attempt)
-        .inspect_err(|_| uploader.abandon())
+        .inspect_err(|_| uploader.delete_unindexed_packs())
 }
 
 /// Reads the index, and first replaces damaged index files, with which restic could restore no
@@ -144,10 +144,10 @@ fn open_and_repair_index(
 }
 
 /// Takes a shared lock. Waits up to [`LOCK_TIMEOUT`] while another process holds an exclusive one.
-pub fn take_shared_lock(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
+pub fn take_shared_lock(repo: &Repo, progress: &Progress, tracker: &JobTracker) -> Result<Lock> {
     let start = Instant::now();
-    Lock::take(repo, false, |holder| {
-        tally.ensure_running()?;
+    Lock::take_shared(repo, |holder| {
+        tracker.require_running()?;
         if start.elapsed() >= LOCK_TIMEOUT {
             return Err(repository_lock::locked_error(repo, holder));
         }
@@ -178,7 +178,7 @@ pub fn store(
     label: &SnapshotLabel,
     mut source: Box<dyn SnapshotSource>,
     progress: &Progress,
-    tally: &Arc<Tally>,
+    tracker: &Arc<JobTracker>,
 ) -> Result<SnapshotContents> {
     progress.start_phase("reading");
     progress.set_total(source.expected_bytes().unwrap_or(0));
@@ -191,19 +191,19 @@ pub fn store(
         };
         let base = source
             .base_snapshot()
-            .map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree))
+            .map(|id| snapshots::get(&blobs.repo, id).map(|parsed| parsed.file.tree))
             .transpose()
             .map_err(base_lost)?;
         let archiver = Archiver::new(&blobs.repo, &blobs, &mut packer)?;
         let is_chunked = source.offer_chunk_index(blobs.clone());
-        let feed = SourceFeed::start(source, label.clone(), tally)?;
-        let read =
-            read_files(&feed, archiver, is_chunked, tally).inspect_err(|e| tally.fail(e.clone()));
+        let feed = SourceFeed::start(source, label.clone(), tracker)?;
+        let read = read_files(&feed, archiver, is_chunked, tracker)
+            .inspect_err(|e| tracker.fail(e.clone()));
         let record = feed.finish()?;
         let (entries, chunks) = read?;
         stopwatch.lap("read the files");
         progress.start_phase("writing the list of files");
-        progress.set_total(tally.bytes());
+        progress.set_total(tracker.bytes());
         let entries = entries.into_iter().peekable();
         snapshot.tree = Assembler {
             blobs: &blobs,
@@ -220,7 +220,7 @@ pub fn store(
         stopwatch.lap("upload and read back the last packs");
         Ok(SnapshotContents { snapshot, record, chunks, index_files })
     };
-    write().or_else(|e| tally.ensure_running().and(Err(e)))
+    write().or_else(|e| tracker.require_running().and(Err(e)))
 }
 
 /// Stores the content of all files. Returns the entries, and the IDs of their chunks.
@@ -228,7 +228,7 @@ fn read_files(
     feed: &SourceFeed,
     mut archiver: Archiver,
     is_chunked: bool,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<(Vec<ReadEntry>, Spool)> {
     let mut entries = vec![];
     while let Some((entry, ticket)) = feed.next() {
@@ -236,7 +236,7 @@ fn read_files(
         let path = entry.path;
         let SourceEntryKind::File { size, may_vanish, open, reuse } = entry.kind else {
             if node.is_symlink() {
-                tally.count_link();
+                tracker.count_link();
             }
             entries.push(ReadEntry::without_content(path, node));
             continue;
@@ -257,12 +257,12 @@ fn read_files(
             };
             // Record the error before the reader is dropped, whose error would otherwise be the
             // first.
-            let (read, new_chunks) = archived.inspect_err(|e| tally.fail(e.clone()))?;
+            let (read, new_chunks) = archived.inspect_err(|e| tracker.fail(e.clone()))?;
             node.meta.size = reused_file_size.unwrap_or(read);
             entries.push(ReadEntry { path, node, new_chunks, reuse });
         }
     }
-    tally.ensure_running()?;
+    tracker.require_running()?;
     Ok((entries, archiver.finish()?))
 }
 
@@ -285,8 +285,8 @@ fn new_snapshot_file(label: &SnapshotLabel) -> Result<SnapshotFile> {
 
 /// Checks that the trees have as many files, links and bytes as were read, including
 /// `mainstay.json`.
-fn ensure_same_totals(stats: &SnapshotStats, tally: &Tally) -> Result<()> {
-    let read = (tally.files(), tally.links(), tally.bytes());
+fn require_same_totals(stats: &SnapshotStats, tracker: &JobTracker) -> Result<()> {
+    let read = (tracker.files(), tracker.links(), tracker.bytes());
     let stored = (stats.files, stats.links, stats.bytes);
     if read == stored {
         return Ok(());
@@ -306,16 +306,16 @@ fn verify_snapshot(
     contents: &SnapshotContents,
     written: &WrittenObjects,
     progress: &Progress,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<String> {
     progress.start_phase("verifying");
-    progress.set_total(tally.bytes());
+    progress.set_total(tracker.bytes());
     let mut stopwatch = Stopwatch::start();
     let blobs = Blobs::reopen(repo, earlier)?;
     stopwatch.lap("read the index for the check");
     let stats = snapshot_stats::collect(&blobs, &contents.snapshot.tree, progress)?;
     stopwatch.lap("check the trees");
-    ensure_same_totals(&stats, tally)?;
+    require_same_totals(&stats, tracker)?;
     let mut older: HashSet<Id> = stats.packs.keys().copied().collect();
     let suspect: HashSet<Id> = {
         let mut damage = repo.state.damage.lock();
@@ -336,9 +336,9 @@ fn verify_snapshot(
             |pack| suspect.contains(&pack.id),
             ScrubDepth::Data,
             progress,
-            tally,
+            tracker,
         )?;
-    if !is_good || stats.packs.keys().any(|id| repo.state.damage.lock().contains(id)) {
+    if !is_good || stats.packs.keys().any(|id| repo.state.damage.lock().is_damaged(id)) {
         // The error is transient: the next attempt stores that data again.
         let reason = verifier
             .first_damage
@@ -375,22 +375,22 @@ pub fn write_record(
     repo: &Repo,
     contents: SnapshotContents,
     written: &WrittenObjects,
-    tally: &Tally,
+    tracker: &JobTracker,
     read_back: Check,
 ) -> Result<(Id, StoredSnapshot)> {
     let SnapshotContents { mut snapshot, record, .. } = contents;
     let verified_at = (repo.clock)();
     if let Some(summary) = &mut snapshot.summary {
         summary.data_added_packed = written.bytes();
-        summary.total_files_processed = tally.files();
-        summary.total_bytes_processed = tally.bytes();
+        summary.total_files_processed = tracker.files();
+        summary.total_bytes_processed = tracker.bytes();
         summary.backup_end = repo.now().to_zoned(TimeZone::UTC);
     }
     let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot })
         .map_err(Error::internal)?;
     let sealed = repo.cipher.seal_object(&plain)?;
     let id = super::crypto::object_id(&sealed);
-    tally.ensure_running()?;
+    tracker.require_running()?;
     // A write whose reply is lost may have succeeded, and a failed backup must not be visible.
     let published = repo.objects.write(FileType::Snapshot, &id, &[sealed.into()]);
     published
@@ -432,23 +432,23 @@ pub fn find_published(
         return Ok(None);
     }
     let mut records = snapshots::read_all(repo, candidates)?.sound.into_iter();
-    let Some(found) = records.find(|found| {
-        found.label.as_ref().is_some_and(|found_label| found_label.backup == label.backup)
+    let Some(parsed) = records.find(|parsed| {
+        parsed.label.as_ref().is_some_and(|found_label| found_label.backup == label.backup)
     }) else {
         return Ok(None);
     };
     let mut blobs = Blobs::open(repo)?;
-    match verify::check_structure(&mut blobs, &found, &Progress::default()) {
+    match verify::check_structure(&mut blobs, &parsed, &Progress::default()) {
         Err(e) if e.kind == ErrorKind::Integrity => {
-            return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None);
+            return repo.objects.remove(FileType::Snapshot, &parsed.id).map(|()| None);
         }
         checked => drop(checked?),
     }
-    let record = snapshots::read_record(&blobs, &found)?;
-    let summary = found.file.summary.unwrap_or_default();
+    let record = snapshots::read_record(&blobs, &parsed)?;
+    let summary = parsed.file.summary.unwrap_or_default();
     let read_back = Check::new("read_back", true, "read back and checked by an earlier attempt");
     Ok(Some(stored_snapshot(
-        &found.id,
+        &parsed.id,
         record,
         summary.data_added_packed,
         summary.backup_end.timestamp().into(),

@@ -1,7 +1,9 @@
 //! Caches what one call has read from a repository, for the calls that follow shortly.
+//!
+//! The base is the earlier snapshot that an incremental backup builds on.
 
 use super::{
-    blobs::Blobs, crypto::blob_id, index::Index, repo::Repo, snapshots::FoundSnapshot, trees::Tree,
+    blobs::Blobs, crypto::blob_id, index::Index, repo::Repo, snapshots::ParsedSnapshot, trees::Tree,
 };
 use mainstay_drivers::storage::Snapshot;
 use mainstay_model::{BackupId, Result};
@@ -31,9 +33,9 @@ pub struct ReadCache {
 impl ReadCache {
     /// Returns an index that has the snapshot, if any has. It may be out of date, so it is for
     /// reading blobs, and must not decide whether a snapshot is good.
-    pub fn blobs_for(&self, repo: &Repo, found: &FoundSnapshot) -> Result<Arc<Blobs>> {
+    pub fn blobs_for(&self, repo: &Repo, parsed: &ParsedSnapshot) -> Result<Arc<Blobs>> {
         let _guard = self.loading.lock();
-        let root = blob_id(&found.file.tree);
+        let root = blob_id(&parsed.file.tree);
         let cached = self.blobs.lock().clone();
         if let Some(blobs) = cached.filter(|blobs| blobs.find(BlobType::Tree, &root).is_ok()) {
             return Ok(blobs);

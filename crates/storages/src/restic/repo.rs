@@ -36,8 +36,10 @@ pub(crate) struct Repo {
     pub state: Arc<RepoState>,
     pub keep_delete: Duration,
     pub owner: Owner,
-    /// The fingerprint of the password that opened the repository, and the ID of its key file.
-    pub opened_with: (String, Option<Id>),
+    /// The fingerprint of the password that opened the repository.
+    pub opening_fingerprint: String,
+    /// The key file of that password, if it is known.
+    pub opening_key_file: Option<Id>,
     /// How many reads the current call is waiting for.
     pub pending_reads: Arc<AtomicUsize>,
 }
@@ -68,7 +70,7 @@ impl Repo {
 
     /// Runs small work that frees space or adds a key. If the disk is full, it deletes the reserve
     /// file and retries.
-    pub fn with_reserve<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
+    pub fn retry_without_reserve<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
         match work() {
             Err(e) if e.kind == ErrorKind::NoSpace && self.objects.release_reserve()? => work(),
             result => result,

@@ -2,7 +2,7 @@
 //!
 //! | work | waits for |
 //! |---|---|
-//! | an upload of the archive, a deletion of snapshots, any reading | nothing |
+//! | an upload of WAL, a deletion of snapshots, any reading | nothing |
 //! | a backup | a prune, which then ends as soon as it can |
 //! | a prune | nothing: it does not start while a backup runs |
 
@@ -42,7 +42,7 @@ pub struct RepoState {
 
 impl RepoState {
     pub fn has_new_damage(&self) -> bool {
-        self.damage.lock().is_new
+        self.damage.lock().has_new_damage
     }
 
     /// Waits until nothing writes to the repository.
@@ -56,7 +56,13 @@ type Packs = Mutex<HashSet<Id>>;
 /// The packs and index files of unfinished work. No snapshot refers to them yet, and they are
 /// deleted if the work fails.
 #[derive(Default)]
-pub struct Uploads(Mutex<(HashSet<Id>, Vec<Weak<Packs>>)>);
+pub struct Uploads(Mutex<UploadsState>);
+
+#[derive(Default)]
+struct UploadsState {
+    unfinished: HashSet<Id>,
+    watches: Vec<Weak<Packs>>,
+}
 
 /// The packs that were unfinished at any time since the watch was created.
 pub struct UploadWatch(Arc<Packs>);
@@ -64,7 +70,7 @@ pub struct UploadWatch(Arc<Packs>);
 impl Uploads {
     /// Registers a pack. Call it before writing the pack.
     pub fn begin(&self, pack: Id) {
-        let (unfinished, watches) = &mut *self.0.lock();
+        let UploadsState { unfinished, watches } = &mut *self.0.lock();
         unfinished.insert(pack);
         for watch in watches.iter().filter_map(Weak::upgrade) {
             watch.lock().insert(pack);
@@ -72,14 +78,14 @@ impl Uploads {
     }
 
     pub fn end<'a>(&self, packs: impl Iterator<Item = &'a Id>) {
-        let (unfinished, _) = &mut *self.0.lock();
+        let UploadsState { unfinished, .. } = &mut *self.0.lock();
         for pack in packs {
             unfinished.remove(pack);
         }
     }
 
     pub fn watch(&self) -> UploadWatch {
-        let (unfinished, watches) = &mut *self.0.lock();
+        let UploadsState { unfinished, watches } = &mut *self.0.lock();
         let packs = Arc::new(Mutex::new(unfinished.clone()));
         watches.retain(|watch| watch.strong_count() > 0);
         watches.push(Arc::downgrade(&packs));

@@ -15,7 +15,7 @@ use super::{
     repo::Repo,
     repo_state::RepoState,
 };
-use crate::backends::{LOCKS, Object, Objects};
+use crate::backends::{LOCKS_DIR, Object, Objects};
 use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::storage::refuses_deletion;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
@@ -45,7 +45,7 @@ fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let host = host_name();
     let now = Timestamp::now();
     let cached = repo.state.lock_files.lock().clone();
-    let listed = repo.objects.list_in(LOCKS)?;
+    let listed = repo.objects.list_in(LOCKS_DIR)?;
     repo.state
         .lock_files
         .lock()
@@ -56,7 +56,7 @@ fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
         }
         let Some(file) = read_lock_file(repo, &object)? else { continue };
         match file.status(&repo.owner, &host, now, is_alive) {
-            LockStatus::Leftover => drop(repo.objects.remove_in(LOCKS, &object.id)),
+            LockStatus::Leftover => drop(repo.objects.remove_in(LOCKS_DIR, &object.id)),
             LockStatus::Active if exclusive || file.exclusive => {
                 return Ok(Some(file.describe_owner()));
             }
@@ -71,11 +71,12 @@ fn read_lock_file(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
     if let Some(cached) = repo.state.lock_files.lock().get(&object.id) {
         return Ok(Some(cached.clone()));
     }
-    let bytes = match repo.objects.read_in(LOCKS, &object.id) {
+    let bytes = match repo.objects.read_in(LOCKS_DIR, &object.id) {
         Ok(bytes) => bytes,
         Err(e) if e.is_transient() => return Err(e),
         Err(e) => {
-            let exists = repo.objects.list_in(LOCKS)?.iter().any(|listed| listed.id == object.id);
+            let exists =
+                repo.objects.list_in(LOCKS_DIR)?.iter().any(|listed| listed.id == object.id);
             return if exists { Err(e) } else { Ok(None) };
         }
     };
@@ -126,8 +127,18 @@ struct State {
 }
 
 impl Lock {
+    /// Takes a shared lock. While an exclusive one exists, it calls `wait` with that lock's holder.
+    pub fn take_shared(repo: &Repo, wait: impl FnMut(&str) -> Result<()>) -> Result<Lock> {
+        Lock::take(repo, false, wait)
+    }
+
+    /// Takes an exclusive lock, or fails at once if another process holds any lock.
+    pub fn try_exclusive(repo: &Repo) -> Result<Lock> {
+        Lock::take(repo, true, |holder| Err(locked_error(repo, holder)))
+    }
+
     /// Takes the lock. While another lock conflicts, it calls `wait` with that lock's holder.
-    pub fn take(
+    fn take(
         repo: &Repo,
         exclusive: bool,
         mut wait: impl FnMut(&str) -> Result<()>,
@@ -166,7 +177,8 @@ impl Lock {
             return Ok(Lock { shared, refresher: None });
         }
         // The reserve is for work that frees space, not for backups.
-        let written = if exclusive { repo.with_reserve(|| shared.renew()) } else { shared.renew() };
+        let written =
+            if exclusive { repo.retry_without_reserve(|| shared.renew()) } else { shared.renew() };
         match written {
             // If there is no space for a lock file, other processes cannot write either.
             Err(e) if e.kind == ErrorKind::NoSpace && exclusive => {
@@ -206,7 +218,7 @@ impl LockShared {
         let sealed =
             self.cipher.seal_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
         let id = object_id(&sealed);
-        self.objects.write_in(LOCKS, &id, sealed.into())?;
+        self.objects.write_in(LOCKS_DIR, &id, sealed.into())?;
         self.repo_state.lock_files.lock().insert(id, file.clone());
         let old = {
             let mut state = self.state.lock();
@@ -214,7 +226,7 @@ impl LockShared {
             state.written_at = file.time;
             state.id.replace(id)
         };
-        old.map_or(Ok(()), |old| self.objects.remove_in(LOCKS, &old))
+        old.map_or(Ok(()), |old| self.objects.remove_in(LOCKS_DIR, &old))
     }
 
     /// Refreshes the lock until it is released, and then deletes its file.
@@ -237,7 +249,7 @@ impl LockShared {
 
     fn remove(&self) {
         let Some(id) = self.state.lock().id.take() else { return };
-        if let Err(e) = self.objects.remove_in(LOCKS, &id) {
+        if let Err(e) = self.objects.remove_in(LOCKS_DIR, &id) {
             tracing::info!("a lock of a repository could not be removed and will expire: {e}");
             // If the storage refuses deletions, each backup would leave another lock file.
             self.repo_state.cannot_remove_locks.fetch_or(refuses_deletion(&e), Ordering::Relaxed);

@@ -7,10 +7,10 @@ use super::{
     keys, prune,
     repo::Repo,
     snapshot_stats,
-    snapshots::{self, FoundSnapshot},
-    verify::{PackVerifier, check_structure, find_repaired},
+    snapshots::{self, ParsedSnapshot},
+    verify::{PackVerifier, check_structure, recheck_damaged_packs},
 };
-use crate::{source::Tally, workers::Workers};
+use crate::{source::JobTracker, workers::Workers};
 use mainstay_drivers::{
     progress::Progress,
     storage::{ScrubDepth, ScrubReport, WAL_KIND},
@@ -30,10 +30,10 @@ pub fn scrub(
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<ScrubReport> {
-    let was_new =
-        depth == ScrubDepth::Structure && std::mem::take(&mut repo.state.damage.lock().is_new);
-    scrub_snapshots(repo, snapshot_ids, depth, progress, &Tally::new(progress, abandoned))
-        .inspect_err(|_| repo.state.damage.lock().is_new |= was_new)
+    let had_new_damage = depth == ScrubDepth::Structure
+        && std::mem::take(&mut repo.state.damage.lock().has_new_damage);
+    scrub_snapshots(repo, snapshot_ids, depth, progress, &JobTracker::new(progress, abandoned))
+        .inspect_err(|_| repo.state.damage.lock().has_new_damage |= had_new_damage)
 }
 
 fn scrub_snapshots(
@@ -41,33 +41,33 @@ fn scrub_snapshots(
     snapshot_ids: &[String],
     depth: ScrubDepth,
     progress: &Progress,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<ScrubReport> {
     let mut verifier = PackVerifier::default();
     let mut blobs = Blobs::open(repo)?;
     if depth != ScrubDepth::Structure {
-        if find_repaired(&blobs, depth, progress)? {
+        if recheck_damaged_packs(&blobs, depth, progress)? {
             blobs = Blobs::open(repo)?;
         }
         progress.start_phase("reading all data");
-        while !verifier.read_packs(&blobs, |_| true, depth, progress, tally)? {
+        while !verifier.read_packs(&blobs, |_| true, depth, progress, tracker)? {
             blobs = Blobs::open(repo)?;
         }
     }
     progress.start_phase("checking the structure of all backups");
     let shared = Arc::new(blobs);
-    let records = read_records(&shared, snapshot_ids, progress, tally)?;
+    let records = precheck_snapshots(&shared, snapshot_ids, progress, tracker)?;
     let mut blobs = Arc::into_inner(shared).map_or_else(|| Blobs::open(repo), Ok)?;
     let mut damaged = HashMap::new();
-    for (snapshot, ReadRecord { found, packs }) in snapshot_ids.iter().zip(records) {
-        tally.ensure_running()?;
+    for (snapshot, PrecheckedSnapshot { parsed, packs }) in snapshot_ids.iter().zip(records) {
+        tracker.require_running()?;
         // Another snapshot may have shown one of its packs to be damaged.
-        if packs
-            .is_some_and(|packs| !packs.iter().any(|pack| repo.state.damage.lock().contains(pack)))
-        {
+        if packs.is_some_and(|packs| {
+            !packs.iter().any(|pack| repo.state.damage.lock().is_damaged(pack))
+        }) {
             continue;
         }
-        let checked = found.and_then(|found| check_structure(&mut blobs, &found, progress));
+        let checked = parsed.and_then(|parsed| check_structure(&mut blobs, &parsed, progress));
         match checked {
             Err(e) if matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
                 _ = damaged.insert(snapshot.clone(), e.message);
@@ -76,7 +76,7 @@ fn scrub_snapshots(
         }
     }
     let is_bad =
-        |id: &Id, health| health == PackHealth::Missing || repo.state.damage.lock().contains(id);
+        |id: &Id, health| health == PackHealth::Missing || repo.state.damage.lock().is_damaged(id);
     let packs = blobs
         .index
         .packs
@@ -93,8 +93,8 @@ fn scrub_snapshots(
     Ok(ScrubReport { bytes: verifier.bytes, damaged: damaged.into_iter().collect(), damaged_files })
 }
 
-struct ReadRecord {
-    found: Result<FoundSnapshot>,
+struct PrecheckedSnapshot {
+    parsed: Result<ParsedSnapshot>,
     /// The packs of a part of the WAL archive whose structure is good. `None` if the snapshot still
     /// has to be checked.
     packs: Option<Vec<Id>>,
@@ -102,41 +102,45 @@ struct ReadRecord {
 
 /// Reads the snapshot files concurrently, keeping their order. It also checks the WAL parts among
 /// them, which are many and have small trees.
-fn read_records(
+fn precheck_snapshots(
     blobs: &Arc<Blobs>,
     snapshot_ids: &[String],
     progress: &Progress,
-    tally: &Tally,
-) -> Result<Vec<ReadRecord>> {
+    tracker: &JobTracker,
+) -> Result<Vec<PrecheckedSnapshot>> {
     let readers = blobs.repo.readers().min(snapshot_ids.len());
     let blobs = blobs.clone();
     let progress = progress.clone();
     let read = move |snapshot: &String| {
-        let found = unless_transient(snapshots::get(&blobs.repo, snapshot))?;
-        let packs = match &found {
+        let parsed = propagate_transient(snapshots::get(&blobs.repo, snapshot))?;
+        let packs = match &parsed {
             Ok(part) if part.label.as_ref().is_some_and(|label| label.kind == WAL_KIND) => {
-                unless_transient(packs_of(&blobs, part, &progress))?.ok()
+                propagate_transient(check_and_list_packs(&blobs, part, &progress))?.ok()
             }
             _ => None,
         };
-        Ok(ReadRecord { found, packs })
+        Ok(PrecheckedSnapshot { parsed, packs })
     };
     let mut records = vec![];
     Workers::new(readers, 2 * readers, read)?.for_each(snapshot_ids.iter().cloned(), |record| {
         records.push(record);
-        tally.ensure_running()
+        tracker.require_running()
     })?;
     Ok(records)
 }
 
-fn packs_of(blobs: &Blobs, found: &FoundSnapshot, progress: &Progress) -> Result<Vec<Id>> {
-    let stats = snapshot_stats::collect(blobs, &found.file.tree, progress)?;
-    snapshots::read_record(blobs, found)?;
+fn check_and_list_packs(
+    blobs: &Blobs,
+    parsed: &ParsedSnapshot,
+    progress: &Progress,
+) -> Result<Vec<Id>> {
+    let stats = snapshot_stats::collect(blobs, &parsed.file.tree, progress)?;
+    snapshots::read_record(blobs, parsed)?;
     Ok(stats.packs.into_keys().collect())
 }
 
 /// Makes a transient error end the whole scrub. Any other error concerns only one snapshot.
-fn unless_transient<T>(result: Result<T>) -> Result<Result<T>> {
+fn propagate_transient<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(e) if e.is_transient() => Err(e),
         result => Ok(result),

@@ -16,7 +16,7 @@ use mainstay_model::{BackupId, ClusterId, Error, ErrorKind, Result, Time};
 use rustic_core::{FileType, Id, repofile::SnapshotFile};
 use std::collections::HashSet;
 
-pub struct FoundSnapshot {
+pub struct ParsedSnapshot {
     pub id: Id,
     pub file: SnapshotFile,
     /// `None` for a snapshot that another tool made.
@@ -41,36 +41,36 @@ fn parse_label(file: &SnapshotFile) -> Option<SnapshotLabel> {
     })
 }
 
-fn read(objects: &dyn Objects, cipher: &Cipher, id: &Id) -> Result<FoundSnapshot> {
+fn read(objects: &dyn Objects, cipher: &Cipher, id: &Id) -> Result<ParsedSnapshot> {
     let sealed = read_object(objects, FileType::Snapshot, id)?;
     let name = || objects.name(FileType::Snapshot, id);
     let plain = cipher.open_object(&sealed).map_err(|e| damaged_error(&name(), &e.message))?;
     let file: SnapshotFile =
         serde_json::from_slice(&plain).map_err(|e| damaged_error(&name(), &e.to_string()))?;
-    Ok(FoundSnapshot { id: *id, label: parse_label(&file), file })
+    Ok(ParsedSnapshot { id: *id, label: parse_label(&file), file })
 }
 
 /// The result of reading several snapshot files.
 #[derive(Default)]
-pub struct Records {
-    pub sound: Vec<FoundSnapshot>,
+pub struct SnapshotFiles {
+    pub sound: Vec<ParsedSnapshot>,
     pub damaged: Vec<(Id, Error)>,
 }
 
 /// Reads these snapshot files. Those that were deleted meanwhile are left out.
-pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Records> {
+pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<SnapshotFiles> {
     let reader_repo = repo.clone();
     let readers = repo.readers();
-    let mut records = Records::default();
+    let mut records = SnapshotFiles::default();
     let read = move |id: &Id| {
         Ok((
             *id,
             reader_repo.track_read(|| read(reader_repo.objects.as_ref(), &reader_repo.cipher, id)),
         ))
     };
-    Workers::new(readers, 2 * readers, read)?.for_each(ids, |(id, found)| {
-        match found {
-            Ok(found) => records.sound.push(found),
+    Workers::new(readers, 2 * readers, read)?.for_each(ids, |(id, parsed)| {
+        match parsed {
+            Ok(parsed) => records.sound.push(parsed),
             Err(e) if e.is_transient() => return Err(e),
             Err(e) => records.damaged.push((id, e)),
         }
@@ -83,7 +83,7 @@ pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Record
     match records.damaged.iter().find(|(_, e)| e.kind != ErrorKind::Integrity) {
         Some((_, unreadable)) => Err(unreadable.clone()),
         None => {
-            repo.state.damage.lock().record_seen(records.damaged.iter().map(|(id, _)| *id));
+            repo.state.damage.lock().record_bad_files(records.damaged.iter().map(|(id, _)| *id));
             Ok(records)
         }
     }
@@ -94,20 +94,20 @@ pub fn list_ids(repo: &Repo) -> Result<Vec<Id>> {
 }
 
 /// Reads all snapshot files, including those of other tools.
-pub fn read_all_listed(repo: &Repo) -> Result<Records> {
+pub fn read_all_listed(repo: &Repo) -> Result<SnapshotFiles> {
     read_all(repo, list_ids(repo)?)
 }
 
 /// Lists Mainstay's snapshots, oldest first, with the errors of the damaged snapshot files.
 pub fn list(repo: &Repo) -> Result<SnapshotListing> {
     let records = read_all_listed(repo)?;
-    let ours = records.sound.into_iter().filter_map(|found| {
-        let label = found.label?;
-        let time = found
+    let ours = records.sound.into_iter().filter_map(|parsed| {
+        let label = parsed.label?;
+        let time = parsed
             .file
             .summary
             .map_or(label.created_at, |summary| summary.backup_end.timestamp().into());
-        Some(Snapshot { id: found.id.to_hex().to_string(), label, time })
+        Some(Snapshot { id: parsed.id.to_hex().to_string(), label, time })
     });
     let mut snapshots: Vec<_> = ours.collect();
     snapshots.sort_by(|a, b| {
@@ -126,24 +126,24 @@ pub fn parse_id(snapshot: &str) -> Result<Id> {
     }
 }
 
-pub fn get(repo: &Repo, snapshot: &str) -> Result<FoundSnapshot> {
+pub fn get(repo: &Repo, snapshot: &str) -> Result<ParsedSnapshot> {
     let id = parse_id(snapshot)?;
     match read(repo.objects.as_ref(), &repo.cipher, &id) {
         Err(e) if !e.is_transient() && !list_ids(repo)?.contains(&id) => {
             Err(Error::not_found("snapshot", snapshot))
         }
-        found => found,
+        parsed => parsed,
     }
 }
 
 /// Reads the snapshot's `mainstay.json`.
-pub fn read_record(blobs: &Blobs, found: &FoundSnapshot) -> Result<Record> {
-    let root = blobs.tree(&found.file.tree)?;
+pub fn read_record(blobs: &Blobs, parsed: &ParsedSnapshot) -> Result<Record> {
+    let root = blobs.tree(&parsed.file.tree)?;
     let (_, content) =
         root.nodes().find(|(node, _)| node.name == record::NAME).ok_or_else(|| {
             Error::integrity(format!(
                 "snapshot {} has no {}: it was not made by Mainstay",
-                &found.id.to_hex()[..8],
+                &parsed.id.to_hex()[..8],
                 record::NAME
             ))
         })?;

@@ -1,9 +1,14 @@
 //! A table that finds blobs by their IDs. A terabyte has 15 million blobs, so the table takes 8
 //! bytes of memory for each while it is filled, and almost none once it is frozen. The rest is in a
 //! [`Spool`].
+//!
+//! Each copy of a blob is a row, stored as a record of fixed size. Rows are found through 64-bit
+//! search keys, which are in one of three places: `recent` has the latest ones, `sorted` the
+//! earlier ones, and `frozen` those that [`Table::freeze`] has moved to a spool, which is a buffer
+//! that spills to a file.
 
 use super::{
-    crypto::{BlobId, OVERHEAD},
+    crypto::{BlobId, SEAL_OVERHEAD_BYTES},
     spool::Spool,
 };
 use mainstay_model::Result;
@@ -28,7 +33,9 @@ pub struct IndexBlob {
 impl IndexBlob {
     /// Returns the size of the blob's plain content.
     pub fn size(&self) -> u64 {
-        self.uncompressed_length.unwrap_or(self.length.saturating_sub(OVERHEAD as u32)).into()
+        self.uncompressed_length
+            .unwrap_or(self.length.saturating_sub(SEAL_OVERHEAD_BYTES as u32))
+            .into()
     }
 
     pub fn end(&self) -> u64 {
@@ -50,6 +57,8 @@ pub struct Row {
 const RECORD_BYTES: usize = 48;
 const TREE_FLAG: u32 = 1 << 31;
 const KEYS_IN_BLOCK: usize = 64;
+/// Fills the last block. It sorts after every real key.
+const PADDING_KEY: u64 = u64::MAX;
 const MAX_RECENT_KEYS: usize = 1 << 20;
 
 /// The records of blobs, and sorted keys to find them. A key's upper half is the start of the ID
@@ -63,18 +72,21 @@ pub struct Table {
     first_keys: Vec<u64>,
 }
 
+/// Returns the upper half of a blob's search keys: the start of its ID, with the lowest bit
+/// replaced by its type.
 fn key_prefix(kind: BlobType, id: &BlobId) -> u64 {
-    u64::from(
-        u32::from_be_bytes([id[0], id[1], id[2], id[3]]) & !1 | u32::from(kind == BlobType::Tree),
-    ) << 32
+    let id_start = u32::from_be_bytes([id[0], id[1], id[2], id[3]]);
+    let tree_bit = u32::from(kind == BlobType::Tree);
+    u64::from((id_start & !1) | tree_bit) << 32
 }
 
-fn decode(number: u32, record: &[u8; RECORD_BYTES]) -> Row {
-    let [pack, offset, length, plain] =
-        [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
+fn decode_record(number: u32, record: &[u8; RECORD_BYTES]) -> Row {
+    let (words, _) = record[size_of::<BlobId>()..].as_chunks::<4>();
+    let [pack, offset, length, plain_length]: [u32; 4] =
+        std::array::from_fn(|word| u32::from_le_bytes(words[word]));
     let kind = if pack & TREE_FLAG == 0 { BlobType::Data } else { BlobType::Tree };
     let id = std::array::from_fn(|i| record[i]);
-    let uncompressed_length = (plain > 0).then_some(plain);
+    let uncompressed_length = (plain_length > 0).then_some(plain_length);
     Row {
         number,
         pack: pack & !TREE_FLAG,
@@ -94,7 +106,7 @@ impl Table {
     }
 
     pub fn insert(&mut self, pack: u32, blob: &IndexBlob) {
-        let key = self.store(pack, blob);
+        let key = self.append_record(pack, blob);
         self.recent.insert(key);
         if self.recent.len() == MAX_RECENT_KEYS {
             self.sorted.extend(std::mem::take(&mut self.recent));
@@ -106,7 +118,7 @@ impl Table {
     /// [`Table::freeze`].
     pub fn extend(&mut self, pack: u32, blobs: &[IndexBlob]) {
         for blob in blobs {
-            let key = self.store(pack, blob);
+            let key = self.append_record(pack, blob);
             self.sorted.push(key);
         }
     }
@@ -121,11 +133,11 @@ impl Table {
         keys.extend(std::mem::take(&mut self.recent));
         keys.sort_unstable();
         self.first_keys = keys.iter().step_by(KEYS_IN_BLOCK).copied().collect();
-        keys.resize(self.first_keys.len() * KEYS_IN_BLOCK, u64::MAX);
+        keys.resize(self.first_keys.len() * KEYS_IN_BLOCK, PADDING_KEY);
         keys.iter().for_each(|key| self.frozen.push(&key.to_le_bytes()));
     }
 
-    fn store(&mut self, pack: u32, blob: &IndexBlob) -> u64 {
+    fn append_record(&mut self, pack: u32, blob: &IndexBlob) -> u64 {
         let key = key_prefix(blob.kind, &blob.id) | u64::from(self.len());
         let pack = if blob.kind == BlobType::Tree { pack | TREE_FLAG } else { pack };
         self.records.push(&blob.id);
@@ -144,7 +156,7 @@ impl Table {
     pub fn row(&self, number: u32) -> Result<Row> {
         let mut record = [0; RECORD_BYTES];
         self.records.read(u64::from(number) * RECORD_BYTES as u64, &mut record)?;
-        Ok(decode(number, &record))
+        Ok(decode_record(number, &record))
     }
 
     /// Reads adjacent rows at once.
@@ -152,7 +164,7 @@ impl Table {
         let mut records = vec![[0u8; RECORD_BYTES]; numbers.len()];
         self.records
             .read(u64::from(numbers.start) * RECORD_BYTES as u64, records.as_flattened_mut())?;
-        Ok(numbers.zip(&records).map(|(number, record)| decode(number, record)).collect())
+        Ok(numbers.zip(&records).map(|(number, record)| decode_record(number, record)).collect())
     }
 
     /// Returns all copies of the blob.

@@ -12,9 +12,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long traffic alone counts as progress. After that it is probably the traffic of other work.
-const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
+const MAX_TRAFFIC_ONLY_TIME: Duration = Duration::from_secs(3 * 3600);
 
 /// Runs `work`, and shows the storage's traffic in `progress`. The traffic includes that of all
 /// users of the storage, so it counts only while `is_waiting` says that `work` waits for the
@@ -30,7 +30,7 @@ pub fn with_progress<T>(
     let mut last_done = progress.sample().done;
     let mut since = Instant::now();
     let watch = move || {
-        while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        while ended.recv_timeout(UPDATE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let done = progress.sample().done;
             let transferred = repo.objects.transferred_bytes().saturating_sub(start);
             if std::mem::replace(&mut last_done, done) != done {
@@ -61,7 +61,7 @@ pub fn with_read_progress<T>(
 /// Returns the text to show, if any. `idle` is the time since the work last counted bytes of its
 /// own.
 fn traffic_message(idle: Duration, transferred: u64) -> Option<String> {
-    ((INTERVAL..TIMEOUT).contains(&idle) && transferred > 0).then(|| {
+    ((UPDATE_INTERVAL..MAX_TRAFFIC_ONLY_TIME).contains(&idle) && transferred > 0).then(|| {
         format!("waiting for the storage, which has transferred {}", ByteSize(transferred))
     })
 }

@@ -70,13 +70,13 @@ impl Tree {
             BUFFER_BYTES,
             &mut json,
         ));
-        Tree::from_parser(parser, scratch)?.with_hash(&json.finish().1, id)
+        Tree::from_parser(parser, scratch)?.require_hash(&json.finish().1, id)
     }
 
     /// Like `parse`, for JSON that is in memory.
     pub fn parse_bytes(json: &[u8], id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
         let parser = serde_json::Deserializer::from_slice(json);
-        Tree::from_parser(parser, scratch)?.with_hash(&hash(json), id)
+        Tree::from_parser(parser, scratch)?.require_hash(&hash(json), id)
     }
 
     fn from_parser<'de, R: serde_json::de::Read<'de>>(
@@ -84,14 +84,14 @@ impl Tree {
         scratch: Option<&Path>,
     ) -> Result<Tree> {
         let mut tree = Tree { nodes: vec![], ids: Spool::new(scratch) };
-        let parsed = TreeVisitor(&mut tree, Level::Tree)
+        let parsed = TreeVisitor { tree: &mut tree, level: Level::Tree }
             .deserialize(&mut parser)
             .and_then(|()| parser.end());
         parsed.map_err(|e| Error::integrity(format!("a directory in it is not readable: {e}")))?;
         Ok(tree)
     }
 
-    fn with_hash(self, actual: &BlobId, expected: &BlobId) -> Result<Tree> {
+    fn require_hash(self, actual: &BlobId, expected: &BlobId) -> Result<Tree> {
         if actual == expected {
             Ok(self)
         } else {
@@ -124,7 +124,11 @@ enum Level {
     Content,
 }
 
-struct TreeVisitor<'a>(&'a mut Tree, Level);
+/// Parses one level of a tree's JSON into `tree`.
+struct TreeVisitor<'a> {
+    tree: &'a mut Tree,
+    level: Level,
+}
 
 #[derive(Deserialize)]
 struct HexId(#[serde(with = "hex")] BlobId);
@@ -133,7 +137,7 @@ impl<'de> DeserializeSeed<'de> for TreeVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        match self.1 {
+        match self.level {
             Level::Tree | Level::Node => json.deserialize_map(self),
             Level::Nodes | Level::Content => json.deserialize_option(self),
         }
@@ -156,31 +160,38 @@ impl<'de> Visitor<'de> for TreeVisitor<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        if let Level::Nodes = self.1 {
-            while list.next_element_seed(TreeVisitor(self.0, Level::Node))?.is_some() {}
+        if let Level::Nodes = self.level {
+            while list
+                .next_element_seed(TreeVisitor { tree: self.tree, level: Level::Node })?
+                .is_some()
+            {}
             return Ok(());
         }
         while let Some(HexId(id)) = list.next_element()? {
-            self.0.ids.push(&id);
+            self.tree.ids.push(&id);
         }
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let start = self.0.ids.len();
+        let start = self.tree.ids.len();
         let mut fields = serde_json::Map::new();
         while let Some(key) = map.next_key::<String>()? {
-            match (self.1, key.as_str()) {
-                (Level::Tree, "nodes") => map.next_value_seed(TreeVisitor(self.0, Level::Nodes))?,
+            match (self.level, key.as_str()) {
+                (Level::Tree, "nodes") => {
+                    map.next_value_seed(TreeVisitor { tree: self.tree, level: Level::Nodes })?
+                }
                 (Level::Tree, _) => map.next_value::<IgnoredAny>().map(drop)?,
-                (_, "content") => map.next_value_seed(TreeVisitor(self.0, Level::Content))?,
+                (_, "content") => {
+                    map.next_value_seed(TreeVisitor { tree: self.tree, level: Level::Content })?
+                }
                 _ => drop(fields.insert(key, map.next_value()?)),
             }
         }
-        if let Level::Node = self.1 {
-            self.0.nodes.push((
+        if let Level::Node = self.level {
+            self.tree.nodes.push((
                 serde_json::from_value(fields.into()).map_err(de::Error::custom)?,
-                start..self.0.ids.len(),
+                start..self.tree.ids.len(),
             ));
         }
         Ok(())
@@ -226,6 +237,7 @@ impl TreeWriter {
         let (head, tail) =
             text.split_at(text.find(CONTENT).map_or(0, |offset| offset + CONTENT.len()));
         self.json.write_all(head.as_bytes())?;
+        // The buffer holds `,"<ID in hex>"`. The first ID is written without the comma.
         let mut quoted = [b'"'; 2 * ID_BYTES + 3];
         quoted[0] = b',';
         for (position, id) in content.enumerate() {

@@ -12,9 +12,9 @@ use super::{
     lanes::{self, SealedBlob},
     repo::Repo,
     snapshot_stats::{self, SnapshotStats},
-    snapshots::{self, FoundSnapshot},
+    snapshots::{self, ParsedSnapshot},
 };
-use crate::{source::Tally, workers::Workers};
+use crate::{source::JobTracker, workers::Workers};
 use mainstay_checksums::sha256::LANES;
 use mainstay_drivers::{progress::Progress, storage::ScrubDepth};
 use mainstay_model::{Error, ErrorKind, Result};
@@ -37,18 +37,18 @@ pub fn verify(
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<u64> {
-    let tally = Tally::new(progress, abandoned);
+    let tracker = JobTracker::new(progress, abandoned);
     let mut verifier = PackVerifier::default();
-    let mut found = snapshots::get(repo, snapshot)?;
+    let mut parsed = snapshots::get(repo, snapshot)?;
     let mut blobs = Blobs::open(repo)?;
-    if depth != ScrubDepth::Structure && find_repaired(&blobs, depth, progress)? {
+    if depth != ScrubDepth::Structure && recheck_damaged_packs(&blobs, depth, progress)? {
         blobs = Blobs::open(repo)?;
     }
     // A blob in a bad pack may have another good copy, so try again. Each round knows more bad
     // packs than the one before.
     loop {
         progress.start_phase("checking the structure");
-        let stats = match check_structure(&mut blobs, &found, progress) {
+        let stats = match check_structure(&mut blobs, &parsed, progress) {
             Err(e) if e.kind == ErrorKind::Integrity => {
                 // The snapshot itself may have been deleted and pruned meanwhile.
                 snapshots::get(repo, snapshot)?;
@@ -65,11 +65,11 @@ pub fn verify(
             |pack| stats.packs.contains_key(&pack.id),
             depth,
             progress,
-            &tally,
+            &tracker,
         )? {
             return Ok(stats.packs.values().sum());
         }
-        found = snapshots::get(repo, snapshot)?;
+        parsed = snapshots::get(repo, snapshot)?;
         blobs = Blobs::open(repo)?;
     }
 }
@@ -78,19 +78,19 @@ pub fn verify(
 /// `blobs` is replaced if it turns out to be out of date.
 pub fn check_structure(
     blobs: &mut Blobs,
-    found: &FoundSnapshot,
+    parsed: &ParsedSnapshot,
     progress: &Progress,
 ) -> Result<SnapshotStats> {
     let attempt = |blobs: &Blobs| {
-        let stats = snapshot_stats::collect(blobs, &found.file.tree, progress)?;
-        snapshots::read_record(blobs, found).map(|_| stats)
+        let stats = snapshot_stats::collect(blobs, &parsed.file.tree, progress)?;
+        snapshots::read_record(blobs, parsed).map(|_| stats)
     };
     let repo = &blobs.repo.clone();
     let mut stats = attempt(blobs);
     // Reading the trees may have revealed new damage.
     while stats
         .as_ref()
-        .is_ok_and(|stats| stats.packs.keys().any(|pack| repo.state.damage.lock().contains(pack)))
+        .is_ok_and(|stats| stats.packs.keys().any(|pack| repo.state.damage.lock().is_damaged(pack)))
     {
         *blobs = Blobs::open(repo)?;
         stats = attempt(blobs);
@@ -119,7 +119,11 @@ pub fn check_structure(
 
 /// Reads the damaged packs again, as they may have been restored from a copy. Returns whether one
 /// is good now.
-pub fn find_repaired(blobs: &Blobs, depth: ScrubDepth, progress: &Progress) -> Result<bool> {
+pub fn recheck_damaged_packs(
+    blobs: &Blobs,
+    depth: ScrubDepth,
+    progress: &Progress,
+) -> Result<bool> {
     let mut is_any_repaired = false;
     for pack in blobs
         .index
@@ -158,7 +162,7 @@ impl PackVerifier {
         wants: impl Fn(&Pack) -> bool,
         depth: ScrubDepth,
         progress: &Progress,
-        tally: &Tally,
+        tracker: &JobTracker,
     ) -> Result<bool> {
         let repo: &Repo = &blobs.repo;
         let index: &Index = &blobs.index;
@@ -179,7 +183,7 @@ impl PackVerifier {
         })?;
         let mut is_good = true;
         for pack in unread {
-            tally.ensure_running()?;
+            tracker.require_running()?;
             if let Some((pack, result)) = readers.push(index.index_entry(pack)?)? {
                 is_good &= self.record_result(repo, &pack, result, progress)?;
             }
@@ -214,7 +218,7 @@ impl PackVerifier {
             }
             repo.mark_damaged(&pack.id);
         }
-        if repo.state.damage.lock().contains(&pack.id) {
+        if repo.state.damage.lock().is_damaged(&pack.id) {
             self.first_damage.get_or_insert(e);
         }
         Ok(false)

@@ -18,7 +18,7 @@ use super::{
     wal_cache::LastPart,
     wal_lock::WalLock,
 };
-use crate::source::{Tally, validate_label};
+use crate::source::{JobTracker, validate_label};
 use mainstay_drivers::{
     progress::Progress,
     storage::{SnapshotLabel, SnapshotSource, StoredSnapshot},
@@ -47,23 +47,23 @@ pub fn put(
     if let Some(stored) = find_published(repo, label)? {
         return Ok(stored);
     }
-    let tally = Tally::new(progress, abandoned);
-    let lock = wal_lock.for_upload(repo, || put::take_shared_lock(repo, progress, &tally))?;
-    let uploader = Uploader::new(repo, &tally);
+    let tracker = JobTracker::new(progress, abandoned);
+    let lock = wal_lock.for_upload(repo, || put::take_shared_lock(repo, progress, &tracker))?;
+    let uploader = Uploader::new(repo, &tracker);
     let attempt = || {
         let mut packs = reusable_packs(repo)?;
         let blobs = Arc::new(Blobs::new(repo, Index::with_packs(repo, &packs)));
-        let packer = Packer::new(repo, &uploader)?.returning_index_files();
-        let contents = put::store(blobs, None, packer, label, source, progress, &tally)?;
+        let packer = Packer::new(repo, &uploader)?.collect_index_files();
+        let contents = put::store(blobs, None, packer, label, source, progress, &tracker)?;
         packs.extend(contents.index_files.iter().flat_map(|(_, file)| file.packs.clone()));
-        retain_used_blobs(&mut packs, &contents, &tally)?;
+        retain_used_blobs(&mut packs, &contents, &tracker)?;
         if lock.has_lapsed() {
             return Err(put::lapsed_error(repo));
         }
-        publish(repo, label, contents, packs, &uploader, &tally)
+        publish(repo, label, contents, packs, &uploader, &tracker)
     };
     traffic::with_progress(repo, progress, || uploader.is_busy(), attempt)
-        .inspect_err(|_| uploader.abandon())
+        .inspect_err(|_| uploader.delete_unindexed_packs())
 }
 
 /// Returns the part if an earlier call has published it and its reply was lost.
@@ -87,7 +87,7 @@ fn read_newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
     Ok(records
         .sound
         .into_iter()
-        .filter_map(|found| Some((found.label?.backup, found.id)))
+        .filter_map(|parsed| Some((parsed.label?.backup, parsed.id)))
         .collect())
 }
 
@@ -103,7 +103,7 @@ fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
         Err(_) => Ok(vec![]),
         Ok(_) => {
             let damage = repo.state.damage.lock();
-            Ok(last.packs.iter().filter(|pack| !damage.contains(&pack.id)).cloned().collect())
+            Ok(last.packs.iter().filter(|pack| !damage.is_damaged(&pack.id)).cloned().collect())
         }
     }
 }
@@ -113,13 +113,13 @@ fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
 fn retain_used_blobs(
     packs: &mut Vec<IndexPack>,
     contents: &SnapshotContents,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<()> {
     let chunks = FileChunks::new(&contents.chunks, 0..contents.chunks.len())
         .collect::<Result<Vec<BlobId>>>()?;
     let sizes: HashMap<BlobId, u64> =
         packs.iter().flat_map(|pack| &pack.blobs).map(|blob| (blob.id, blob.size())).collect();
-    if chunks.iter().map(|id| sizes.get(id)).sum::<Option<u64>>() != Some(tally.bytes()) {
+    if chunks.iter().map(|id| sizes.get(id)).sum::<Option<u64>>() != Some(tracker.bytes()) {
         return Err(Error::integrity(
             "the stored part of the WAL archive is different from its source, and was discarded",
         ));
@@ -136,7 +136,7 @@ fn publish(
     mut contents: SnapshotContents,
     packs: Vec<IndexPack>,
     uploader: &Uploader,
-    tally: &Tally,
+    tracker: &JobTracker,
 ) -> Result<StoredSnapshot> {
     let written = uploader.written().clone();
     let older_packs =
@@ -152,7 +152,7 @@ fn publish(
     );
     // Forget the newest snapshots for now: the snapshot file may exist even if its write fails.
     let published = repo.state.wal_cache.lock().published.take();
-    let (snapshot, stored) = put::write_record(repo, contents, &written, tally, check)?;
+    let (snapshot, stored) = put::write_record(repo, contents, &written, tracker, check)?;
     let mut cache = repo.state.wal_cache.lock();
     let earlier = published.into_iter().flatten().take(NEWEST_SNAPSHOTS - 1);
     cache.published = Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());

@@ -1,4 +1,7 @@
 //! The state that is cached between two uploads to a WAL archive.
+//!
+//! The archive consists of parts, each a snapshot with a stretch of WAL. The newest part is
+//! uploaded again as it grows, and reuses the packs of its previous upload.
 
 use super::index_format::{IndexFile, IndexPack};
 use mainstay_model::BackupId;

@@ -16,14 +16,14 @@ const CACHED_WINDOWS: usize = 8;
 
 type WindowSlot = Arc<Mutex<Option<Bytes>>>;
 
-pub struct Windows {
+pub struct WindowCache {
     objects: Arc<dyn Objects>,
     cache: Mutex<VecDeque<((Id, u64), WindowSlot)>>,
 }
 
-impl Windows {
+impl WindowCache {
     pub fn new(objects: Arc<dyn Objects>) -> Self {
-        Windows { objects, cache: Mutex::default() }
+        WindowCache { objects, cache: Mutex::default() }
     }
 
     /// Reads exactly `length` bytes of a pack from `offset`.

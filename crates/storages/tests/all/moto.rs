@@ -19,7 +19,7 @@ async fn the_ordinary_life_of_a_repository() {
     let Some(server) = Moto::start() else { return };
     server.bucket("plain", false);
     let reference = server.reference("plain");
-    let storages = OpenStorages::with_keep_delete(Duration::ZERO).with_parts(5 << 20);
+    let storages = OpenStorages::with_keep_delete(Duration::ZERO).with_multipart_part_size(5 << 20);
     let storage = storages.open(&reference, true).await.unwrap();
     let (mut steps, mut files) = sample();
     let large = noise(11, 24 << 20);

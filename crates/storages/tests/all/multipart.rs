@@ -18,7 +18,7 @@ use std::{
 const TASK_VARIABLE: &str = "MAINSTAY_TEST_UPLOAD";
 
 fn storages(journal_dir: &Path) -> OpenStorages {
-    OpenStorages::new().with_parts(5 << 20).with_uploads(journal_dir.into())
+    OpenStorages::new().with_multipart_part_size(5 << 20).with_state_dir(journal_dir.into())
 }
 
 fn large_source() -> Box<dyn SnapshotSource> {

@@ -139,7 +139,7 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
         fs::write(live.join("large"), &large).unwrap();
         fs::write(live.join("small"), &small).unwrap();
         let before = disk.free();
-        let storages = OpenStorages::new().with_nodes(live.clone());
+        let storages = OpenStorages::new().with_nodes_dir(live.clone());
         let storage = storages.open(&reflink_reference(&storage_dir), true).await.unwrap();
         assert!(storage.uses_reflinks());
         let stored = storage
@@ -328,7 +328,7 @@ async fn the_doctor_tries_it_between_the_databases_and_the_place() {
         let nodes = disk.path().join("nodes");
         fs::create_dir(&nodes).unwrap();
         let spec = reflink_reference(&disk.path().join("place")).storage;
-        let report = OpenStorages::new().with_nodes(nodes.clone()).check(&spec).await.unwrap();
+        let report = OpenStorages::new().with_nodes_dir(nodes.clone()).check(&spec).await.unwrap();
         let reflink = row(&report, "reflink");
         assert_eq!(reflink.ok, supports_reflinks, "{reflink:?}");
         if !supports_reflinks {
@@ -339,7 +339,8 @@ async fn the_doctor_tries_it_between_the_databases_and_the_place() {
         }
         assert!(row(&report, "encryption").optional);
         assert!(row(&report, "disaster_copy").detail.contains("lost together with it"));
-        let report = OpenStorages::new().with_nodes(here.path().into()).check(&spec).await.unwrap();
+        let report =
+            OpenStorages::new().with_nodes_dir(here.path().into()).check(&spec).await.unwrap();
         assert!(row(&report, "reflink").failed(), "{report:#?}");
         assert!(row(&report, "reflink").detail.contains("another file system"), "{report:#?}");
         let left: Vec<_> = fs::read_dir(&nodes)

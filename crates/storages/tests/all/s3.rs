@@ -61,7 +61,7 @@ async fn restic_reads_everything_in_the_bucket() {
     let server = S3Server::start().await;
     let reference = server.reference("", PAGES);
     // Parts so small that packs go up in several.
-    let storages = OpenStorages::new().with_parts(5 << 20);
+    let storages = OpenStorages::new().with_multipart_part_size(5 << 20);
     let storage = storages.open(&reference, true).await.unwrap();
     let (mut steps, mut files) = sample();
     let large = noise(11, 40 << 20);
@@ -248,7 +248,8 @@ async fn a_record_whose_write_is_in_doubt_is_taken_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_fails_leaves_no_parts() {
     let server = S3Server::start().await;
-    let storages = OpenStorages::new().with_timeout(Duration::from_secs(3)).with_parts(5 << 20);
+    let storages =
+        OpenStorages::new().with_timeout(Duration::from_secs(3)).with_multipart_part_size(5 << 20);
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
     server.set_faults(|request| {
         if request.matches("PUT", "partNumber=2") { Fault::Reply(503, "") } else { Fault::None }
@@ -284,8 +285,9 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
         ("an object that stops half way", "GET", "/data/", Fault::StallHalfway),
     ] {
         let server = S3Server::start().await;
-        let storages =
-            OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
+        let storages = OpenStorages::new()
+            .with_timeout(Duration::from_secs(12))
+            .with_multipart_part_size(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let times = Arc::new(AtomicUsize::new(0));
         let bad = fault.clone();
@@ -345,8 +347,9 @@ async fn a_line_that_always_breaks_publishes_nothing() {
 async fn an_upload_whose_end_was_not_heard_of_is_found() {
     for heard in [false, true] {
         let server = S3Server::start().await;
-        let storages =
-            OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
+        let storages = OpenStorages::new()
+            .with_timeout(Duration::from_secs(12))
+            .with_multipart_part_size(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
         server.set_faults(move |request| {

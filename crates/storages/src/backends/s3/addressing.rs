@@ -4,7 +4,7 @@
 use super::{request::Reply, xml};
 use crate::backends::outgoing;
 use mainstay_drivers::{egress::EgressPolicy, proxy, storage::S3Location};
-use mainstay_logins::sigv4::encoded;
+use mainstay_logins::sigv4::{encode_component, encode_path};
 use mainstay_model::{Error, Result, Secret};
 use reqwest::{Certificate, Proxy, Url};
 use std::{net::IpAddr, time::Duration};
@@ -54,9 +54,9 @@ impl S3Addressing {
 
     pub fn target(&self, key: &str, query: &str) -> Result<Target> {
         let path = match &self.bucket {
-            Some(bucket) if key.is_empty() => format!("/{}", encoded(bucket, false)),
-            Some(bucket) => format!("/{}/{}", encoded(bucket, false), encoded(key, true)),
-            None => format!("/{}", encoded(key, true)),
+            Some(bucket) if key.is_empty() => format!("/{}", encode_component(bucket)),
+            Some(bucket) => format!("/{}/{}", encode_component(bucket), encode_path(key)),
+            None => format!("/{}", encode_path(key)),
         };
         let query = if query.is_empty() { String::new() } else { format!("?{query}") };
         let url = Url::parse(&format!("{}{path}{query}", self.base)).map_err(Error::internal)?;
@@ -89,7 +89,7 @@ pub fn parse_endpoint(text: &str) -> Result<Url> {
 /// Builds an HTTP client that also trusts the storage's own certificates, follows no redirects, and
 /// never connects to a forbidden address, even if a name resolves to it later.
 pub fn http_client(location: &S3Location, connect_timeout: Duration) -> Result<reqwest::Client> {
-    ensure_endpoint_allowed(&location.endpoint)?;
+    require_allowed_endpoint(&location.endpoint)?;
     let mut builder = reqwest::Client::builder()
         .no_proxy()
         .http1_only()
@@ -120,7 +120,7 @@ pub fn proxy_for(url: &Url) -> Option<&'static Secret> {
 
 /// Checks the host's addresses in advance. A proxy resolves names itself, so the guarded resolver
 /// never sees them.
-pub async fn ensure_allowed_behind_proxy(url: &Url) -> Result<()> {
+pub async fn require_allowed_behind_proxy(url: &Url) -> Result<()> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     EgressPolicy::default()
         .route("endpoint", url.scheme(), host, url.port_or_known_default().unwrap_or_default())
@@ -129,10 +129,10 @@ pub async fn ensure_allowed_behind_proxy(url: &Url) -> Result<()> {
 }
 
 /// Rejects an endpoint that is a forbidden IP address. The resolver is not called for IP addresses.
-fn ensure_endpoint_allowed(text: &str) -> Result<()> {
+fn require_allowed_endpoint(text: &str) -> Result<()> {
     let address = ip_literal(&parse_endpoint(text)?);
     address.map_or(Ok(()), |address| {
-        outgoing::ensure_allowed(address).map_err(|e| e.with_field("endpoint"))
+        outgoing::require_allowed_address(address).map_err(|e| e.with_field("endpoint"))
     })
 }
 
@@ -159,7 +159,7 @@ fn ip_literal(url: &Url) -> Option<IpAddr> {
 }
 
 /// Whether the reply is the result of `GetBucketLocation`.
-pub fn is_location(reply: &Reply) -> bool {
+pub fn is_location_reply(reply: &Reply) -> bool {
     xml::parse(&reply.body, |root| root.tag_name().name() == "LocationConstraint").unwrap_or(false)
 }
 
@@ -170,11 +170,11 @@ pub fn bucket_region(reply: &Reply) -> Option<String> {
             && region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
     };
     let from_header = reply.header("x-amz-bucket-region").map(str::to_owned);
-    let from_body = match reply.is_success() && is_location(reply) {
+    let from_body = match reply.is_success() && is_location_reply(reply) {
         true => {
             xml::parse(&reply.body, |root| root.text().unwrap_or_default().trim().to_owned()).ok()
         }
-        false => xml::wanted_region(&reply.body),
+        false => xml::signing_region(&reply.body),
     };
     // These are the legacy names of Amazon's first two regions.
     let from_body = from_body.map(|region| match region.as_str() {
@@ -241,14 +241,14 @@ mod tests {
             "http://[::ffff:a9fe:a9fe]:9000",
             "http://[fe80::1]",
         ] {
-            let refused = ensure_endpoint_allowed(bad).expect_err(bad);
+            let refused = require_allowed_endpoint(bad).expect_err(bad);
             assert_eq!(
                 (refused.code.as_str(), refused.field.as_deref()),
                 ("address_refused", Some("endpoint")),
                 "{bad}"
             );
         }
-        assert_eq!(ensure_endpoint_allowed("http://127.0.0.1:9000"), Ok(()));
+        assert_eq!(require_allowed_endpoint("http://127.0.0.1:9000"), Ok(()));
     }
 
     #[test]

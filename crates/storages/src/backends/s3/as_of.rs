@@ -36,7 +36,9 @@ impl BucketAsOf {
     /// Caches the version that the object had at this time, and returns it. Returns `None` if the
     /// object did not exist.
     pub fn select_version(&self, history: &ObjectHistory) -> Option<ListedObject> {
-        let version = history.as_of(self.time, Timestamp::MIN)?;
+        // A deleted pack stays readable, however long ago it was deleted.
+        let packs_deleted_since = Timestamp::MIN;
+        let version = history.as_of(self.time, packs_deleted_since)?;
         self.cache().versions.insert(history.key.clone(), version.id.clone());
         Some(ListedObject {
             key: history.key.clone(),

@@ -23,7 +23,11 @@ pub fn open_bucket(
     // A shorter timeout than usual means that a user is waiting.
     let limits = Limits {
         timeout,
-        busy: if timeout < defaults.timeout { timeout } else { defaults.busy },
+        busy_retry_time: if timeout < defaults.timeout {
+            timeout
+        } else {
+            defaults.busy_retry_time
+        },
         ..defaults
     };
     let client = Client::new(&location.bucket, location, Some(secret), limits, Arc::default())?;
@@ -32,8 +36,10 @@ pub fn open_bucket(
 
 impl BucketReader for S3 {
     fn list(&self) -> Result<BTreeMap<String, u64>> {
-        let objects =
-            self.client.wait(self.list_objects(&self.prefix)).map_err(|e| self.bucket_error(e))?;
+        let objects = self
+            .client
+            .block_on(self.list_objects(&self.prefix))
+            .map_err(|e| self.bucket_error(e))?;
         Ok(objects
             .into_iter()
             .filter_map(|object| Some((object.key.strip_prefix(&self.prefix)?.into(), object.size)))
@@ -95,7 +101,7 @@ impl Read for ObjectReader {
         let length = (self.size - self.offset).min(buffer.len() as u64) as usize;
         let bytes = s3
             .client
-            .wait(s3.read_range(&self.key, self.offset, length))
+            .block_on(s3.read_range(&self.key, self.offset, length))
             .map_err(|e| io::Error::other(s3.bucket_error(e)))?;
         buffer[..length].copy_from_slice(&bytes);
         self.offset += length as u64;

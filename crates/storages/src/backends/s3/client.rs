@@ -8,14 +8,14 @@
 
 use super::{
     addressing::{
-        S3Addressing, Target, bucket_region, ensure_allowed_behind_proxy, is_location,
-        parse_endpoint, proxy_for, supports_virtual_host,
+        S3Addressing, Target, bucket_region, is_location_reply, parse_endpoint, proxy_for,
+        require_allowed_behind_proxy, supports_virtual_host,
     },
     as_of::BucketAsOf,
     listing::parse_page,
     login::{Login, Logins},
     multipart_journal::MultipartJournal,
-    request::{BucketRequest, LARGE_BYTES, Reply, retry_reason},
+    request::{BucketRequest, LARGE_TRANSFER_BYTES, Reply, retry_reason},
 };
 use crate::{
     backends::last_progress::LastProgress,
@@ -49,20 +49,20 @@ pub struct Limits {
     /// How long the server may be silent or unreachable before a request fails.
     pub timeout: Duration,
     /// How long a transfer is retried while the server answers with retryable errors, such as 503.
-    pub busy: Duration,
+    pub busy_retry_time: Duration,
     /// The part size of multipart uploads, which larger objects use.
-    pub part: usize,
+    pub part_bytes: usize,
     /// The most concurrent requests. Large and small requests each have this limit.
-    pub requests: usize,
+    pub max_requests: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Limits {
             timeout: Duration::from_secs(60),
-            busy: Duration::from_secs(15 * 60),
-            part: 32 << 20,
-            requests: 8,
+            busy_retry_time: Duration::from_secs(15 * 60),
+            part_bytes: 32 << 20,
+            max_requests: 8,
         }
     }
 }
@@ -87,7 +87,7 @@ pub struct Client {
     large_permits: Semaphore,
     small_permits: Semaphore,
     /// Whether the server supports `DeleteObjects`. True until the server refuses it.
-    pub deletes_batches: AtomicBool,
+    pub supports_batch_delete: AtomicBool,
     addressing: OnceCell<S3Addressing>,
     /// Whether the server supports `If-None-Match` on writes. True until the server refuses it.
     supports_if_none_match: AtomicBool,
@@ -129,9 +129,9 @@ impl Client {
             journal: None,
             logins: Logins::new(Login::new(location, secret)),
             handle: Handle::current(),
-            large_permits: Semaphore::new(limits.requests),
-            small_permits: Semaphore::new(limits.requests),
-            deletes_batches: AtomicBool::new(true),
+            large_permits: Semaphore::new(limits.max_requests),
+            small_permits: Semaphore::new(limits.max_requests),
+            supports_batch_delete: AtomicBool::new(true),
             addressing: OnceCell::new(),
             supports_if_none_match: AtomicBool::new(true),
             given_up_at: Mutex::default(),
@@ -160,15 +160,15 @@ impl Client {
 
     /// Blocks on `work`. Must be called on a thread of the storage pool, as it panics on a worker
     /// of the runtime.
-    pub fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         self.handle.block_on(work)
     }
 
-    pub fn is_conditional(&self) -> bool {
+    pub fn supports_conditional_writes(&self) -> bool {
         self.supports_if_none_match.load(Ordering::Relaxed)
     }
 
-    pub fn forget_conditional(&self) {
+    pub fn disable_conditional_writes(&self) {
         self.supports_if_none_match.store(false, Ordering::Relaxed);
     }
 
@@ -241,8 +241,8 @@ impl Client {
         }
     }
 
-    /// Sends the request with this addressing, and retries until `timeout` or [`Limits::busy`] has
-    /// passed.
+    /// Sends the request with this addressing, and retries until `timeout` or
+    /// [`Limits::busy_retry_time`] has passed.
     pub async fn send_to(
         &self,
         addressing: &S3Addressing,
@@ -259,7 +259,7 @@ impl Client {
         let busy_timeout = if timeout < self.limits.timeout || pool::is_in_quick_lane() {
             timeout
         } else {
-            self.limits.busy
+            self.limits.busy_retry_time
         };
         let mut attempts = 0;
         loop {
@@ -282,7 +282,7 @@ impl Client {
             {
                 // A short request that gives up on a busy server must not shorten the timeout of
                 // transfers that may still wait.
-                if !failure.is_busy || busy_timeout >= self.limits.busy {
+                if !failure.is_busy || busy_timeout >= self.limits.busy_retry_time {
                     self.record_outcome(false);
                 }
                 return Err(self.unreachable_error(
@@ -373,7 +373,7 @@ impl Client {
             .map_err(|e| (e.message.clone(), Some(e)))?;
         // Without TLS, nothing else protects against a name that now resolves to another address.
         if self.is_proxied && url.scheme() == "http" {
-            ensure_allowed_behind_proxy(&url)
+            require_allowed_behind_proxy(&url)
                 .await
                 .map_err(|e| (e.message.clone(), Some(e).filter(|e| !e.is_transient())))?;
         }
@@ -411,11 +411,11 @@ impl Client {
         let status = response.status().as_u16();
         let headers = response.headers().clone();
         let is_large = |received: usize| {
-            received > LARGE_BYTES
+            received > LARGE_TRANSFER_BYTES
                 || headers
                     .get("content-length")
                     .and_then(parse_length)
-                    .is_some_and(|n| n > LARGE_BYTES)
+                    .is_some_and(|n| n > LARGE_TRANSFER_BYTES)
         };
         let mut body = BytesMut::new();
         while let Some(piece) = response.chunk().await.map_err(describe_error)? {
@@ -511,7 +511,7 @@ fn describe_error(e: reqwest::Error) -> (String, Option<Error>) {
 async fn detect_addressing(client: &Client) -> Result<S3Addressing> {
     let location = &client.location;
     if client.is_proxied {
-        ensure_allowed_behind_proxy(&parse_endpoint(&location.endpoint)?).await?;
+        require_allowed_behind_proxy(&parse_endpoint(&location.endpoint)?).await?;
     }
     let configured_region = location.s3_region.as_deref();
     let styles: &[bool] = match location.path_style {
@@ -555,7 +555,7 @@ async fn request_location(
     // The bucket may be missing, or the reply may come from a server that is not S3. A 403 is
     // ambiguous, so path style is preferred unless it is turned off.
     let is_denied = reply.status == 403 && client.location.path_style == PathStyle::Off;
-    let is_understood = is_denied || reply.is_success() && is_location(&reply);
+    let is_understood = is_denied || reply.is_success() && is_location_reply(&reply);
     let is_wrong_style = !addressing.is_path_style() && !is_understood;
     if is_wrong_style || reply.status == 404 {
         return Err(client.response_error("finding", "", &reply));

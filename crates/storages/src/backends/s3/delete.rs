@@ -40,7 +40,7 @@ impl S3 {
 
     /// Returns the keys that are not known to be deleted.
     async fn delete_batch(&self, keys: &[String]) -> Result<Vec<String>> {
-        if keys.len() < 2 || !self.client.deletes_batches.load(Ordering::Relaxed) {
+        if keys.len() < 2 || !self.client.supports_batch_delete.load(Ordering::Relaxed) {
             return Ok(keys.to_vec());
         }
         let objects: String = keys
@@ -60,7 +60,7 @@ impl S3 {
             )
             .await?;
         if !reply.is_success() {
-            self.client.deletes_batches.store(false, Ordering::Relaxed);
+            self.client.supports_batch_delete.store(false, Ordering::Relaxed);
             return Ok(keys.to_vec());
         }
         Ok(failed_keys(&reply)

@@ -10,6 +10,10 @@
 //!   prune after it.
 //!
 //! Names are hashes, so the first pages of a long list are a fair sample of it.
+//!
+//! The repository has restic's layout: a config, and directories of key files, snapshot files,
+//! index files and packs (data files). The catalogue is Mainstay's own list of backups. A foreign
+//! change is one that Mainstay did not make.
 
 use super::{
     client::Client, listing::parse_page, prefix::S3, request::BucketRequest,
@@ -31,8 +35,8 @@ use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 /// with `config`, so one listing shows the versions of both.
 pub const TOMBSTONE: &str = "config.removed";
 /// How many pages of each directory are listed: one for the daily check, and more after a disaster.
-const BRIEF_PAGES: usize = 1;
-const THOROUGH_PAGES: usize = 20;
+const DAILY_CHECK_PAGES: usize = 1;
+const RECOVERY_PAGES: usize = 20;
 /// The most objects of a directory that are examined with a request each.
 const SAMPLE_SIZE: usize = 5;
 const MAX_SNAPSHOT_FILES: usize = 100;
@@ -63,7 +67,8 @@ struct Directory {
 impl Directory {
     /// Drops the objects that already existed at `time`.
     fn written_after(mut self, time: Option<Timestamp>) -> Self {
-        self.objects.retain(|history| time.is_none_or(|time| history.original(time).is_none()));
+        self.objects
+            .retain(|history| time.is_none_or(|time| history.original_version(time).is_none()));
         self
     }
 
@@ -72,7 +77,7 @@ impl Directory {
         self.objects
             .iter()
             .filter(|history| history.current().is_none())
-            .filter_map(|history| Some((history, history.changed_at()?)))
+            .filter_map(|history| Some((history, history.replaced_at()?)))
     }
 
     fn has_objects(&self) -> bool {
@@ -80,11 +85,11 @@ impl Directory {
     }
 
     /// Reports when the last burst of deletions began, if no object is left.
-    fn find_emptying(&self) -> Option<Finding> {
+    fn find_mass_deletion(&self) -> Option<Finding> {
         let last_write = self
             .objects
             .iter()
-            .filter_map(|history| history.original(Timestamp::MAX))
+            .filter_map(|history| history.latest_original_version())
             .map(|version| version.at)
             .max()?;
         let mut times: Vec<Timestamp> =
@@ -104,35 +109,37 @@ impl Directory {
 
 impl S3 {
     /// Returns the objects of one repository in the bucket.
-    pub fn for_repository(client: Arc<Client>, (project, cluster, edition): &RepositoryId) -> Self {
-        S3::new(client, &format!("{project}/{}", directory_name(cluster, *edition)))
+    pub fn for_repository(
+        client: Arc<Client>,
+        (project, cluster, repository_number): &RepositoryId,
+    ) -> Self {
+        S3::new(client, &format!("{project}/{}", directory_name(cluster, *repository_number)))
     }
 
     /// Lists the storage's repositories, including deleted ones.
     pub fn all_repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let S3 { client, prefix, .. } = S3::new(client, "");
         let mut repositories = Vec::new();
-        let top_level = client.wait(client.all_directories(&prefix))?;
+        let top_level = client.block_on(client.all_directories(&prefix))?;
         for project in top_level.iter().filter_map(|name| ProjectId::parse(name)) {
-            let names = client.wait(client.all_directories(&format!("{prefix}{project}/")))?;
+            let names = client.block_on(client.all_directories(&format!("{prefix}{project}/")))?;
             repositories.extend(
-                names
-                    .iter()
-                    .filter_map(|name| parse_directory(name))
-                    .map(|(cluster, edition)| (project.clone(), cluster, edition)),
+                names.iter().filter_map(|name| parse_directory(name)).map(
+                    |(cluster, repository_number)| (project.clone(), cluster, repository_number),
+                ),
             );
         }
         Ok(repositories)
     }
 
-    /// Searches the `expected` repositories of this edition, or all repositories. Returns `None` if
-    /// the bucket keeps no versions.
+    /// Searches the `expected` repositories with this number, or all repositories. Returns `None`
+    /// if the bucket keeps no versions.
     pub fn find_deletions(
         client: &Arc<Client>,
         expected: Option<&[ExpectedRepository]>,
-        edition: u32,
+        repository_number: u32,
     ) -> Result<Option<Vec<ForeignDeletion>>> {
-        if !client.wait(S3::new(client.clone(), "").has_versions())? {
+        if !client.block_on(S3::new(client.clone(), "").has_versions())? {
             return Ok(None);
         }
         let repositories: Vec<(RepositoryId, Option<&ExpectedRepository>)> = match expected {
@@ -140,7 +147,7 @@ impl S3 {
                 .iter()
                 .map(|repository| {
                     (
-                        (repository.project.clone(), repository.cluster.clone(), edition),
+                        (repository.project.clone(), repository.cluster.clone(), repository_number),
                         Some(repository),
                     )
                 })
@@ -165,7 +172,7 @@ impl S3 {
                     .collect(),
             )
         });
-        client.wait(searches.buffered(client.limits.requests).try_concat()).map(Some)
+        client.block_on(searches.buffered(client.limits.max_requests).try_concat()).map(Some)
     }
 
     /// Whether the bucket may have old versions.
@@ -181,7 +188,7 @@ impl S3 {
     async fn config_history(&self) -> Result<Option<ConfigHistory>> {
         let mut histories = Vec::new();
         self.client
-            .histories(&format!("{}config", self.prefix), THOROUGH_PAGES, |history| {
+            .for_each_history(&format!("{}config", self.prefix), RECOVERY_PAGES, |history| {
                 histories.push(history)
             })
             .await?;
@@ -205,10 +212,10 @@ impl S3 {
 
     /// Fails if somebody deleted the repository and its old versions still exist. A new repository
     /// with the same prefix would have another master key, so the old one could not be undeleted.
-    pub(super) async fn ensure_not_deleted(&self) -> Result<()> {
+    pub(super) async fn require_not_deleted(&self) -> Result<()> {
         match self.config_history().await {
             Ok(Some(ConfigHistory { history, is_removed: false, .. }))
-                if history.current().is_none() && history.changed_at().is_some() =>
+                if history.current().is_none() && history.replaced_at().is_some() =>
             {
                 let url = self.url(&self.prefix);
                 let name = &self.client.name;
@@ -237,7 +244,7 @@ impl S3 {
         if config.is_removed && expected.is_none() {
             return Ok(vec![]);
         }
-        let pages = if expected.is_some() { BRIEF_PAGES } else { THOROUGH_PAGES };
+        let pages = if expected.is_some() { DAILY_CHECK_PAGES } else { RECOVERY_PAGES };
         let directory = async |name, noun| {
             Ok::<_, Error>(
                 self.read_directory(name, noun, pages)
@@ -252,7 +259,7 @@ impl S3 {
             directory("data", "data file"),
         )?;
         let mut findings = Vec::from_iter(self.find_changed_config(&config.history).await?);
-        findings.extend(keys.find_emptying());
+        findings.extend(keys.find_mass_deletion());
         match expected {
             Some(expected) => {
                 findings.extend(self.find_deleted_snapshots(expected).await?);
@@ -264,13 +271,13 @@ impl S3 {
             }
             None => {
                 let is_pruned = |at| findings.is_empty() && index.changed_after(at);
-                let emptied = snapshot_files.find_emptying().filter(|(_, at)| !is_pruned(*at));
+                let emptied = snapshot_files.find_mass_deletion().filter(|(_, at)| !is_pruned(*at));
                 findings.extend(emptied);
                 findings.extend(self.find_deleted_locked_snapshots(&snapshot_files).await?);
             }
         }
         if snapshot_files.has_objects() || !findings.is_empty() {
-            findings.extend([&index, &packs].into_iter().filter_map(Directory::find_emptying));
+            findings.extend([&index, &packs].into_iter().filter_map(Directory::find_mass_deletion));
         }
         for directory in [&keys, &snapshot_files, &index, &packs] {
             findings.extend(self.find_overwritten(directory).await?);
@@ -286,7 +293,7 @@ impl S3 {
     ) -> Result<Directory> {
         let prefix = format!("{}{name}/", self.prefix);
         let mut objects = Vec::new();
-        if !self.client.histories(&prefix, pages, |history| objects.push(history)).await? {
+        if !self.client.for_each_history(&prefix, pages, |history| objects.push(history)).await? {
             // Among the markers of a busy WAL archive, the sample may have no current object at
             // all.
             let mut current = Vec::new();
@@ -299,14 +306,16 @@ impl S3 {
             .await?;
             current.retain(|listed| objects.iter().all(|history| history.key != listed.key));
             objects.extend(
-                self.histories_of(current.into_iter().map(|listed| listed.key).collect()).await?,
+                self.fetch_histories(current.into_iter().map(|listed| listed.key).collect())
+                    .await?,
             );
         }
         Ok(Directory { noun, objects })
     }
 
-    async fn histories_of(&self, keys: Vec<String>) -> Result<Vec<ObjectHistory>> {
-        let requests = stream::iter(keys).map(|key| async move { self.client.history(&key).await });
+    async fn fetch_histories(&self, keys: Vec<String>) -> Result<Vec<ObjectHistory>> {
+        let requests =
+            stream::iter(keys).map(|key| async move { self.client.fetch_history(&key).await });
         Ok(requests
             .buffered(CONCURRENCY)
             .try_collect::<Vec<_>>()
@@ -330,7 +339,8 @@ impl S3 {
     }
 
     async fn find_changed_config(&self, config: &ObjectHistory) -> Result<Option<Finding>> {
-        let Some((at, original)) = config.changed_at().zip(config.original(Timestamp::MAX)) else {
+        let Some((at, original)) = config.replaced_at().zip(config.latest_original_version())
+        else {
             return Ok(None);
         };
         let Some(current) = config.current() else {
@@ -349,7 +359,7 @@ impl S3 {
             .objects
             .iter()
             .filter_map(|history| {
-                Some((history.changed_at()?, history.current()?, history.key.as_str()))
+                Some((history.replaced_at()?, history.current()?, history.key.as_str()))
             })
             .collect();
         changed.sort_by_key(|(at, ..)| *at);
@@ -384,8 +394,12 @@ impl S3 {
         let description =
             format!("{} of the catalogue went missing", pluralize(missing.len(), "backup"));
         let histories =
-            self.histories_of(missing.into_iter().take(MAX_SNAPSHOT_FILES).collect()).await?;
-        Ok(histories.iter().filter_map(ObjectHistory::changed_at).min().map(|at| (description, at)))
+            self.fetch_histories(missing.into_iter().take(MAX_SNAPSHOT_FILES).collect()).await?;
+        Ok(histories
+            .iter()
+            .filter_map(ObjectHistory::replaced_at)
+            .min()
+            .map(|at| (description, at)))
     }
 
     /// Reports snapshot files that were deleted while locked, which Mainstay never does. The
@@ -396,7 +410,9 @@ impl S3 {
     ) -> Result<Option<Finding>> {
         let mut deleted: Vec<_> = snapshot_files
             .deleted()
-            .filter_map(|(history, at)| Some((history.key.as_str(), history.original(at)?, at)))
+            .filter_map(|(history, at)| {
+                Some((history.key.as_str(), history.original_version(at)?, at))
+            })
             .collect();
         if deleted.is_empty() {
             return Ok(None);
@@ -443,7 +459,7 @@ fn find_deleted_packs(packs: &Directory, completed_at: Time) -> Option<Finding> 
     let completed_at = Timestamp::from_microsecond(completed_at.micros()).ok()?;
     let first = packs
         .deleted()
-        .filter(|(pack, at)| *at > completed_at && pack.original(completed_at).is_some())
+        .filter(|(pack, at)| *at > completed_at && pack.original_version(completed_at).is_some())
         .map(|(_, at)| at)
         .min()?;
     Some(("data files that a damaged backup may need were deleted".into(), first))
@@ -458,7 +474,7 @@ mod tests {
     fn a_directory_was_emptied_when_its_last_burst_of_deletions_began() {
         let emptied = |objects: &[&[(i64, &str)]]| {
             let objects = objects.iter().map(|events| history("k", events)).collect();
-            Directory { noun: "file", objects }.find_emptying().map(|(_, at)| at.as_second())
+            Directory { noun: "file", objects }.find_mass_deletion().map(|(_, at)| at.as_second())
         };
         let expired = [(1, "a"), (50, "")];
         let first = [(2, "b"), (100, "")];

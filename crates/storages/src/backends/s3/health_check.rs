@@ -11,7 +11,7 @@ use super::{
     request::{BucketRequest, Reply, describe_reply, http_date},
     xml,
 };
-use crate::backends::check::{is_full, write_row, wrong_setting_row};
+use crate::backends::check::{is_full, write_test_check, wrong_setting_check};
 use bytes::Bytes;
 use jiff::Timestamp;
 use mainstay_drivers::storage::{S3Location, StorageReport};
@@ -26,24 +26,24 @@ const MAX_SKEW_SECONDS: i64 = 300;
 const MIN_PART_BYTES: usize = 5 << 20;
 
 pub async fn check(s3: &S3) -> StorageReport {
-    let mut rows = Vec::new();
-    let is_reached = check_access(s3, &mut rows).await;
+    let mut checks = Vec::new();
+    let is_reached = check_access(s3, &mut checks).await;
     if let Some(past_view) = &s3.client.past_view {
-        rows.push(Check::skipped("write", past_view.read_only_message(&s3.client.name)));
+        checks.push(Check::skipped("write", past_view.read_only_message(&s3.client.name)));
     } else if is_reached {
         let probe = Probe {
             s3,
             key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()),
         };
-        let is_storage_full = probe.run(&mut rows).await;
+        let is_storage_full = probe.run(&mut checks).await;
         let versioning = check_versioning(s3).await;
         let is_versioned = versioning.ok;
-        rows.push(versioning);
-        rows.push(check_object_lock(s3).await);
+        checks.push(versioning);
+        checks.push(check_object_lock(s3).await);
         let rules = read_lifecycle_rules(s3).await;
-        rows.push(check_lifecycle(s3, &rules));
-        rows.extend(is_versioned.then(|| check_old_versions(s3, &rules)));
-        rows.push(match is_storage_full {
+        checks.push(check_lifecycle(s3, &rules));
+        checks.extend(is_versioned.then(|| check_old_versions(s3, &rules)));
+        checks.push(match is_storage_full {
             true => Check::new(
                 "space",
                 false,
@@ -55,10 +55,10 @@ pub async fn check(s3: &S3) -> StorageReport {
             ),
         });
     }
-    StorageReport { rows, free_bytes: None, total_bytes: None }
+    StorageReport { rows: checks, free_bytes: None, total_bytes: None }
 }
 
-fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
+fn outcome_check(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
         Err(e) => Check::new(name, false, e),
@@ -66,7 +66,7 @@ fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
 }
 
 /// Checks the login, the bucket and the clock skew. Returns whether the bucket could be listed.
-async fn check_access(s3: &S3, rows: &mut Vec<Check>) -> bool {
+async fn check_access(s3: &S3, checks: &mut Vec<Check>) -> bool {
     let list = BucketRequest::new(Method::GET, "")
         .query("list-type", "2")
         .query("max-keys", "1")
@@ -89,20 +89,20 @@ async fn check_access(s3: &S3, rows: &mut Vec<Check>) -> bool {
     let success_detail = format!("login successful; requests use {style} and the region {region}");
     let date = reply.as_ref().ok().and_then(|reply| http_date(reply.header("date")?));
     let is_reached = reply.is_ok();
-    rows.push(outcome_row("reach", reply.map(drop), &success_detail));
-    rows.extend(cause);
+    checks.push(outcome_check("reach", reply.map(drop), &success_detail));
+    checks.extend(cause);
     if is_reached {
-        rows.push(check_clock(date));
+        checks.push(check_clock(date));
     }
     is_reached
 }
 
-/// Returns a row that names the setting which caused `error`. `code` is the server's error code.
+/// Returns a check that names the setting which caused `error`. `code` is the server's error code.
 fn wrong_setting(s3: &S3, error: &Error, code: &str) -> Option<Check> {
     match error.code {
         ErrorCode::DestinationAuth => {
             let (setting, options) = s3.client.logins.current().wrong_setting(code);
-            Some(wrong_setting_row(setting, &s3.client.name, options))
+            Some(wrong_setting_check(setting, &s3.client.name, options))
         }
         ErrorCode::NoBucket => {
             Some(Check::new("bucket", false, "the server does not have this bucket"))
@@ -144,40 +144,40 @@ struct Probe<'a> {
 
 impl Probe<'_> {
     /// Tests each operation on the object. Returns whether the storage is full.
-    async fn run(&self, rows: &mut Vec<Check>) -> bool {
+    async fn run(&self, checks: &mut Vec<Check>) -> bool {
         let content: Bytes =
             (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
         let write_result =
             self.s3.client.send_ok("writing", &self.put_request(&content)).await.map(drop);
         let is_written = write_result.is_ok();
         let is_storage_full = is_full(&write_result);
-        rows.push(write_row("write", write_result, "a test object was written"));
+        checks.push(write_test_check("write", write_result, "a test object was written"));
         if !is_written {
             return is_storage_full;
         }
-        rows.push(outcome_row(
+        checks.push(outcome_check(
             "read",
             self.check_read(&content).await,
             "the test object was read back and is identical",
         ));
-        rows.push(outcome_row(
+        checks.push(outcome_check(
             "ranged_read",
             self.check_ranged_read(&content).await,
             "a part of the test object was read back",
         ));
-        rows.push(outcome_row(
+        checks.push(outcome_check(
             "list_after_write",
             self.check_listing(true).await,
             "the test object was in the list immediately",
         ));
-        rows.push(self.check_conditional_put(&content).await);
-        rows.push(self.check_checksums().await);
-        rows.push(outcome_row(
+        checks.push(self.check_conditional_put(&content).await);
+        checks.push(self.check_checksums().await);
+        checks.push(outcome_check(
             "multipart",
             self.check_multipart().await,
             "a multipart upload was started and aborted, and nothing is left of it",
         ));
-        rows.push(self.check_delete().await);
+        checks.push(self.check_delete().await);
         false
     }
 
@@ -279,7 +279,7 @@ impl Probe<'_> {
             .await?;
         let upload_id = xml::parse(&created.body, |root| xml::text(root, "UploadId"))?;
         let part = self.s3.upload_part(&key, &upload_id, 1, &content).await.map(drop);
-        match (entry, self.s3.abort(&key, &upload_id).await) {
+        match (entry, self.s3.abort_upload(&key, &upload_id).await) {
             (Some(entry), true) => entry.remove(),
             (Some(entry), false) => entry.mark_interrupted(),
             _ => {}
@@ -314,7 +314,7 @@ impl Probe<'_> {
                 ),
             ),
             Err(e) => Check::new(name, false, e),
-            Ok(()) => outcome_row(
+            Ok(()) => outcome_check(
                 name,
                 self.check_listing(false).await,
                 "the test object was deleted, and is no longer in the list",

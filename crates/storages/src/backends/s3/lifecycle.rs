@@ -16,9 +16,14 @@ pub struct Rules {
     pub expires_versions: bool,
 }
 
-/// The harmful effect of a rule, or `None` if it is harmless. The error is the reason why the
-/// effect is unknown.
-type Verdict = Result<Option<String>, String>;
+/// What a rule would do to backups.
+enum Verdict {
+    Harmless,
+    /// The rule would delete or archive backups, in the way described.
+    Harmful(String),
+    /// The rule is not understood, for this reason.
+    Unknown(String),
+}
 
 impl Rules {
     pub fn read(root: Node, prefix: &str) -> Rules {
@@ -30,17 +35,17 @@ impl Rules {
             let verdict = match node.tag_name().name() {
                 "Rule" => evaluate_rule(node, prefix),
                 // MinIO stores here when the rules were last changed.
-                "ExpiryUpdatedAt" => Ok(None),
-                other => Err(format!("\"{}\" is unknown", sanitize(other))),
+                "ExpiryUpdatedAt" => Verdict::Harmless,
+                other => Verdict::Unknown(format!("\"{}\" is unknown", sanitize(other))),
             };
             rules.expires_versions |= expires_versions(node, prefix);
             let name = Some(text(node, "ID"))
                 .filter(|id| !id.is_empty())
                 .map_or(format!("rule {}", index + 1), |id| format!("\"{}\"", sanitize(&id)));
             match verdict {
-                Ok(None) => {}
-                Ok(Some(effect)) => rules.harmful.push(format!("{name} ({effect})")),
-                Err(reason) => rules.unknown.push(format!("{name} ({reason})")),
+                Verdict::Harmless => {}
+                Verdict::Harmful(effect) => rules.harmful.push(format!("{name} ({effect})")),
+                Verdict::Unknown(reason) => rules.unknown.push(format!("{name} ({reason})")),
             }
         }
         rules
@@ -58,11 +63,11 @@ fn child<'a, 'i>(node: Node<'a, 'i>, name: &str) -> Option<Node<'a, 'i>> {
 fn evaluate_rule(rule: Node, prefix: &str) -> Verdict {
     let status = text(rule, "Status");
     match (child(rule, "Action"), status.as_str()) {
-        (_, "Disabled") => Ok(None),
+        (_, "Disabled") => Verdict::Harmless,
         (Some(action), _) => evaluate_google_rule(rule, action, prefix),
         (None, "Enabled") => evaluate_amazon_rule(rule, prefix),
-        (None, "") => Err("it has no status and no action".into()),
-        (None, other) => Err(format!("its status is \"{}\"", sanitize(other))),
+        (None, "") => Verdict::Unknown("it has no status and no action".into()),
+        (None, other) => Verdict::Unknown(format!("its status is \"{}\"", sanitize(other))),
     }
 }
 
@@ -89,16 +94,16 @@ fn overlaps(rule_prefix: &str, prefix: &str) -> bool {
 }
 
 /// Returns the first harmful verdict, or else the first unknown one.
-fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
+fn worst_verdict(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     let mut unknown = None;
     for verdict in verdicts {
         match verdict {
-            Ok(None) => {}
-            Ok(Some(effect)) => return Ok(Some(effect)),
-            Err(reason) => unknown = unknown.or(Some(reason)),
+            Verdict::Harmless => {}
+            Verdict::Harmful(effect) => return Verdict::Harmful(effect),
+            Verdict::Unknown(reason) => unknown = unknown.or(Some(reason)),
         }
     }
-    unknown.map_or(Ok(None), Err)
+    unknown.map_or(Verdict::Harmless, Verdict::Unknown)
 }
 
 fn evaluate_amazon_rule(rule: Node, prefix: &str) -> Verdict {
@@ -106,49 +111,54 @@ fn evaluate_amazon_rule(rule: Node, prefix: &str) -> Verdict {
     let rule_prefix = find("Prefix").and_then(|n| n.text()).unwrap_or_default();
     // A rule with a tag filter never matches, as Mainstay's objects have no tags.
     if find("Tag").is_some() || !overlaps(rule_prefix, prefix) {
-        return Ok(None);
+        return Verdict::Harmless;
     }
     let evaluate_action = |node: Node| match node.tag_name().name() {
-        "ID" | "Status" | "Filter" | "Prefix" => Ok(None),
+        "ID" | "Status" | "Filter" | "Prefix" => Verdict::Harmless,
         // These affect only deleted objects and unfinished uploads.
         "NoncurrentVersionExpiration"
         | "AbortIncompleteMultipartUpload"
-        | "DelMarkerExpiration" => Ok(None),
+        | "DelMarkerExpiration" => Verdict::Harmless,
         "Expiration" => evaluate_expiration(node),
         "Transition" => evaluate_transition(node, "objects"),
         // Noncurrent versions must stay readable, as deleted backups are recovered from them.
         "NoncurrentVersionTransition" => evaluate_transition(node, "old versions"),
-        other => Err(format!("\"{}\" is unknown", sanitize(other))),
+        other => Verdict::Unknown(format!("\"{}\" is unknown", sanitize(other))),
     };
-    worst(elements(rule).map(evaluate_action)).map(|effect| {
-        effect.map(|effect| format!("prefix \"{}\", {effect}", sanitize(rule_prefix)))
-    })
+    match worst_verdict(elements(rule).map(evaluate_action)) {
+        Verdict::Harmful(effect) => {
+            Verdict::Harmful(format!("prefix \"{}\", {effect}", sanitize(rule_prefix)))
+        }
+        other => other,
+    }
 }
 
 /// A transition to an archive tier is harmful: an object there cannot be read until it was
 /// restored, which takes hours.
 fn evaluate_transition(node: Node, subject: &str) -> Verdict {
     match text(node, "StorageClass").as_str() {
-        class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives {subject} to {class}"))),
-        "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
-        "INTELLIGENT_TIERING" => Err(format!(
+        class @ ("GLACIER" | "DEEP_ARCHIVE") => {
+            Verdict::Harmful(format!("archives {subject} to {class}"))
+        }
+        "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Verdict::Harmless,
+        "INTELLIGENT_TIERING" => Verdict::Unknown(format!(
             "it moves {subject} to INTELLIGENT_TIERING, whose archive tiers must be off"
         )),
-        other => Err(format!("it moves {subject} to \"{}\"", sanitize(other))),
+        other => Verdict::Unknown(format!("it moves {subject} to \"{}\"", sanitize(other))),
     }
 }
 
 fn evaluate_expiration(node: Node) -> Verdict {
     match (text(node, "Days"), text(node, "Date"), text(node, "ExpiredObjectDeleteMarker")) {
         (days, _, _) if !days.is_empty() => {
-            Ok(Some(format!("deletes after {} days", sanitize(&days))))
+            Verdict::Harmful(format!("deletes after {} days", sanitize(&days)))
         }
         (_, date, _) if !date.is_empty() => {
-            Ok(Some(format!("deletes from {} on", sanitize(&date))))
+            Verdict::Harmful(format!("deletes from {} on", sanitize(&date)))
         }
         // This removes only expired delete markers.
-        (_, _, delete_marker) if !delete_marker.is_empty() => Ok(None),
-        _ => Err("it has no time for the deletion".into()),
+        (_, _, delete_marker) if !delete_marker.is_empty() => Verdict::Harmless,
+        _ => Verdict::Unknown("it has no time for the deletion".into()),
     }
 }
 
@@ -171,18 +181,18 @@ fn evaluate_google_rule(rule: Node, action: Node, prefix: &str) -> Verdict {
     if !rule_prefixes.is_empty()
         && !rule_prefixes.iter().any(|rule_prefix| overlaps(rule_prefix, prefix))
     {
-        return Ok(None);
+        return Verdict::Harmless;
     }
     let evaluate_action = |node: Node| match node.tag_name().name() {
         "Delete" => evaluate_google_delete(&conditions),
         // All of Google's storage classes can be read at once, and an unfinished upload is not a
         // backup.
-        "SetStorageClass" | "AbortIncompleteMultipartUpload" => Ok(None),
-        other => Err(format!("its action \"{}\" is unknown", sanitize(other))),
+        "SetStorageClass" | "AbortIncompleteMultipartUpload" => Verdict::Harmless,
+        other => Verdict::Unknown(format!("its action \"{}\" is unknown", sanitize(other))),
     };
     match elements(action).next() {
-        Some(_) => worst(elements(action).map(evaluate_action)),
-        None => Err("its action is empty".into()),
+        Some(_) => worst_verdict(elements(action).map(evaluate_action)),
+        None => Verdict::Unknown("its action is empty".into()),
     }
 }
 
@@ -199,15 +209,15 @@ fn evaluate_google_delete(conditions: &[(&str, String)]) -> Verdict {
         _ => false,
     };
     if conditions.iter().any(excludes_backups) {
-        return Ok(None);
+        return Verdict::Harmless;
     }
     let value =
         |name: &str| conditions.iter().find(|(n, _)| *n == name).map(|(_, value)| sanitize(value));
-    Ok(Some(match (value("Age"), value("CreatedBefore")) {
+    Verdict::Harmful(match (value("Age"), value("CreatedBefore")) {
         (Some(days), _) => format!("deletes after {days} days"),
         (None, Some(date)) => format!("deletes everything older than {date}"),
         (None, None) => "deletes objects".into(),
-    }))
+    })
 }
 
 #[cfg(test)]

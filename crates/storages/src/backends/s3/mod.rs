@@ -32,6 +32,7 @@ pub use bucket::open_bucket;
 pub use client::{Client, Limits};
 pub use multipart_journal::MultipartJournals;
 pub use prefix::S3;
+pub use undelete::UndeleteOutcome;
 
 use super::{ManualAccess, Object, Objects, PutOutcome};
 use bytes::Bytes;
@@ -51,7 +52,7 @@ impl S3 {
     /// Checks the whole storage, not a single repository.
     pub fn check(client: Arc<Client>) -> StorageReport {
         let s3 = S3::new(client, "");
-        s3.client.wait(async {
+        s3.client.block_on(async {
             s3.abort_interrupted_uploads().await;
             health_check::check(&s3).await
         })
@@ -60,15 +61,17 @@ impl S3 {
     /// Lists the storage's repositories that have a config.
     pub fn repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let s3 = S3::new(client, "");
-        s3.client.wait(async {
+        s3.client.block_on(async {
             let mut repositories = Vec::new();
             for project in s3.directories(&s3.prefix).await? {
                 let Some(id) = ProjectId::parse(&project) else { continue };
                 let project_prefix = format!("{}{project}/", s3.prefix);
                 for name in s3.directories(&project_prefix).await? {
-                    let Some((cluster, edition)) = parse_directory(&name) else { continue };
+                    let Some((cluster, repository_number)) = parse_directory(&name) else {
+                        continue;
+                    };
                     if s3.head(&format!("{project_prefix}{name}/config")).await?.is_some() {
-                        repositories.push((id.clone(), cluster, edition));
+                        repositories.push((id.clone(), cluster, repository_number));
                     }
                 }
             }
@@ -89,11 +92,11 @@ impl Objects for S3 {
     /// A bucket has no directories to create, so this only checks that no deleted repository is in
     /// the way.
     fn create(&self) -> Result<()> {
-        self.client.wait(self.ensure_not_deleted())
+        self.client.block_on(self.require_not_deleted())
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<Object>> {
-        self.client.wait(async {
+        self.client.block_on(async {
             if kind == FileType::Config {
                 let config = self.head(&self.key(kind, &Id::default())).await?;
                 return Ok(config
@@ -112,7 +115,7 @@ impl Objects for S3 {
             max_response_bytes: usize::MAX,
             ..BucketRequest::new(Method::GET, key.clone())
         };
-        let body = self.client.wait(self.client.send_ok("reading", &request))?.body;
+        let body = self.client.block_on(self.client.send_ok("reading", &request))?.body;
         if kind != FileType::Config && Id::new(Sha256::digest(&body).into()) != *id {
             return Err(Error::integrity(format!(
                 "{} is damaged: its content does not match its hash",
@@ -123,11 +126,11 @@ impl Objects for S3 {
     }
 
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.wait(self.read_range(&self.key(kind, id), offset, length))
+        self.client.block_on(self.read_range(&self.key(kind, id), offset, length))
     }
 
     fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.wait(self.read_range_up_to(&self.key(kind, id), offset, length))
+        self.client.block_on(self.read_range_up_to(&self.key(kind, id), offset, length))
     }
 
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
@@ -135,41 +138,41 @@ impl Objects for S3 {
         // The signature covers the hash, so the server rejects content that does not match the
         // object's name.
         let hash = (kind != FileType::Config).then(|| id.to_hex().to_string());
-        self.client.wait(async {
+        self.client.block_on(async {
             let mut outcome = self.put(&key, content, hash.clone()).await;
             if matches!(&outcome, Err(e) if e.code == ErrorCode::StorageUnfinished) {
                 outcome = self.put(&key, content, hash).await;
             }
             match outcome? {
                 PutOutcome::Written => Ok(()),
-                PutOutcome::AlreadyExists => self.ensure_same_content(&key, content).await,
+                PutOutcome::AlreadyExists => self.require_same_content(&key, content).await,
             }
         })
     }
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
-        self.client.wait(self.delete(&self.key(kind, id)))
+        self.client.block_on(self.delete(&self.key(kind, id)))
     }
 
     fn remove_all(&self, kind: FileType, ids: &[Id]) -> Result<()> {
         let keys: Vec<String> = ids.iter().map(|id| self.key(kind, id)).collect();
-        self.client.wait(self.delete_all(&keys))
+        self.client.block_on(self.delete_all(&keys))
     }
 
     fn sweep(&self, age: Duration) -> Result<()> {
         if self.client.past_view.is_some() {
             return Ok(());
         }
-        self.client.wait(async {
+        self.client.block_on(async {
             self.abort_interrupted_uploads().await;
-            self.abort_older(&self.prefix, age).await
+            self.abort_uploads_older_than(&self.prefix, age).await
         })
     }
 
     /// Deletes the config first, so that an interrupted deletion leaves nothing that looks like a
     /// repository.
     fn destroy(&self) -> Result<()> {
-        self.client.wait(async {
+        self.client.block_on(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
             // A full bucket refuses the tombstone, and must still be emptied.
             let _ = self
@@ -186,7 +189,7 @@ impl Objects for S3 {
                 .map(|object| object.key)
                 .collect();
             self.delete_all(&keys).await?;
-            match self.abort_older(&self.prefix, Duration::ZERO).await {
+            match self.abort_uploads_older_than(&self.prefix, Duration::ZERO).await {
                 Err(e) if e.is_transient() => Err(e),
                 Err(e) => {
                     tracing::warn!("could not look for unfinished uploads: {e}");
@@ -198,7 +201,7 @@ impl Objects for S3 {
     }
 
     fn object_lock_time(&self) -> Result<Option<Timestamp>> {
-        let config = self.client.wait(self.read_lock_config())?;
+        let config = self.client.block_on(self.read_lock_config())?;
         let now = config.as_ref().map(|config| config.now);
         *self.lock_config.lock() = config;
         Ok(now)
@@ -208,7 +211,9 @@ impl Objects for S3 {
         let config = self.lock_config.lock().clone();
         match config {
             None => Ok(()),
-            Some(config) => self.client.wait(self.lock_object(&self.key(kind, id), &config, until)),
+            Some(config) => {
+                self.client.block_on(self.lock_object(&self.key(kind, id), &config, until))
+            }
         }
     }
 

@@ -4,7 +4,7 @@
 use super::{
     multipart_journal::MultipartJournal,
     prefix::S3,
-    request::{BucketRequest, CONFLICT, Reply},
+    request::{BucketRequest, CONFLICT_CODE, Reply},
     xml,
 };
 use crate::backends::PutOutcome;
@@ -19,10 +19,17 @@ use std::{fmt::Write, time::Duration};
 const CONCURRENCY: usize = 3;
 const ABORT_ATTEMPTS: usize = 3;
 
+/// How a multipart upload ended.
+struct UploadEnd {
+    outcome: Result<PutOutcome>,
+    /// Whether no unfinished upload is left on the server.
+    is_cleaned_up: bool,
+}
+
 impl S3 {
     pub(super) async fn put_in_parts(&self, key: &str, content: &[Bytes]) -> Result<PutOutcome> {
         let entry = self.client.journal.as_ref().map(|journal| journal.record(key)).transpose()?;
-        let (outcome, is_cleaned_up) = self.run_upload(key, content).await;
+        let UploadEnd { outcome, is_cleaned_up } = self.run_upload(key, content).await;
         match entry {
             Some(entry) if is_cleaned_up => entry.remove(),
             Some(entry) => entry.mark_interrupted(),
@@ -31,9 +38,8 @@ impl S3 {
         outcome
     }
 
-    /// Runs the whole upload. Returns its outcome, and whether no unfinished upload is left on the
-    /// server.
-    async fn run_upload(&self, key: &str, content: &[Bytes]) -> (Result<PutOutcome>, bool) {
+    /// Creates the upload, sends its parts and completes it.
+    async fn run_upload(&self, key: &str, content: &[Bytes]) -> UploadEnd {
         let created = match self
             .client
             .send_ok(
@@ -44,22 +50,22 @@ impl S3 {
         {
             Ok(created) => created,
             // The upload may have been created although the reply was lost.
-            Err(e) => return (Err(e), false),
+            Err(e) => return UploadEnd { outcome: Err(e), is_cleaned_up: false },
         };
         match self.continue_upload(key, content, &created).await {
-            Ok((put, is_cleaned_up)) => (put, is_cleaned_up),
-            Err(e) => (Err(e), false),
+            Ok(end) => end,
+            Err(e) => UploadEnd { outcome: Err(e), is_cleaned_up: false },
         }
     }
 
     /// Uploads the parts for the reply to `CreateMultipartUpload`, and aborts the upload unless it
-    /// completes. Returns the same as `run_upload`.
+    /// completes.
     async fn continue_upload(
         &self,
         key: &str,
         content: &[Bytes],
         created: &Reply,
-    ) -> Result<(Result<PutOutcome>, bool)> {
+    ) -> Result<UploadEnd> {
         let upload_id = xml::parse(&created.body, |root| xml::text(root, "UploadId"))?;
         if upload_id.is_empty() {
             return Err(Error::failed(
@@ -69,12 +75,12 @@ impl S3 {
         }
         let outcome = self.upload_and_complete(key, &upload_id, content).await;
         let mut is_cleaned_up =
-            matches!(outcome, Ok(PutOutcome::Written)) || self.abort(key, &upload_id).await;
+            matches!(outcome, Ok(PutOutcome::Written)) || self.abort_upload(key, &upload_id).await;
         if created.attempts > 1 {
             // An earlier attempt may have created an upload whose ID was lost with the reply.
-            is_cleaned_up &= self.abort_all(key).await;
+            is_cleaned_up &= self.abort_uploads_of_key(key).await;
         }
-        Ok((outcome, is_cleaned_up))
+        Ok(UploadEnd { outcome, is_cleaned_up })
     }
 
     /// Aborts the interrupted uploads in the journal, such as those of a killed process.
@@ -82,7 +88,7 @@ impl S3 {
         for (entry, key) in
             self.client.journal.as_ref().map(MultipartJournal::interrupted).unwrap_or_default()
         {
-            match self.abort_all(&key).await {
+            match self.abort_uploads_of_key(&key).await {
                 true => {
                     tracing::info!(
                         "storage {}: aborting an interrupted upload of {key}",
@@ -104,7 +110,7 @@ impl S3 {
         upload_id: &str,
         content: &[Bytes],
     ) -> Result<PutOutcome> {
-        let parts = split_into_parts(content, self.client.limits.part);
+        let parts = split_into_parts(content, self.client.limits.part_bytes);
         let uploads = stream::iter(parts.iter().enumerate())
             .map(|(index, part)| self.upload_part(key, upload_id, index + 1, part));
         let etags: Vec<String> = uploads.buffered(CONCURRENCY).try_collect().await?;
@@ -118,7 +124,7 @@ impl S3 {
         }
         body.push_str("</CompleteMultipartUpload>");
         let request = self
-            .if_absent(BucketRequest::new(Method::POST, key).query("uploadId", upload_id))
+            .with_if_none_match(BucketRequest::new(Method::POST, key).query("uploadId", upload_id))
             .body(&[body.into()]);
         let reply = self.client.send(&request).await?;
         match (reply.status, reply.code().as_str()) {
@@ -129,7 +135,7 @@ impl S3 {
             // existing object with what was sent.
             (200, "") if self.head(key).await?.is_some() => Ok(PutOutcome::AlreadyExists),
             (200, "") => Err(self.unfinished_error("the answer has no result")),
-            (409, CONFLICT) => {
+            (409, CONFLICT_CODE) => {
                 Err(self.unfinished_error("another client was writing the same object; retrying"))
             }
             (412, _) => Ok(PutOutcome::AlreadyExists),
@@ -139,7 +145,7 @@ impl S3 {
             (400..=499, _) if reply.attempts > 1 && self.head(key).await?.is_some() => {
                 Ok(PutOutcome::AlreadyExists)
             }
-            _ if self.refuses_condition(&request, &reply) => Err(self.unfinished_error(
+            _ if self.detect_unsupported_condition(&request, &reply) => Err(self.unfinished_error(
                 "the server does not support If-None-Match; retrying without it",
             )),
             (200, code) => Err(self.unfinished_error(code)),
@@ -177,7 +183,7 @@ impl S3 {
     }
 
     /// Aborts an upload, with retries. Returns whether the upload was confirmed to be gone.
-    pub(super) async fn abort(&self, key: &str, upload_id: &str) -> bool {
+    pub(super) async fn abort_upload(&self, key: &str, upload_id: &str) -> bool {
         for _ in 0..ABORT_ATTEMPTS {
             let new_request = |method| BucketRequest::new(method, key).query("uploadId", upload_id);
             let aborted = self.client.send(&new_request(Method::DELETE)).await;
@@ -201,7 +207,7 @@ impl S3 {
     }
 
     /// Aborts all uploads of `key`. Returns whether all were confirmed to be gone.
-    async fn abort_all(&self, key: &str) -> bool {
+    async fn abort_uploads_of_key(&self, key: &str) -> bool {
         let uploads = match self.list_uploads(key).await {
             Ok(uploads) => uploads,
             Err(e) => {
@@ -211,18 +217,18 @@ impl S3 {
         };
         let mut are_all_gone = true;
         for upload in uploads.iter().filter(|upload| upload.key == key) {
-            are_all_gone &= self.abort(key, &upload.id).await;
+            are_all_gone &= self.abort_upload(key, &upload.id).await;
         }
         are_all_gone
     }
 
     /// Aborts uploads below `prefix` that are too old to be still running.
-    pub(super) async fn abort_older(&self, prefix: &str, age: Duration) -> Result<()> {
+    pub(super) async fn abort_uploads_older_than(&self, prefix: &str, age: Duration) -> Result<()> {
         for upload in self.list_uploads(prefix).await? {
             let is_old = Timestamp::now().duration_since(upload.started).unsigned_abs() > age;
             if is_old && upload.started < Timestamp::now() {
                 tracing::info!("aborting an upload of {} that was interrupted", upload.key);
-                self.abort(&upload.key, &upload.id).await;
+                self.abort_upload(&upload.key, &upload.id).await;
             }
         }
         Ok(())

@@ -46,13 +46,17 @@ impl S3 {
     }
 
     /// Adds `If-None-Match: *` to a write, if the server supports it.
-    pub fn if_absent(&self, request: BucketRequest) -> BucketRequest {
-        if self.client.is_conditional() { request.header("if-none-match", "*") } else { request }
+    pub fn with_if_none_match(&self, request: BucketRequest) -> BucketRequest {
+        if self.client.supports_conditional_writes() {
+            request.header("if-none-match", "*")
+        } else {
+            request
+        }
     }
 
     /// Whether the server rejected `If-None-Match` rather than the write. If so, later writes omit
     /// the header.
-    pub fn refuses_condition(&self, request: &BucketRequest, reply: &Reply) -> bool {
+    pub fn detect_unsupported_condition(&self, request: &BucketRequest, reply: &Reply) -> bool {
         let has_condition = request.headers.iter().any(|(n, _)| *n == "if-none-match");
         let (code, message) = xml::error_details(&reply.body);
         let message = message.to_ascii_lowercase();
@@ -69,7 +73,7 @@ impl S3 {
                         "NotImplemented" | "InvalidArgument" | "InvalidRequest"
                     ));
         if is_refused {
-            self.client.forget_conditional();
+            self.client.disable_conditional_writes();
         }
         is_refused
     }
@@ -85,16 +89,16 @@ impl S3 {
         if is_config(key) && self.head(key).await?.is_some() {
             return Ok(PutOutcome::AlreadyExists);
         }
-        if content.iter().map(Bytes::len).sum::<usize>() > self.client.limits.part {
+        if content.iter().map(Bytes::len).sum::<usize>() > self.client.limits.part_bytes {
             return self.put_in_parts(key, content).await;
         }
         let unconditional =
             BucketRequest { hash, ..BucketRequest::new(Method::PUT, key).body(content) };
-        let request = self.if_absent(unconditional.clone());
+        let request = self.with_if_none_match(unconditional.clone());
         let reply = self.client.send(&request).await?;
         match reply.status {
             412 => Ok(PutOutcome::AlreadyExists),
-            _ if self.refuses_condition(&request, &reply) => {
+            _ if self.detect_unsupported_condition(&request, &reply) => {
                 self.client.send_ok("writing", &unconditional).await.map(|_| PutOutcome::Written)
             }
             _ if reply.is_success() => Ok(PutOutcome::Written),
@@ -122,7 +126,7 @@ impl S3 {
         }
     }
 
-    pub async fn ensure_same_content(&self, key: &str, content: &[Bytes]) -> Result<()> {
+    pub async fn require_same_content(&self, key: &str, content: &[Bytes]) -> Result<()> {
         let size = content.iter().map(Bytes::len).sum();
         let request =
             BucketRequest { max_response_bytes: size, ..BucketRequest::new(Method::GET, key) };

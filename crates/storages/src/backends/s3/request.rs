@@ -5,7 +5,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use jiff::Timestamp;
 use mainstay_drivers::traffic::TrafficCounters;
-use mainstay_logins::sigv4::{EMPTY, encoded};
+use mainstay_logins::sigv4::{EMPTY_PAYLOAD_SHA256, encode_component};
 use mainstay_model::error::sanitize;
 use md5::Md5;
 use reqwest::{Method, header::HeaderMap};
@@ -35,14 +35,14 @@ pub struct Reply {
 }
 
 /// The error code for a concurrent write to the same key.
-pub const CONFLICT: &str = "ConditionalRequestConflict";
+pub const CONFLICT_CODE: &str = "ConditionalRequestConflict";
 
-pub const COPY_SOURCE: &str = "x-amz-copy-source";
-pub const MD5: &str = "content-md5";
+pub const COPY_SOURCE_HEADER: &str = "x-amz-copy-source";
+pub const MD5_HEADER: &str = "content-md5";
 /// The limit for responses other than objects.
 const DEFAULT_MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// A transfer of more bytes than this counts as large.
-pub const LARGE_BYTES: usize = 1 << 20;
+pub const LARGE_TRANSFER_BYTES: usize = 1 << 20;
 /// The most characters of a server's message that are passed on.
 const MAX_MESSAGE_CHARS: usize = 300;
 
@@ -75,8 +75,8 @@ impl BucketRequest {
     /// Whether the request is known to be a large transfer. The size of a whole object is known
     /// only from the response.
     pub fn is_large(&self) -> bool {
-        self.size() > LARGE_BYTES
-            || self.max_response_bytes > LARGE_BYTES
+        self.size() > LARGE_TRANSFER_BYTES
+            || self.max_response_bytes > LARGE_TRANSFER_BYTES
                 && self.headers.iter().any(|(name, _)| *name == "range")
     }
 
@@ -85,7 +85,7 @@ impl BucketRequest {
             return hash.clone();
         }
         if self.body.is_empty() {
-            return EMPTY.into();
+            return EMPTY_PAYLOAD_SHA256.into();
         }
         let mut hash = Sha256::new();
         self.body.iter().for_each(|piece| hash.update(piece));
@@ -95,13 +95,13 @@ impl BucketRequest {
     /// Returns the request with a `Content-MD5` header, unless it is a copy. Buckets with object
     /// lock reject writes without a checksum, and every server supports this one.
     pub fn with_md5(&self) -> BucketRequest {
-        let has_md5 = self.headers.iter().any(|(name, _)| *name == MD5);
-        if has_md5 || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE) {
+        let has_md5 = self.headers.iter().any(|(name, _)| *name == MD5_HEADER);
+        if has_md5 || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE_HEADER) {
             return self.clone();
         }
         let mut hash = Md5::new();
         self.body.iter().for_each(|piece| hash.update(piece));
-        self.clone().header(MD5, BASE64_STANDARD.encode(hash.finalize()))
+        self.clone().header(MD5_HEADER, BASE64_STANDARD.encode(hash.finalize()))
     }
 
     /// Counts this request as a read, a write or a deletion, as providers bill it.
@@ -124,7 +124,7 @@ impl BucketRequest {
         let mut pairs: Vec<_> = self
             .query
             .iter()
-            .map(|(name, value)| (encoded(name, false), encoded(value, false)))
+            .map(|(name, value)| (encode_component(name), encode_component(value)))
             .collect();
         pairs.sort();
         pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
@@ -163,7 +163,7 @@ pub fn describe_reply(reply: &Reply) -> String {
 /// Returns a reason if the reply says that the request may be retried. A multipart upload that
 /// conflicts with another write is not retried, as it has to start over.
 pub fn retry_reason(request: &BucketRequest, reply: &Reply) -> Option<String> {
-    if request.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
+    if request.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT_CODE {
         return None;
     }
     let is_retryable = match reply.status {
@@ -171,7 +171,7 @@ pub fn retry_reason(request: &BucketRequest, reply: &Reply) -> Option<String> {
         408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
         400 | 409 => matches!(
             reply.code().as_str(),
-            "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT
+            "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT_CODE
         ),
         // A slow operation sends its status before it is done, so its error comes in the body of a
         // 200.

@@ -15,14 +15,14 @@ impl S3 {
 
 impl SideFiles for S3 {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
-        let objects = self.client.wait(self.list_objects(&format!("{}{dir}/", self.prefix)))?;
+        let objects = self.client.block_on(self.list_objects(&format!("{}{dir}/", self.prefix)))?;
         Ok(objects.into_iter().filter_map(to_object).collect())
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
         Ok(self
             .client
-            .wait(
+            .block_on(
                 self.client
                     .send_ok("reading", &BucketRequest::new(Method::GET, self.side_key(dir, id))),
             )?
@@ -32,15 +32,15 @@ impl SideFiles for S3 {
     fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
         let key = self.side_key(dir, id);
         let content = [content];
-        self.client.wait(async {
+        self.client.block_on(async {
             match self.put(&key, &content, None).await? {
                 PutOutcome::Written => Ok(()),
-                PutOutcome::AlreadyExists => self.ensure_same_content(&key, &content).await,
+                PutOutcome::AlreadyExists => self.require_same_content(&key, &content).await,
             }
         })
     }
 
     fn remove_in(&self, dir: &str, id: &Id) -> Result<()> {
-        self.client.wait(self.delete(&self.side_key(dir, id)))
+        self.client.block_on(self.delete(&self.side_key(dir, id)))
     }
 }

@@ -13,10 +13,13 @@ use reqwest::Method;
 use roxmltree::Node;
 use std::{cmp::Reverse, collections::BTreeMap};
 
+/// The value of `max_pages` that reads a listing to its end.
+pub const ALL_PAGES: usize = usize::MAX;
+
 impl Client {
     /// Passes the history of each object below `prefix` to `visit`, in key order. Reads at most
     /// `max_pages`, and returns whether the listing was complete.
-    pub async fn histories(
+    pub async fn for_each_history(
         &self,
         prefix: &str,
         max_pages: usize,
@@ -50,9 +53,9 @@ impl Client {
         Ok(is_complete)
     }
 
-    pub async fn history(&self, key: &str) -> Result<Option<ObjectHistory>> {
+    pub async fn fetch_history(&self, key: &str) -> Result<Option<ObjectHistory>> {
         let mut found = None;
-        self.histories(key, usize::MAX, |history| {
+        self.for_each_history(key, ALL_PAGES, |history| {
             found = found.take().or((history.key == key).then_some(history))
         })
         .await?;
@@ -65,7 +68,7 @@ impl Client {
         let mut names = Vec::new();
         let request =
             BucketRequest::new(Method::GET, "").query("prefix", prefix).query("delimiter", "/");
-        self.for_each_version_page(request, usize::MAX, |root| {
+        self.for_each_version_page(request, ALL_PAGES, |root| {
             names.extend(directory_names(root, prefix));
             Ok(())
         })
@@ -124,7 +127,7 @@ impl BucketAsOf {
             return client.send_current(request).await;
         }
         let is_cached = self.cache().versions.contains_key(&request.key);
-        if !is_cached && let Some(history) = client.history(&request.key).await? {
+        if !is_cached && let Some(history) = client.fetch_history(&request.key).await? {
             self.select_version(&history);
         }
         let Some(version) = self.cache().versions.get(&request.key).cloned() else {
@@ -151,7 +154,7 @@ impl BucketAsOf {
         // Locks from that time no longer apply.
         if !prefix.ends_with("/locks/") {
             client
-                .histories(prefix, usize::MAX, |history| {
+                .for_each_history(prefix, ALL_PAGES, |history| {
                     objects.extend(self.select_version(&history))
                 })
                 .await?;

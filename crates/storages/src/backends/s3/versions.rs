@@ -21,6 +21,10 @@ pub struct ObjectHistory {
 }
 
 impl Version {
+    pub fn is_delete_marker(&self) -> bool {
+        self.content.is_none()
+    }
+
     pub fn size(&self) -> u64 {
         self.content.as_ref().map_or(0, |(size, _)| *size)
     }
@@ -34,17 +38,22 @@ impl ObjectHistory {
 
     /// Returns the newest version up to `time` that has the same content as the oldest one.
     /// Mainstay never changes an object, so that content is the valid one.
-    pub fn original(&self, time: Timestamp) -> Option<&Version> {
+    pub fn original_version(&self, time: Timestamp) -> Option<&Version> {
         let first = self.versions.iter().rev().find_map(|version| version.content.as_ref())?;
         self.versions
             .iter()
             .find(|version| version.at <= time && version.content.as_ref() == Some(first))
     }
 
+    /// Returns the newest version that has the same content as the oldest one.
+    pub fn latest_original_version(&self) -> Option<&Version> {
+        self.original_version(Timestamp::MAX)
+    }
+
     /// Returns when the original stopped being current; `None` if it still is, or was deleted
     /// permanently.
-    pub fn changed_at(&self) -> Option<Timestamp> {
-        let original = self.original(Timestamp::MAX)?;
+    pub fn replaced_at(&self) -> Option<Timestamp> {
+        let original = self.latest_original_version()?;
         self.versions
             .iter()
             .take_while(|version| version.id != original.id)
@@ -52,17 +61,23 @@ impl ObjectHistory {
             .map(|version| version.at)
     }
 
+    /// Returns the version that a reader gets as of `time`, without packs deleted before then.
+    pub fn version_at(&self, time: Timestamp) -> Option<&Version> {
+        self.as_of(time, time)
+    }
+
     /// Returns the version that a reader gets as of `time`. Packs that were deleted after
-    /// `packs_since` are included: they do no harm, and may be needed if `time` is a little late.
-    pub fn as_of(&self, time: Timestamp, packs_since: Timestamp) -> Option<&Version> {
+    /// `packs_deleted_since` are included: they do no harm, and may be needed if `time` is a little
+    /// late.
+    pub fn as_of(&self, time: Timestamp, packs_deleted_since: Timestamp) -> Option<&Version> {
         let version_then = self.versions.iter().find(|version| version.at <= time)?;
         let is_pack = self.key.rsplit('/').nth(2) == Some("data");
         match &version_then.content {
             // The config is not named by its hash: a repository that was deleted and created again
             // has another one.
             Some(_) if is_config(&self.key) => Some(version_then),
-            None if !is_pack || version_then.at < packs_since => None,
-            _ => self.original(time),
+            None if !is_pack || version_then.at < packs_deleted_since => None,
+            _ => self.original_version(time),
         }
     }
 }
@@ -115,7 +130,7 @@ pub(super) mod tests {
 
     #[test]
     fn an_object_that_was_copied_back_is_unchanged() {
-        let changed = |events| history("k", events).changed_at().map(Timestamp::as_second);
+        let changed = |events| history("k", events).replaced_at().map(Timestamp::as_second);
         assert_eq!(changed(&[(10, "good"), (15, "good"), (20, "junk"), (30, "")]), Some(20));
         assert_eq!(
             (changed(&[(10, "good"), (20, ""), (30, "good")]), changed(&[(20, "")])),

@@ -39,6 +39,6 @@ pub fn error_details(body: &[u8]) -> (String, String) {
 }
 
 /// Returns the region for which the reply says that requests must be signed.
-pub fn wanted_region(body: &[u8]) -> Option<String> {
+pub fn signing_region(body: &[u8]) -> Option<String> {
     parse(body, |root| text(root, "Region")).ok().filter(|r| !r.is_empty())
 }

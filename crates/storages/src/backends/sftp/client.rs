@@ -2,7 +2,7 @@
 //! The server must present the host key that was pinned when the storage was added; any other key
 //! is refused.
 
-use super::host::{self, transient};
+use super::host::{self, unreachable_error};
 use crate::{
     backends::{last_progress::LastProgress, outgoing},
     rate_limiter::RateLimiter,
@@ -57,11 +57,11 @@ pub struct Session {
 impl Session {
     /// Runs `work`, and fails if the server sends nothing at all for `timeout`. A single slow reply
     /// is no failure: on a slow connection, many others come before it.
-    async fn unless_stalled<T>(
+    async fn run_unless_stalled<T>(
         &self,
-        work: impl Future<Output = Outcome<T>>,
+        work: impl Future<Output = SftpResult<T>>,
         timeout: Duration,
-    ) -> Outcome<T> {
+    ) -> SftpResult<T> {
         tokio::select! {
             biased;
             value = work => value,
@@ -75,7 +75,7 @@ impl Session {
 }
 
 /// The result of one SFTP request.
-pub type Outcome<T> = std::result::Result<T, SftpError>;
+pub type SftpResult<T> = std::result::Result<T, SftpError>;
 
 impl SftpClient {
     /// Must be called on the runtime that will send the requests.
@@ -110,7 +110,7 @@ impl SftpClient {
     }
 
     /// Blocks on `work`. Must be called on a thread that may block.
-    pub fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         self.handle.block_on(work)
     }
 
@@ -118,8 +118,8 @@ impl SftpClient {
     /// the server is not retried, and is returned as the inner error.
     pub async fn with_session<T>(
         &self,
-        work: impl AsyncFn(&Session) -> Outcome<T>,
-    ) -> Result<Outcome<T>> {
+        work: impl AsyncFn(&Session) -> SftpResult<T>,
+    ) -> Result<SftpResult<T>> {
         let timeout = self.current_timeout();
         let mut failing_since = None;
         let mut pause = self.timeout / 200;
@@ -128,21 +128,22 @@ impl SftpClient {
             let reason = match self.session().await {
                 Err(e) if !e.is_transient() => return Err(e),
                 Err(e) => e.message,
-                Ok(session) => match session.unless_stalled(work(&session), self.timeout / 3).await
-                {
-                    Ok(value) => {
-                        self.record_outcome(true);
-                        return Ok(Ok(value));
+                Ok(session) => {
+                    match session.run_unless_stalled(work(&session), self.timeout / 3).await {
+                        Ok(value) => {
+                            self.record_outcome(true);
+                            return Ok(Ok(value));
+                        }
+                        Err(error @ SftpError::Status(_)) if !is_connection_lost(&error) => {
+                            self.record_outcome(true);
+                            return Ok(Err(error));
+                        }
+                        Err(error) => {
+                            self.drop_session(&session).await;
+                            error.to_string()
+                        }
                     }
-                    Err(error @ SftpError::Status(_)) if !is_connection_lost(&error) => {
-                        self.record_outcome(true);
-                        return Ok(Err(error));
-                    }
-                    Err(error) => {
-                        self.drop_session(&session).await;
-                        error.to_string()
-                    }
-                },
+                }
             };
             // A stall is noticed after a third of the timeout. The time before that had progress,
             // so it does not count.
@@ -219,8 +220,8 @@ impl SftpClient {
         let (mut ssh, _) =
             connected.map_err(|e| host::connect_error(Some(&self.name), host, &fingerprint, e))?;
         self.sign_in(&mut ssh, user, login).await?;
-        let channel = ssh.channel_open_session().await.map_err(transient)?;
-        channel.request_subsystem(true, "sftp").await.map_err(transient)?;
+        let channel = ssh.channel_open_session().await.map_err(unreachable_error)?;
+        channel.request_subsystem(true, "sftp").await.map_err(unreachable_error)?;
         // The library's timeout counts from when a request is queued. It is disabled, as only the
         // server's silence matters.
         let config = Config { request_timeout_secs: NO_TIMEOUT.as_secs(), ..Config::default() };
@@ -229,7 +230,7 @@ impl SftpClient {
             ActivityStream { inner: channel.into_stream(), last_received: last_received.clone() },
             config,
         );
-        let version = sftp.init().await.map_err(transient)?;
+        let version = sftp.init().await.map_err(unreachable_error)?;
         Ok(Session {
             sftp,
             limiter: self.limiter.clone(),
@@ -243,7 +244,9 @@ impl SftpClient {
         let key = match login {
             Login::Key(key) => *key,
             Login::Password(password)
-                if ssh::password_fits(ssh, user, password).await.map_err(transient)? =>
+                if ssh::authenticate_with_password(ssh, user, password)
+                    .await
+                    .map_err(unreachable_error)? =>
             {
                 return Ok(());
             }
@@ -254,7 +257,7 @@ impl SftpClient {
                 )));
             }
         };
-        match ssh::key_fits(ssh, user, key).await.map_err(transient)? {
+        match ssh::authenticate_with_key(ssh, user, key).await.map_err(unreachable_error)? {
             true => Ok(()),
             false => Err(Error::forbidden(format!(
                 "storage {}: {} rejected the SSH key of {user}; add its public key to the user's authorized_keys there",
@@ -275,7 +278,7 @@ impl Login<'_> {
         if let Some(password) = secret.reveal().strip_prefix(PASSWORD_PREFIX) {
             return Ok(Login::Password(password));
         }
-        Ok(Login::Key(Box::new(ssh::private_key(secret.reveal())?)))
+        Ok(Login::Key(Box::new(ssh::parse_private_key(secret.reveal())?)))
     }
 }
 

@@ -1,10 +1,10 @@
 //! One directory on an SFTP server: writing, reading, listing and removing its files by path.
 
 use super::{
-    client::{Outcome, Session, SftpClient, SftpStatus, status_of},
-    requests::{CONCURRENCY, entries, make_dir, make_dirs, read, stage},
+    client::{Session, SftpClient, SftpResult, SftpStatus, status_of},
+    requests::{CONCURRENCY, list_entries, make_dir, make_dirs, read, write_and_sync},
 };
-use crate::backends::{LOCKS, Object, PutOutcome, check::usable_blocks, object_path};
+use crate::backends::{LOCKS_DIR, Object, PutOutcome, check::usable_blocks, object_path};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
@@ -19,7 +19,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-const TMP: &str = "tmp";
+const TMP_DIR: &str = "tmp";
 /// A write that fails without a reason is blamed on a full disk if less than this is free.
 const FULL_BELOW_BYTES: u64 = 1 << 20;
 
@@ -103,7 +103,7 @@ impl Sftp {
         &self,
         action: &str,
         path: &str,
-        work: impl AsyncFn(&Session) -> Outcome<T>,
+        work: impl AsyncFn(&Session) -> SftpResult<T>,
     ) -> Result<T> {
         self.client
             .with_session(work)
@@ -116,7 +116,7 @@ impl Sftp {
         &self,
         action: &str,
         path: &str,
-        work: impl AsyncFn(&Session) -> Outcome<T>,
+        work: impl AsyncFn(&Session) -> SftpResult<T>,
     ) -> Result<Option<T>> {
         match self.client.with_session(work).await? {
             Ok(value) => Ok(Some(value)),
@@ -133,7 +133,7 @@ impl Sftp {
     }
 
     pub async fn list_dir(&self, dir: &str) -> Result<Option<Vec<File>>> {
-        self.run_optional("listing", dir, async |session| entries(session, dir).await).await
+        self.run_optional("listing", dir, async |session| list_entries(session, dir).await).await
     }
 
     pub async fn make_dirs(&self, path: &str) -> Result<()> {
@@ -151,9 +151,11 @@ impl Sftp {
 
     /// Writes a file under a temporary name and renames it to `path`, unless that exists.
     pub async fn put(&self, path: &str, content: &[Bytes]) -> Result<PutOutcome> {
-        let staged = format!("{}/{TMP}/{:032x}", self.root, rand::random::<u128>());
-        let written =
-            self.client.with_session(async |session| stage(session, &staged, content).await).await;
+        let staged = format!("{}/{TMP_DIR}/{:032x}", self.root, rand::random::<u128>());
+        let written = self
+            .client
+            .with_session(async |session| write_and_sync(session, &staged, content).await)
+            .await;
         let outcome = match written {
             Ok(Ok(())) => self.publish(&staged, path).await,
             Ok(Err(error)) => Err(self.write_error(&staged, &error).await),
@@ -196,7 +198,7 @@ impl Sftp {
         .await
     }
 
-    pub async fn ensure_same_content(&self, path: &str, content: &[Bytes]) -> Result<()> {
+    pub async fn require_same_content(&self, path: &str, content: &[Bytes]) -> Result<()> {
         match self.read_whole(path).await? == content.concat() {
             true => Ok(()),
             false => Err(Error::integrity(format!(
@@ -206,17 +208,15 @@ impl Sftp {
         }
     }
 
-    pub async fn read_range(
-        &self,
-        path: &str,
-        offset: u64,
-        length: usize,
-        is_exact: bool,
-    ) -> Result<Bytes> {
-        let bytes = self
-            .run("reading", path, async |session| read(session, path, offset, length).await)
-            .await?;
-        match bytes.len() == length || !is_exact {
+    /// Reads `length` bytes from `offset`, or fewer if the file ends earlier.
+    pub async fn read_range_up_to(&self, path: &str, offset: u64, length: usize) -> Result<Bytes> {
+        self.run("reading", path, async |session| read(session, path, offset, length).await).await
+    }
+
+    /// Reads exactly `length` bytes from `offset`.
+    pub async fn read_range(&self, path: &str, offset: u64, length: usize) -> Result<Bytes> {
+        let bytes = self.read_range_up_to(path, offset, length).await?;
+        match bytes.len() == length {
             true => Ok(bytes),
             false => Err(Error::integrity(format!(
                 "{} is incomplete: {length} bytes at {offset} are missing",
@@ -226,14 +226,15 @@ impl Sftp {
     }
 
     pub async fn list_objects(&self, dir: &str) -> Result<Vec<Object>> {
-        let files = self.run("listing", dir, async |session| entries(session, dir).await).await?;
+        let files =
+            self.run("listing", dir, async |session| list_entries(session, dir).await).await?;
         Ok(files.into_iter().filter_map(to_object).collect())
     }
 
     pub async fn list_packs(&self) -> Result<Vec<Object>> {
         let data = format!("{}/data", self.root);
         let dirs =
-            self.run("listing", &data, async |session| entries(session, &data).await).await?;
+            self.run("listing", &data, async |session| list_entries(session, &data).await).await?;
         let dirs: Vec<_> = dirs
             .into_iter()
             .filter(|dir| dir.attrs.is_dir())
@@ -248,7 +249,7 @@ impl Sftp {
     }
 
     pub async fn create_layout(&self) -> Result<()> {
-        for dir in ["keys", "snapshots", "index", "data", LOCKS, TMP] {
+        for dir in ["keys", "snapshots", "index", "data", LOCKS_DIR, TMP_DIR] {
             self.make_dirs(&format!("{}/{dir}", self.root)).await?;
         }
         let dirs: Vec<String> =
@@ -313,7 +314,7 @@ impl Sftp {
     }
 
     pub async fn sweep_tmp(&self, age: Duration) -> Result<()> {
-        let dir = format!("{}/{TMP}", self.root);
+        let dir = format!("{}/{TMP_DIR}", self.root);
         for entry in self.list_dir(&dir).await?.unwrap_or_default() {
             let is_old = entry
                 .attrs

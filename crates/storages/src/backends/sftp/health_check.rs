@@ -6,7 +6,7 @@ use super::{
 };
 use crate::backends::{
     PutOutcome,
-    check::{is_full, write_row, wrong_setting_row},
+    check::{is_full, write_test_check, wrong_setting_check},
 };
 use bytes::Bytes;
 use mainstay_drivers::storage::StorageReport;
@@ -21,7 +21,7 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
     let reached = sftp.client.with_session(async |_| Ok(())).await.map(drop);
     let is_reached = reached.is_ok();
     let cause = reached.as_ref().err().and_then(|e| wrong_setting(sftp, e));
-    report.rows.push(outcome_row(
+    report.rows.push(outcome_check(
         "reach",
         reached,
         "the host key is correct, and the login was successful",
@@ -33,7 +33,7 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
     let created = sftp.make_dirs(&format!("{}/tmp", sftp.root)).await;
     let is_usable = created.is_ok();
     let mut is_disk_full = is_full(&created);
-    report.rows.push(write_row("directory", created, "the directory exists"));
+    report.rows.push(write_test_check("directory", created, "the directory exists"));
     if is_usable {
         is_disk_full = test_operations(sftp, &mut report.rows).await;
     }
@@ -50,10 +50,10 @@ fn wrong_setting(sftp: &Sftp, error: &Error) -> Option<Check> {
         ErrorCode::Forbidden => ("ssh_key", "--ssh-key-file FILE"),
         _ => return None,
     };
-    Some(wrong_setting_row(setting, &sftp.client.name, options))
+    Some(wrong_setting_check(setting, &sftp.client.name, options))
 }
 
-fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
+fn outcome_check(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
         Err(e) => Check::new(name, false, e),
@@ -61,13 +61,13 @@ fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
 }
 
 /// Tests each operation on a test file. Returns whether the server's disk is full.
-async fn test_operations(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
+async fn test_operations(sftp: &Sftp, checks: &mut Vec<Check>) -> bool {
     let content: Bytes = (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
     let path = format!("{}/.mainstay-probe-{:016x}", sftp.root, rand::random::<u64>());
     let write_result = sftp.put(&path, std::slice::from_ref(&content)).await.map(drop);
     let is_written = write_result.is_ok();
     let is_disk_full = is_full(&write_result);
-    rows.push(write_row("write", write_result, "a test file was written and renamed"));
+    checks.push(write_test_check("write", write_result, "a test file was written and renamed"));
     if !is_written {
         return is_disk_full;
     }
@@ -78,20 +78,20 @@ async fn test_operations(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
         )),
     };
     let whole = sftp.read_whole(&path).await.and_then(|actual| compare(&actual, &content));
-    rows.push(outcome_row("read", whole, "the test file was read back and is identical"));
+    checks.push(outcome_check("read", whole, "the test file was read back and is identical"));
     let part =
         sftp.run("reading", &path, async |session| read(session, &path, 1000, 50_000).await).await;
-    rows.push(outcome_row(
+    checks.push(outcome_check(
         "ranged_read",
         part.and_then(|actual| compare(&actual, &content[1000..51_000])),
         "a part of the test file was read back",
     ));
-    rows.push(outcome_row(
+    checks.push(outcome_check(
         "list_after_write",
         check_listing(sftp, &path, true).await,
         "the test file was in the list immediately",
     ));
-    rows.push(outcome_row(
+    checks.push(outcome_check(
         "conditional_put",
         check_no_overwrite(sftp, &path).await,
         "existing files are not overwritten",
@@ -100,7 +100,7 @@ async fn test_operations(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
         Ok(()) => check_listing(sftp, &path, false).await,
         Err(e) => Err(e),
     };
-    rows.push(outcome_row(
+    checks.push(outcome_check(
         "delete",
         removed,
         "the test file was deleted, and is no longer in the list",
@@ -138,7 +138,7 @@ async fn check_listing(sftp: &Sftp, path: &str, is_expected: bool) -> Result<()>
     }
 }
 
-/// Adds the rows that say whether files can be synced, and how much space is free.
+/// Adds the checks that say whether files can be synced, and how much space is free.
 async fn check_sync_and_space(
     sftp: &Sftp,
     report: &mut StorageReport,

@@ -2,14 +2,14 @@
 //! keys are tried until one matches, and that key is pinned.
 
 use crate::backends::outgoing;
-use mainstay_logins::ssh::{self, NotConnected};
+use mainstay_logins::ssh::{self, ConnectError};
 use mainstay_model::{Error, ErrorCode, Result};
 use russh::keys::PublicKey;
 
-const FINGERPRINT: &str = "SHA256:";
+const FINGERPRINT_PREFIX: &str = "SHA256:";
 
 pub fn is_fingerprint(text: &str) -> bool {
-    text.starts_with(FINGERPRINT)
+    text.starts_with(FINGERPRINT_PREFIX)
 }
 
 /// Returns the host key for `pin`, which is a public key or a fingerprint. For a fingerprint, it
@@ -30,12 +30,12 @@ pub async fn pinned_key(
     found.map(|(_, key)| key).map_err(|e| connect_error(storage, host, expected, e))
 }
 
-pub fn connect_error(storage: Option<&str>, host: &str, expected: &str, e: NotConnected) -> Error {
+pub fn connect_error(storage: Option<&str>, host: &str, expected: &str, e: ConnectError) -> Error {
     match e {
-        NotConnected::OtherKeys(offered) => {
+        ConnectError::HostKeyMismatch(offered) => {
             host_key_error(storage, host, &offered.join(" and "), expected)
         }
-        NotConnected::Failed(e) => transient(e),
+        ConnectError::Failed(e) => unreachable_error(e),
     }
 }
 
@@ -49,6 +49,6 @@ fn host_key_error(storage: Option<&str>, host: &str, offered: &str, expected: &s
     Error::forbidden(message).with_code(ErrorCode::HostKeyChanged)
 }
 
-pub fn transient(e: impl std::fmt::Display) -> Error {
+pub fn unreachable_error(e: impl std::fmt::Display) -> Error {
     Error::unavailable(ErrorCode::StorageUnreachable, e.to_string())
 }

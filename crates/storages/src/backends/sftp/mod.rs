@@ -31,19 +31,20 @@ use std::{
 impl Sftp {
     pub fn check(client: Arc<SftpClient>) -> Result<StorageReport> {
         let sftp = Sftp::new(client, "");
-        sftp.client.wait(health_check::check(&sftp))
+        sftp.client.block_on(health_check::check(&sftp))
     }
 
     /// Lists the storage's repositories that have a config.
     pub fn repositories(client: Arc<SftpClient>) -> Result<Vec<RepositoryId>> {
         let sftp = Sftp::new(client, "");
-        sftp.client.wait(async {
+        sftp.client.block_on(async {
             let mut repositories = Vec::new();
             for project in sftp.list_dir(&sftp.root).await?.unwrap_or_default() {
                 let Some(id) = ProjectId::parse(&project.filename) else { continue };
                 let project_dir = format!("{}/{}", sftp.root, project.filename);
                 for entry in sftp.list_dir(&project_dir).await?.unwrap_or_default() {
-                    let Some((cluster, edition)) = parse_directory(&entry.filename) else {
+                    let Some((cluster, repository_number)) = parse_directory(&entry.filename)
+                    else {
                         continue;
                     };
                     if sftp
@@ -51,7 +52,7 @@ impl Sftp {
                         .await?
                         .is_some()
                     {
-                        repositories.push((id.clone(), cluster, edition));
+                        repositories.push((id.clone(), cluster, repository_number));
                     }
                 }
             }
@@ -70,11 +71,11 @@ impl Objects for Sftp {
     }
 
     fn create(&self) -> Result<()> {
-        self.client.wait(self.create_layout())
+        self.client.block_on(self.create_layout())
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<Object>> {
-        self.client.wait(async {
+        self.client.block_on(async {
             match kind {
                 FileType::Config => {
                     let config = self.stat(&self.path(kind, &Id::default())).await?;
@@ -93,7 +94,7 @@ impl Objects for Sftp {
 
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
         let path = self.path(kind, id);
-        let bytes = self.client.wait(self.read_whole(&path))?;
+        let bytes = self.client.block_on(self.read_whole(&path))?;
         if kind != FileType::Config && Id::new(Sha256::digest(&bytes).into()) != *id {
             return Err(Error::integrity(format!(
                 "{} is damaged: its content does not match its hash",
@@ -104,45 +105,45 @@ impl Objects for Sftp {
     }
 
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.wait(self.read_range(&self.path(kind, id), offset, length, true))
+        self.client.block_on(self.read_range(&self.path(kind, id), offset, length))
     }
 
     fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.wait(self.read_range(&self.path(kind, id), offset, length, false))
+        self.client.block_on(self.read_range_up_to(&self.path(kind, id), offset, length))
     }
 
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
         let path = self.path(kind, id);
-        self.client.wait(async {
+        self.client.block_on(async {
             match self.put(&path, content).await? {
                 PutOutcome::Written => Ok(()),
-                PutOutcome::AlreadyExists => self.ensure_same_content(&path, content).await,
+                PutOutcome::AlreadyExists => self.require_same_content(&path, content).await,
             }
         })
     }
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
-        self.client.wait(self.remove_file(&self.path(kind, id)))
+        self.client.block_on(self.remove_file(&self.path(kind, id)))
     }
 
     fn sweep(&self, age: Duration) -> Result<()> {
-        self.client.wait(self.sweep_tmp(age))
+        self.client.block_on(self.sweep_tmp(age))
     }
 
     fn destroy(&self) -> Result<()> {
-        self.client.wait(self.destroy_all())
+        self.client.block_on(self.destroy_all())
     }
 
     fn free_bytes(&self) -> Result<Option<u64>> {
-        self.client.wait(async { Ok(disk_space(self).await?.map(|(free, _)| free)) })
+        self.client.block_on(async { Ok(disk_space(self).await?.map(|(free, _)| free)) })
     }
 
     fn create_reserve(&self) -> Result<()> {
-        self.client.wait(self.put_reserve())
+        self.client.block_on(self.put_reserve())
     }
 
     fn release_reserve(&self) -> Result<bool> {
-        self.client.wait(self.delete_reserve())
+        self.client.block_on(self.delete_reserve())
     }
 
     fn transferred_bytes(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! SFTP requests over one connection. The server's status, success or error, is returned to the
-//! caller as an `Outcome`.
+//! caller as an `SftpResult`.
 
-use super::client::{Outcome, Session, SftpStatus, status_of};
+use super::client::{Session, SftpResult, SftpStatus, status_of};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use russh_sftp::{
@@ -13,6 +13,9 @@ use russh_sftp::{
 const PACKET_BYTES: usize = 32 << 10;
 /// The most requests in flight for one transfer.
 pub const CONCURRENCY: usize = 64;
+
+/// The most levels of directories that are created at once.
+const MAX_MISSING_PARENTS: usize = 64;
 
 fn with_permissions(permissions: u32) -> FileAttributes {
     FileAttributes {
@@ -28,7 +31,7 @@ fn with_permissions(permissions: u32) -> FileAttributes {
 }
 
 /// Lists a directory, without `.` and `..`.
-pub async fn entries(session: &Session, dir: &str) -> Outcome<Vec<File>> {
+pub async fn list_entries(session: &Session, dir: &str) -> SftpResult<Vec<File>> {
     let handle = session.sftp.opendir(dir).await?.handle;
     let mut files = Vec::new();
     let last_error = loop {
@@ -48,7 +51,7 @@ pub async fn entries(session: &Session, dir: &str) -> Outcome<Vec<File>> {
 
 /// Creates a directory, unless it exists. SFTP has no status for that case, so the path is checked
 /// after an error.
-pub async fn make_dir(session: &Session, path: &str) -> Outcome<()> {
+pub async fn make_dir(session: &Session, path: &str) -> SftpResult<()> {
     match session.sftp.mkdir(path, with_permissions(0o700)).await {
         Ok(_) => Ok(()),
         Err(error) => match session.sftp.stat(path).await {
@@ -58,14 +61,16 @@ pub async fn make_dir(session: &Session, path: &str) -> Outcome<()> {
     }
 }
 
-pub async fn make_dirs(session: &Session, path: &str) -> Outcome<()> {
+pub async fn make_dirs(session: &Session, path: &str) -> SftpResult<()> {
     let mut missing = vec![path];
     while let Some(dir) = missing.pop() {
         match make_dir(session, dir).await {
             Ok(()) => {}
             Err(error) if status_of(&error) == Some(SftpStatus::NoSuchFile) => {
                 match dir.rsplit_once('/') {
-                    Some((parent, _)) if !parent.is_empty() && missing.len() < 64 => {
+                    Some((parent, _))
+                        if !parent.is_empty() && missing.len() < MAX_MISSING_PARENTS =>
+                    {
                         missing.extend([dir, parent])
                     }
                     _ => return Err(error),
@@ -78,7 +83,7 @@ pub async fn make_dirs(session: &Session, path: &str) -> Outcome<()> {
 }
 
 /// Writes a file, and syncs it if the server supports that.
-pub async fn stage(session: &Session, path: &str, content: &[Bytes]) -> Outcome<()> {
+pub async fn write_and_sync(session: &Session, path: &str, content: &[Bytes]) -> SftpResult<()> {
     // Truncate, as an attempt on a broken connection may have left a partial file.
     let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::TRUNCATE;
     let handle = session.sftp.open(path, flags, with_permissions(0o600)).await?.handle;
@@ -94,7 +99,7 @@ pub async fn stage(session: &Session, path: &str, content: &[Bytes]) -> Outcome<
     closed.map(drop)
 }
 
-async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
+async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> SftpResult<()> {
     let mut packets = Vec::new();
     let mut offset = 0u64;
     for piece in content {
@@ -125,7 +130,7 @@ async fn throttled<T>(session: &Session, bytes: usize, request: T) -> T {
 }
 
 /// Reads up to `length` bytes, or fewer if the file ends earlier.
-pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> Outcome<Bytes> {
+pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> SftpResult<Bytes> {
     let handle = session.sftp.open(path, OpenFlags::READ, with_permissions(0o600)).await?.handle;
     // Requests beyond the end of the file would use up bandwidth, and delay other transfers.
     let size = if length > PACKET_BYTES {
@@ -140,7 +145,7 @@ pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> 
         (offset + from as u64, PACKET_BYTES.min(length - from))
     });
     let pieces = stream::iter(pieces).then(|(start, size)| throttled(session, size, (start, size)));
-    let results: Outcome<Vec<Bytes>> = pieces
+    let results: SftpResult<Vec<Bytes>> = pieces
         .map(|(start, size)| read_packet(session, &handle, start, size))
         .buffered(CONCURRENCY)
         .try_collect()
@@ -158,7 +163,12 @@ pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> 
 
 /// Reads `size` bytes, or fewer at the end of the file. A server may return a short read anywhere,
 /// so this loops.
-async fn read_packet(session: &Session, handle: &str, offset: u64, size: usize) -> Outcome<Bytes> {
+async fn read_packet(
+    session: &Session,
+    handle: &str,
+    offset: u64,
+    size: usize,
+) -> SftpResult<Bytes> {
     let mut bytes = BytesMut::with_capacity(size);
     while bytes.len() < size {
         match session

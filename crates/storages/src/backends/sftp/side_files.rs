@@ -1,4 +1,6 @@
 //! Stores lock files, damage markers and the reserve file on an SFTP server.
+//!
+//! The reserve file holds space back. Deleting it makes room for a cleanup on a full disk.
 
 use super::directory::{Sftp, disk_space, to_object};
 use crate::backends::{
@@ -40,26 +42,26 @@ impl Sftp {
 impl SideFiles for Sftp {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
         let dir = format!("{}/{dir}", self.root);
-        let found = self.client.wait(self.list_dir(&dir))?;
+        let found = self.client.block_on(self.list_dir(&dir))?;
         Ok(found.unwrap_or_default().into_iter().filter_map(to_object).collect())
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
-        self.client.wait(self.read_whole(&self.side_path(dir, id)))
+        self.client.block_on(self.read_whole(&self.side_path(dir, id)))
     }
 
     fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
         let path = self.side_path(dir, id);
         let content = [content];
-        self.client.wait(async {
+        self.client.block_on(async {
             match self.put(&path, &content).await? {
                 PutOutcome::Written => Ok(()),
-                PutOutcome::AlreadyExists => self.ensure_same_content(&path, &content).await,
+                PutOutcome::AlreadyExists => self.require_same_content(&path, &content).await,
             }
         })
     }
 
     fn remove_in(&self, dir: &str, id: &Id) -> Result<()> {
-        self.client.wait(self.remove_file(&self.side_path(dir, id)))
+        self.client.block_on(self.remove_file(&self.side_path(dir, id)))
     }
 }

@@ -206,7 +206,11 @@ async fn damage_that_the_storage_cannot_record_is_kept_on_this_host() {
     let old = put_small(&repo.storage).await;
     let state = repo.dir.path().join("state");
     let start = async || {
-        OpenStorages::new().with_uploads(state.clone()).open(&repo.reference, false).await.unwrap()
+        OpenStorages::new()
+            .with_state_dir(state.clone())
+            .open(&repo.reference, false)
+            .await
+            .unwrap()
     };
     let storage = start().await;
     flip_bit(&repo.packs()[0], 100_000);

@@ -124,7 +124,7 @@ async fn a_lock_is_judged_by_its_owner() {
         let reference = reference.clone();
         async move { storages.open(&reference, true).await.unwrap() }
     };
-    let first = open(OpenStorages::new().with_uploads(uploads.clone())).await;
+    let first = open(OpenStorages::new().with_state_dir(uploads.clone())).await;
     let locks_dir = repository_path(&reference).join("locks");
     let kept = dir.path().join("kept");
     let from = locks_dir.clone();
@@ -144,6 +144,6 @@ async fn a_lock_is_judged_by_its_owner() {
     assert!(error.is_transient(), "{error:?}");
     assert!(error.message.contains("another Mainstay"), "{error:?}");
     assert!(left.exists());
-    open(OpenStorages::new().with_uploads(uploads)).await.prune().await.unwrap();
+    open(OpenStorages::new().with_state_dir(uploads)).await.prune().await.unwrap();
     assert!(!left.exists(), "it was its own");
 }

@@ -15,7 +15,7 @@ async fn each_object_and_part_carries_a_checksum() {
             Fault::None
         }
     });
-    let storages = OpenStorages::new().with_parts(5 << 20);
+    let storages = OpenStorages::new().with_multipart_part_size(5 << 20);
     assert_eq!(
         failed_rows(&storages.check(&server.spec("backups")).await.unwrap()),
         Vec::<&str>::new()
@@ -62,8 +62,9 @@ async fn an_upload_counts_when_the_server_says_its_result() {
         ("nothing, and done", Fault::ReplaceReply(200, ""), false),
     ] {
         let server = S3Server::start().await;
-        let storages =
-            OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
+        let storages = OpenStorages::new()
+            .with_timeout(Duration::from_secs(12))
+            .with_multipart_part_size(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
         server.set_faults(move |request| {
