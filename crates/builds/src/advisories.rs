@@ -13,7 +13,7 @@ pub struct Advisory {
     text: String,
 }
 
-/// Returns one sentence for each advisory that applies to a package of the build.
+/// Returns one message for each advisory that applies to a package of the build.
 pub(crate) fn for_build(build: &Build, advisories: &[Advisory]) -> Vec<String> {
     let packages = releases(build);
     let applies = |advisory: &&Advisory| {

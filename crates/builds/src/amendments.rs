@@ -11,7 +11,7 @@ const AMENDMENTS: [(&str, &str); 1] =
     [("usr/share/extension/vector.control", "\ntrusted = true\n")];
 
 /// The files below `home` that lack their line, each with its new content.
-pub(crate) fn missing(home: &Path) -> Result<Vec<(&'static str, String)>> {
+pub(crate) fn pending_amendments(home: &Path) -> Result<Vec<(&'static str, String)>> {
     let mut amended = vec![];
     for (path, line) in AMENDMENTS {
         match fs::read_to_string(home.join(path)) {

@@ -5,9 +5,9 @@
 //! SHA-256.
 
 use crate::{
-    cache::{Cache, each_chunk},
+    cache::{Cache, for_each_chunk},
     catalogue::{self, ARCH},
-    tree::{decompressed, relative_path, unreadable},
+    tree::{damaged_archive_error, decompressed, relative_path},
 };
 use mainstay_drivers::engine::EngineInfo;
 use mainstay_model::{
@@ -21,8 +21,8 @@ use std::{
     path::Path,
 };
 
-const ENTRIES: &str = "builds.json";
-const MAX_ENTRIES_BYTES: u64 = 16 << 20;
+const BUILD_LIST_FILE: &str = "builds.json";
+const MAX_BUILD_LIST_BYTES: u64 = 16 << 20;
 
 /// Writes a bundle of these builds. The cache must have all their packages.
 pub fn write_bundle(builds: &[Build], cache: &Cache, writer: impl Write) -> Result<()> {
@@ -34,7 +34,7 @@ pub fn write_bundle(builds: &[Build], cache: &Cache, writer: impl Write) -> Resu
         tar.append_data(&mut header, name, content)
     };
     let entries = serde_json::to_vec_pretty(builds).map_err(Error::internal)?;
-    append(ENTRIES, entries.len() as u64, &mut &entries[..])?;
+    append(BUILD_LIST_FILE, entries.len() as u64, &mut &entries[..])?;
     for (sha256, package) in packages(builds) {
         append(sha256, package.size, &mut cache.open(sha256)?)?;
     }
@@ -52,23 +52,28 @@ fn packages(builds: &[Build]) -> BTreeMap<&str, &Package> {
 /// Imports the builds of a bundle or an archive into the cache. `file` may be moved there.
 pub fn import(file: &Path, engines: &[EngineInfo], cache: &Cache) -> Result<Vec<Build>> {
     let mut tar = tar::Archive::new(decompressed(File::open(file)?)?);
-    let mut entries = tar.entries().map_err(unreadable)?;
+    let mut entries = tar.entries().map_err(damaged_archive_error)?;
     let builds = loop {
-        let first =
-            entries.next().and_then(|entry| entry.ok()).ok_or_else(|| unknown_format(engines))?;
-        let path = relative_path(&first.path().map_err(unreadable)?)?;
+        let first = entries
+            .next()
+            .and_then(|entry| entry.ok())
+            .ok_or_else(|| unknown_format_error(engines))?;
+        let path = relative_path(&first.path().map_err(damaged_archive_error)?)?;
         match path.iter().next().and_then(|top| top.to_str()) {
             None | Some("pax_global_header") => {}
             Some(top) if top.starts_with("._") => {}
-            Some(ENTRIES) => {
+            Some(BUILD_LIST_FILE) => {
                 let mut json = vec![];
-                first.take(MAX_ENTRIES_BYTES).read_to_end(&mut json).map_err(unreadable)?;
+                first
+                    .take(MAX_BUILD_LIST_BYTES)
+                    .read_to_end(&mut json)
+                    .map_err(damaged_archive_error)?;
                 break import_packages(catalogue::read(&json)?, entries, cache)?;
             }
             Some(folder) => break vec![import_archive(file, folder, engines, cache)?],
         }
     };
-    builds.iter().try_for_each(|build| cache.remember(build)).map(|()| builds)
+    builds.iter().try_for_each(|build| cache.save_entry(build)).map(|()| builds)
 }
 
 fn import_packages(
@@ -87,19 +92,19 @@ fn import_packages(
     let mut wanted = packages(&builds);
     let mut received = vec![];
     for entry in entries {
-        let entry = entry.map_err(unreadable)?;
+        let entry = entry.map_err(damaged_archive_error)?;
         if let Some(package) = wanted.remove(&*String::from_utf8_lossy(&entry.path_bytes())) {
             let mut file = cache.begin()?;
-            each_chunk(entry, |chunk| file.write(chunk))?;
+            for_each_chunk(entry, |chunk| file.write(chunk))?;
             received.push((file, package));
         }
     }
     if let Some(package) = wanted.values().next() {
-        return Err(unreadable(format!("{} is missing", package.path)));
+        return Err(damaged_archive_error(format!("{} is missing", package.path)));
     }
-    received
-        .into_iter()
-        .try_for_each(|(file, package)| file.finish(package).map_err(|e| unreadable(e.message)))?;
+    received.into_iter().try_for_each(|(file, package)| {
+        file.finish(package).map_err(|e| damaged_archive_error(e.message))
+    })?;
     Ok(builds)
 }
 
@@ -109,7 +114,7 @@ fn import_archive(
     engines: &[EngineInfo],
     cache: &Cache,
 ) -> Result<Build> {
-    let read = |info: &EngineInfo| {
+    let recognise = |info: &EngineInfo| {
         let rest = folder.strip_prefix(info.archive?.folder)?;
         let version = rest
             .split(|c: char| !c.is_ascii_digit() && c != '.')
@@ -118,8 +123,8 @@ fn import_archive(
         Some((info.clone(), info.archive?, version.to_string()))
     };
     let (info, archive, version) =
-        engines.iter().find_map(read).ok_or_else(|| unknown_format(engines))?;
-    let package = cache.adopt(file, "archive")?;
+        engines.iter().find_map(recognise).ok_or_else(|| unknown_format_error(engines))?;
+    let package = cache.move_in(file, "archive")?;
     catalogue::validate(Build {
         id: String::new(),
         name: info.name.into(),
@@ -135,7 +140,7 @@ fn import_archive(
     })
 }
 
-fn unknown_format(engines: &[EngineInfo]) -> Error {
+fn unknown_format_error(engines: &[EngineInfo]) -> Error {
     let titles: Vec<&str> =
         engines.iter().filter(|info| info.archive.is_some()).map(|info| info.title).collect();
     let message = format!(

@@ -1,5 +1,8 @@
 //! The files of builds, each named by its SHA-256, and the entries of the builds that they belong
 //! to.
+//!
+//! A build is a set of packages that runs one engine. Its entry is the JSON that lists them, stored
+//! as `<build ID>.json`. The channel is the conda repository that packages come from.
 
 use crate::catalogue::{self, is_sha256};
 use mainstay_model::{
@@ -15,14 +18,16 @@ use std::{
 };
 use tempfile::NamedTempFile;
 
-const PARTIAL: &str = "partial-";
-const FOUND: &str = "found-builds";
+const PARTIAL_PREFIX: &str = "partial-";
+const CHANNEL_BUILDS_FILE: &str = "found-builds";
 
 #[derive(Debug, Clone)]
-pub struct Cache(PathBuf);
+pub struct Cache {
+    dir: PathBuf,
+}
 
 /// A file that is being written to the cache. It is deleted unless it is finished.
-pub struct Incoming {
+pub struct PartialFile {
     file: NamedTempFile,
     hash: Sha256,
     size: u64,
@@ -31,30 +36,30 @@ pub struct Incoming {
 
 impl Cache {
     pub fn at(dir: PathBuf) -> Cache {
-        Cache(dir)
+        Cache { dir }
     }
 
     pub fn dir(&self) -> &Path {
-        &self.0
+        &self.dir
     }
 
     pub(crate) fn create(&self) -> Result<()> {
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(&self.0)
-            .map_err(|e| io_error(&self.0, e))
+            .create(&self.dir)
+            .map_err(|e| io_error(&self.dir, e))
     }
 
     pub fn open(&self, sha256: &str) -> Result<File> {
-        let path = Some(self.0.join(sha256))
+        let path = Some(self.dir.join(sha256))
             .filter(|_| is_sha256(sha256))
             .ok_or_else(|| Error::not_found("file", sha256))?;
         File::open(&path).map_err(|e| io_error(&path, e))
     }
 
     pub fn missing<'a>(&self, build: &'a Build) -> Vec<&'a Package> {
-        build.files.iter().filter(|file| !self.0.join(&file.sha256).is_file()).collect()
+        build.files.iter().filter(|file| !self.dir.join(&file.sha256).is_file()).collect()
     }
 
     pub fn missing_bytes(&self, build: &Build) -> u64 {
@@ -65,71 +70,71 @@ impl Cache {
     /// missing.
     pub fn drop_damaged(&self, build: &Build) -> Result<()> {
         for file in &build.files {
-            if File::open(self.0.join(&file.sha256))
+            if File::open(self.dir.join(&file.sha256))
                 .is_ok_and(|found| sha256(found).ok().as_ref() != Some(&file.sha256))
             {
-                fs::remove_file(self.0.join(&file.sha256))?;
+                fs::remove_file(self.dir.join(&file.sha256))?;
             }
         }
         Ok(())
     }
 
-    pub fn begin(&self) -> Result<Incoming> {
+    pub fn begin(&self) -> Result<PartialFile> {
         self.create()?;
-        let file =
-            NamedTempFile::with_prefix_in(PARTIAL, &self.0).map_err(|e| io_error(&self.0, e))?;
-        Ok(Incoming { file, hash: Sha256::new(), size: 0, cache: self.clone() })
+        let file = NamedTempFile::with_prefix_in(PARTIAL_PREFIX, &self.dir)
+            .map_err(|e| io_error(&self.dir, e))?;
+        Ok(PartialFile { file, hash: Sha256::new(), size: 0, cache: self.clone() })
     }
 
     /// Moves a file into the cache. It must be on the same file system.
-    pub(crate) fn adopt(&self, file: &Path, name: &str) -> Result<Package> {
+    pub(crate) fn move_in(&self, file: &Path, name: &str) -> Result<Package> {
         let package = Package {
             path: name.into(),
             size: file.metadata()?.len(),
             sha256: sha256(File::open(file)?)?,
         };
         self.create()?;
-        fs::rename(file, self.0.join(&package.sha256))?;
+        fs::rename(file, self.dir.join(&package.sha256))?;
         Ok(package)
     }
 
     /// Saves the build's entry, so that the build stays known without its catalogue.
-    pub fn remember(&self, build: &Build) -> Result<()> {
-        let Incoming { mut file, .. } = self.begin()?;
+    pub fn save_entry(&self, build: &Build) -> Result<()> {
+        let PartialFile { mut file, .. } = self.begin()?;
         file.write_all(&serde_json::to_vec(&[build]).map_err(Error::internal)?)?;
         file.as_file().sync_all()?;
-        file.persist(self.entry(build)).map(drop).map_err(|e| e.error.into())
+        file.persist(self.entry_path(build)).map(drop).map_err(|e| e.error.into())
     }
 
     pub fn entries(&self) -> Vec<Build> {
         let files = self
-            .names()
+            .file_names()
             .into_iter()
             .filter(|name| name.ends_with(".json"))
-            .filter_map(|name| fs::read(self.0.join(name)).ok());
+            .filter_map(|name| fs::read(self.dir.join(name)).ok());
         files.filter_map(|json| catalogue::read(&json).ok()).flatten().collect()
     }
 
     /// The builds that were found in the channel, whether they are installed or not.
-    pub fn found(&self) -> Vec<Build> {
-        fs::read(self.0.join(FOUND))
+    pub fn channel_builds(&self) -> Vec<Build> {
+        fs::read(self.dir.join(CHANNEL_BUILDS_FILE))
             .ok()
             .and_then(|json| catalogue::read(&json).ok())
             .unwrap_or_default()
     }
 
     /// Saves the list without syncing it: the control plane has it too, and sets it regularly.
-    pub fn set_found(&self, builds: &[Build]) -> Result<()> {
-        if self.found() == builds {
+    pub fn save_channel_builds(&self, builds: &[Build]) -> Result<()> {
+        if self.channel_builds() == builds {
             return Ok(());
         }
-        let Incoming { mut file, .. } = self.begin()?;
+        let PartialFile { mut file, .. } = self.begin()?;
         file.write_all(&serde_json::to_vec(builds).map_err(Error::internal)?)?;
-        file.persist(self.0.join(FOUND)).map(drop).map_err(|e| e.error.into())
+        file.persist(self.dir.join(CHANNEL_BUILDS_FILE)).map(drop).map_err(|e| e.error.into())
     }
 
     /// Deletes the entry, and its files that no other entry has.
-    pub fn forget(&self, build: &Build) -> Result<()> {
+    pub fn remove_build(&self, build: &Build) -> Result<()> {
         let still_used: Vec<Package> = self
             .entries()
             .into_iter()
@@ -141,8 +146,8 @@ impl Cache {
             .iter()
             .filter(|file| still_used.iter().all(|other| other.sha256 != file.sha256));
         for path in unused
-            .map(|file| self.0.join(&file.sha256))
-            .chain([self.entry(build)])
+            .map(|file| self.dir.join(&file.sha256))
+            .chain([self.entry_path(build)])
             .filter(|path| path.exists())
         {
             fs::remove_file(&path).map_err(|e| io_error(&path, e))?;
@@ -152,14 +157,14 @@ impl Cache {
 
     /// Deletes the partial files that a killed process left.
     pub(crate) fn sweep(&self) {
-        self.names()
+        self.file_names()
             .iter()
-            .filter(|name| name.starts_with(PARTIAL))
-            .for_each(|name| drop(fs::remove_file(self.0.join(name))));
+            .filter(|name| name.starts_with(PARTIAL_PREFIX))
+            .for_each(|name| drop(fs::remove_file(self.dir.join(name))));
     }
 
     /// Returns the path at which an upload is collected. The file is deleted at the next start.
-    pub fn upload(&self, name: &str) -> Result<PathBuf> {
+    pub fn upload_path(&self, name: &str) -> Result<PathBuf> {
         if name.is_empty()
             || name.len() > 64
             || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
@@ -169,15 +174,15 @@ impl Cache {
                 "the ID of an upload has 1 to 64 letters, digits, - and _",
             ));
         }
-        self.create().map(|()| self.0.join(format!("{PARTIAL}upload-{name}")))
+        self.create().map(|()| self.dir.join(format!("{PARTIAL_PREFIX}upload-{name}")))
     }
 
-    fn entry(&self, build: &Build) -> PathBuf {
-        self.0.join(format!("{}.json", build.id))
+    fn entry_path(&self, build: &Build) -> PathBuf {
+        self.dir.join(format!("{}.json", build.id))
     }
 
-    fn names(&self) -> Vec<String> {
-        let mut names: Vec<_> = fs::read_dir(&self.0)
+    fn file_names(&self) -> Vec<String> {
+        let mut names: Vec<_> = fs::read_dir(&self.dir)
             .into_iter()
             .flatten()
             .flatten()
@@ -188,11 +193,11 @@ impl Cache {
     }
 }
 
-impl Incoming {
+impl PartialFile {
     pub fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.hash.update(bytes);
         self.size += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(|e| io_error(&self.cache.0, e))
+        self.file.write_all(bytes).map_err(|e| io_error(&self.cache.dir, e))
     }
 
     pub fn size(&self) -> u64 {
@@ -214,22 +219,22 @@ impl Incoming {
             )));
         }
         self.file
-            .persist(self.cache.0.join(&package.sha256))
+            .persist(self.cache.dir.join(&package.sha256))
             .map(drop)
-            .map_err(|e| io_error(&self.cache.0, e.error))
+            .map_err(|e| io_error(&self.cache.dir, e.error))
     }
 }
 
 pub(crate) fn sha256(reader: impl Read) -> io::Result<String> {
     let mut hash = Sha256::new();
-    each_chunk(reader, |chunk| {
+    for_each_chunk(reader, |chunk| {
         hash.update(chunk);
         io::Result::Ok(())
     })?;
     Ok(hex::encode(hash.finalize()))
 }
 
-pub(crate) fn each_chunk<E: From<io::Error>>(
+pub(crate) fn for_each_chunk<E: From<io::Error>>(
     mut reader: impl Read,
     mut take: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {

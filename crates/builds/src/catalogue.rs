@@ -1,5 +1,7 @@
 //! Reads and validates the catalogue entries of builds. Their names become paths, so every entry is
 //! validated here before it is used.
+//!
+//! A build is a set of packages that runs one engine, and its entry is the JSON that lists them.
 
 use crate::{
     advisories::{self, Advisory},
@@ -75,7 +77,7 @@ pub(crate) fn validate(build: Build) -> Result<Build> {
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
             && text.bytes().all(is_allowed)
     };
-    let is_below = |path: &str| {
+    let is_safe_relative_path = |path: &str| {
         path.split('/')
             .all(|part| !["", ".", ".."].contains(&part) && !part.contains(['?', '#', '%', '\\']))
     };
@@ -92,7 +94,7 @@ pub(crate) fn validate(build: Build) -> Result<Build> {
         .iter()
         .map(|file| &file.path)
         .chain(build.check.first())
-        .all(|path| is_below(path))
+        .all(|path| is_safe_relative_path(path))
     {
         "a path leaves its directory"
     } else {

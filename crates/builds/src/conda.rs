@@ -1,6 +1,6 @@
 //! Unpacks a `.conda` package: a zip file with one `.tar.zst` of metadata and one of content.
 
-use crate::tree::{Tree, relative_path, unreadable};
+use crate::tree::{Tree, damaged_archive_error, relative_path};
 use mainstay_model::{Error, ErrorCode, Result};
 use memchr::memmem;
 use rattler_conda_types::package::{FileMode, PackageFile, PathsJson};
@@ -13,7 +13,7 @@ const PREFIX: &str = "usr";
 /// Unpacks a package into `tree`. Some files contain their install prefix, which is set to `home`,
 /// the final place of the tree.
 pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<()> {
-    let mut zip = ZipArchive::new(package).map_err(unreadable)?;
+    let mut zip = ZipArchive::new(package).map_err(damaged_archive_error)?;
     let paths = paths(open_member(&mut zip, "info-")?)?;
     tree.unpack(open_member(&mut zip, "pkg-")?, &|path| Ok(Some(Path::new(PREFIX).join(path))))?;
     let prefix = home.join(PREFIX);
@@ -46,7 +46,7 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<
 
 /// Whether conda would run a script of the package when it installs or removes it.
 pub(crate) fn has_install_script(package: File) -> Result<bool> {
-    let mut zip = ZipArchive::new(package).map_err(unreadable)?;
+    let mut zip = ZipArchive::new(package).map_err(damaged_archive_error)?;
     let paths = paths(open_member(&mut zip, "info-")?)?;
     Ok(paths.paths.iter().any(|entry| is_install_script(&entry.relative_path.to_string_lossy())))
 }
@@ -64,18 +64,18 @@ fn open_member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Re
         zip.by_index_raw(*index)
             .is_ok_and(|file| is_wanted(&String::from_utf8_lossy(file.name_raw())))
     });
-    let index = index.ok_or_else(|| unreadable(format!("no {start}*.tar.zst")))?;
-    Ok(zstd::Decoder::new(zip.by_index(index).map_err(unreadable)?)?)
+    let index = index.ok_or_else(|| damaged_archive_error(format!("no {start}*.tar.zst")))?;
+    Ok(zstd::Decoder::new(zip.by_index(index).map_err(damaged_archive_error)?)?)
 }
 
 fn paths(info: impl Read) -> Result<PathsJson> {
-    for entry in tar::Archive::new(info).entries().map_err(unreadable)? {
-        let entry = entry.map_err(unreadable)?;
+    for entry in tar::Archive::new(info).entries().map_err(damaged_archive_error)? {
+        let entry = entry.map_err(damaged_archive_error)?;
         if entry.path().is_ok_and(|path| path == PathsJson::package_path()) {
-            return PathsJson::from_reader(entry).map_err(unreadable);
+            return PathsJson::from_reader(entry).map_err(damaged_archive_error);
         }
     }
-    Err(unreadable("no info/paths.json"))
+    Err(damaged_archive_error("no info/paths.json"))
 }
 
 fn replace(content: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Downloads the packages of a build from its channel, or from a mirror of it.
 
 use crate::{
-    cache::{Cache, Incoming},
+    cache::{Cache, PartialFile},
     mirror::{Mirror, channel_urls},
 };
 use futures::{StreamExt, TryStreamExt, stream};
@@ -17,7 +17,7 @@ const CONCURRENCY: usize = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit of attempts in a row that bring no new byte.
-const ATTEMPTS: u32 = 3;
+const MAX_STALLED_ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Downloads the build's missing files into the cache. Proxy variables and the machine's CA
@@ -41,7 +41,7 @@ pub async fn download(
     }
     progress.start_phase(&format!("downloading {}", build.label()));
     progress.set_total(cache.missing_bytes(build));
-    let source = Source::new(mirror, progress)?;
+    let source = ChannelClient::new(mirror, progress)?;
     let downloads: Vec<_> =
         missing.into_iter().map(|package| source.fetch(package, cache)).collect();
     let origin = source.origin();
@@ -60,18 +60,18 @@ fn client() -> Result<Client> {
         .connect_timeout(CONNECT_TIMEOUT)
         .read_timeout(READ_TIMEOUT)
         .user_agent("mainstay");
-    mainstay_https::trust(builder, []).build().map_err(|e| failed(&e.without_url()))
+    mainstay_https::trust(builder, []).build().map_err(|e| download_error(&e.without_url()))
 }
 
-pub(crate) struct Source<'a> {
+pub(crate) struct ChannelClient<'a> {
     client: Client,
     channels: Vec<Url>,
     pub progress: &'a Progress,
 }
 
-impl<'a> Source<'a> {
-    pub fn new(mirror: Option<&Mirror>, progress: &'a Progress) -> Result<Source<'a>> {
-        Ok(Source { client: client()?, channels: channel_urls(mirror), progress })
+impl<'a> ChannelClient<'a> {
+    pub fn new(mirror: Option<&Mirror>, progress: &'a Progress) -> Result<ChannelClient<'a>> {
+        Ok(ChannelClient { client: client()?, channels: channel_urls(mirror), progress })
     }
 
     /// Returns the channel's origin, without the password and the path, which may be secret.
@@ -79,7 +79,7 @@ impl<'a> Source<'a> {
         self.channels[0].origin().ascii_serialization()
     }
 
-    pub fn refuse_cancelled(&self) -> Result<()> {
+    pub fn require_not_cancelled(&self) -> Result<()> {
         if self.progress.is_cancelled() {
             Err(Error::conflict(ErrorCode::Cancelled, "the download was cancelled"))
         } else {
@@ -92,7 +92,7 @@ impl<'a> Source<'a> {
     }
 
     /// Downloads a package, and resumes after an interruption. The checksum is not verified yet.
-    pub async fn receive(&self, package: &Package, cache: &Cache) -> Result<Incoming> {
+    pub async fn receive(&self, package: &Package, cache: &Cache) -> Result<PartialFile> {
         let mut file = cache.begin()?;
         let mut attempts = 0;
         loop {
@@ -101,7 +101,7 @@ impl<'a> Source<'a> {
                 Ok(()) => return Ok(file),
                 Err(e) if e.is_transient() => {
                     attempts = if file.size() > before { 1 } else { attempts + 1 };
-                    if attempts == ATTEMPTS {
+                    if attempts == MAX_STALLED_ATTEMPTS {
                         return Err(Error::failed(ErrorCode::DownloadFailed, e.message));
                     }
                     tokio::time::sleep(RETRY_DELAY * attempts).await;
@@ -111,12 +111,14 @@ impl<'a> Source<'a> {
         }
     }
 
-    async fn receive_rest(&self, package: &Package, file: &mut Incoming) -> Result<()> {
+    async fn receive_rest(&self, package: &Package, file: &mut PartialFile) -> Result<()> {
         let mut response = self.request(&package.path, file.size()).await?;
         // A server without support for ranges sends the whole file again.
         let mut skip = if response.status().as_u16() == 206 { 0 } else { file.size() };
-        while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
-            self.refuse_cancelled()?;
+        while let Some(chunk) =
+            response.chunk().await.map_err(|e| download_error(&e.without_url()))?
+        {
+            self.require_not_cancelled()?;
             let skipped = skip.min(chunk.len() as u64);
             skip -= skipped;
             file.write(&chunk[skipped as usize..])?;
@@ -146,7 +148,7 @@ impl<'a> Source<'a> {
             } else {
                 request.header(RANGE, format!("bytes={offset}-"))
             };
-            let response = request.send().await.map_err(|e| failed(&e.without_url()))?;
+            let response = request.send().await.map_err(|e| download_error(&e.without_url()))?;
             status = response.status().as_u16();
             match status {
                 200 | 206 => return Ok(response),
@@ -163,7 +165,7 @@ impl<'a> Source<'a> {
     }
 }
 
-pub(crate) fn failed(e: &(dyn std::error::Error + 'static)) -> Error {
+pub(crate) fn download_error(e: &(dyn std::error::Error + 'static)) -> Error {
     let cause = std::iter::successors(Some(e), |e| e.source()).last().unwrap_or(e);
     Error::unavailable(ErrorCode::DownloadFailed, cause.to_string())
 }

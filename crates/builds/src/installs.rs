@@ -1,12 +1,15 @@
 //! The directory of installed builds. Each has a folder `NAME-VERSION-ID`, which counts only once
 //! its marker was written.
+//!
+//! A build is a set of packages that runs one engine. Its folder is its home, and the marker is the
+//! file `.installed` in there.
 
 use crate::{
     amendments,
     cache::{Cache, io_error},
     catalogue::ARCH,
     conda, manifest,
-    tree::{Tree, decompressed, unsafe_entry},
+    tree::{Tree, decompressed, unsafe_entry_error},
 };
 use mainstay_drivers::{install::VendorArchive, progress::Progress};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, build::Build};
@@ -19,11 +22,11 @@ use std::{
 };
 
 /// The marker contains the folder's path, because a build that was moved does not work.
-const MARKER: &str = ".installed";
-const CACHE: &str = ".cache";
+const INSTALLED_MARKER: &str = ".installed";
+const CACHE_DIR: &str = ".cache";
 /// An install must not take the last space from the databases on the same disk.
 const RESERVED_BYTES: u64 = 64 << 20;
-const LOADER: &str = if cfg!(target_arch = "aarch64") {
+const GLIBC_LOADER: &str = if cfg!(target_arch = "aarch64") {
     "/lib/ld-linux-aarch64.so.1"
 } else {
     "/lib64/ld-linux-x86-64.so.2"
@@ -43,7 +46,7 @@ impl Installs {
         installs.cache.sweep();
         for build in installs.cache.entries() {
             let _ = remove_tree(&staging_path(&installs.home(&build)));
-            if !installs.home(&build).join(MARKER).exists() {
+            if !installs.home(&build).join(INSTALLED_MARKER).exists() {
                 let _ = installs.discard(&build);
             } else if let Err(e) = manifest::amend(&installs.home(&build)) {
                 tracing::warn!("{} could not be brought up to date: {e}", build.label());
@@ -53,7 +56,7 @@ impl Installs {
     }
 
     pub fn cache_in(dir: &Path) -> Cache {
-        Cache::at(dir.join(CACHE))
+        Cache::at(dir.join(CACHE_DIR))
     }
 
     pub fn dir(&self) -> &Path {
@@ -64,15 +67,16 @@ impl Installs {
         self.dir.join(format!("{}-{}-{}", build.name, build.version, build.id))
     }
 
-    pub fn has(&self, build: &Build) -> bool {
+    pub fn is_installed(&self, build: &Build) -> bool {
         let home = self.home(build);
-        fs::read(home.join(MARKER)).is_ok_and(|marked| marked == home.as_os_str().as_bytes())
+        fs::read(home.join(INSTALLED_MARKER))
+            .is_ok_and(|marked| marked == home.as_os_str().as_bytes())
     }
 
     /// Prepares an install: creates the directory, and fails if the build cannot run there or does
     /// not fit.
-    pub fn admit(&self, build: &Build) -> Result<()> {
-        refuse_unsupported(build, &self.dir)?;
+    pub fn prepare_install(&self, build: &Build) -> Result<()> {
+        require_supported(build, &self.dir)?;
         self.cache.create()?;
         fs::set_permissions(&self.dir, fs::Permissions::from_mode(0o755))
             .map_err(|e| io_error(&self.dir, e))?;
@@ -80,7 +84,7 @@ impl Installs {
             &build.label(),
             self.cache.missing_bytes(build).saturating_add(build.disk_bytes),
         )?;
-        self.cache.remember(build)
+        self.cache.save_entry(build)
     }
 
     /// Fails unless `bytes` more fit into the directory, which must exist.
@@ -113,21 +117,21 @@ impl Installs {
     }
 
     /// Writes the manifest and the marker, which make the build count as installed.
-    pub fn mark(&self, build: &Build) -> Result<()> {
+    pub fn mark_installed(&self, build: &Build) -> Result<()> {
         let home = self.home(build);
         manifest::make_readable(&home).map_err(|e| io_error(&home, e))?;
         manifest::write(&home)?;
         let mark = || {
-            let new = home.join(MARKER).with_extension("new");
+            let new = home.join(INSTALLED_MARKER).with_extension("new");
             fs::write(&new, home.as_os_str().as_bytes())?;
             syncfs(File::open(&home)?)?;
-            fs::rename(new, home.join(MARKER))?;
+            fs::rename(new, home.join(INSTALLED_MARKER))?;
             File::open(&home)?.sync_all()
         };
         mark().map_err(|e| io_error(&home, e))
     }
 
-    /// Returns one sentence for each change since the install.
+    /// Returns one message for each change since the install.
     pub fn differences(&self, build: &Build) -> Result<Vec<String>> {
         manifest::differences(&self.home(build))
     }
@@ -144,14 +148,14 @@ impl Installs {
 }
 
 /// Fails if the build's programs would not start from `dir` on this machine.
-pub fn refuse_unsupported(build: &Build, dir: &Path) -> Result<()> {
+pub fn require_supported(build: &Build, dir: &Path) -> Result<()> {
     let is_noexec = dir
         .ancestors()
         .find_map(|dir| statvfs(dir).ok())
         .is_some_and(|disk| disk.f_flag.contains(StatVfsMountFlags::NOEXEC));
     let reason = if build.arch != ARCH {
         format!("it is for {} processors, and this host has {ARCH}", build.arch)
-    } else if !Path::new(LOADER).exists() {
+    } else if !Path::new(GLIBC_LOADER).exists() {
         "it needs the GNU C library, which this host does not have; use the packages of your distribution".into()
     } else if is_noexec {
         format!(
@@ -191,7 +195,7 @@ pub fn unpack_to(
             }
         }
         tree.finish()?;
-        for (path, content) in amendments::missing(&staging)? {
+        for (path, content) in amendments::pending_amendments(&staging)? {
             amendments::replace(&staging, path, content.as_bytes())?;
         }
         // Running servers keep the files that they have open.
@@ -218,7 +222,7 @@ fn destination(archive: &VendorArchive, path: &Path) -> Result<Option<PathBuf>> 
         return Ok(None);
     }
     if !top.starts_with(archive.folder.as_bytes()) {
-        return Err(unsafe_entry(path, "is outside of the release's folder"));
+        return Err(unsafe_entry_error(path, "is outside of the release's folder"));
     }
     let rest = parts.as_path();
     Ok((!archive.unused.iter().any(|unused| rest.starts_with(unused)))

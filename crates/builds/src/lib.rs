@@ -21,10 +21,10 @@ mod tree;
 mod update;
 
 pub use bundle::{import, write_bundle};
-pub use cache::{Cache, Incoming};
+pub use cache::{Cache, PartialFile};
 pub use catalogue::{ARCH, Catalogue};
 pub use download::download;
-pub use installs::{Installs, refuse_unsupported, unpack_to};
+pub use installs::{Installs, require_supported, unpack_to};
 pub use mirror::Mirror;
 pub use recipes::Recipes;
 pub use update::Channel;

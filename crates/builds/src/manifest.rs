@@ -12,23 +12,25 @@ use std::{
     path::Path,
 };
 
-const FILE: &str = ".files.json";
+const MANIFEST_FILE: &str = ".files.json";
 
 /// Maps each path to its mode and checksum, or to its link target.
 type Manifest = BTreeMap<String, String>;
 
 pub(crate) fn write(dir: &Path) -> Result<()> {
-    fs::write(dir.join(FILE), serde_json::to_vec(&scan(dir)?).map_err(Error::internal)?)
+    fs::write(dir.join(MANIFEST_FILE), serde_json::to_vec(&scan(dir)?).map_err(Error::internal)?)
         .map_err(|e| io_error(dir, e))
 }
 
-/// Returns one sentence for each path that differs from the manifest.
+/// Returns one message for each path that differs from the manifest.
 pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
-    let listed = match fs::read(dir.join(FILE)) {
+    let listed = match fs::read(dir.join(MANIFEST_FILE)) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io_error(dir, e)),
         read => read.ok().and_then(|json| serde_json::from_slice::<Manifest>(&json).ok()),
     };
-    let Some(listed) = listed else { return Ok(vec![format!("{FILE} is missing or damaged")]) };
+    let Some(listed) = listed else {
+        return Ok(vec![format!("{MANIFEST_FILE} is missing or damaged")]);
+    };
     let found = scan(dir)?;
     let differs = |path: &String| match (listed.get(path), found.get(path)) {
         (Some(_), None) => Some(format!("{path} is missing")),
@@ -44,19 +46,23 @@ pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
 /// Amends a build that an earlier version installed. A file that somebody has changed is left
 /// alone, and is still reported.
 pub(crate) fn amend(dir: &Path) -> Result<()> {
-    for (name, content) in amendments::missing(dir)? {
+    for (name, content) in amendments::pending_amendments(dir)? {
         let path = dir.join(name);
         let described = || {
             path.symlink_metadata()
-                .and_then(|metadata| describe(&path, &metadata))
+                .and_then(|metadata| describe_file(&path, &metadata))
                 .map_err(|e| io_error(&path, e))
         };
         let mut listed: Manifest =
-            serde_json::from_slice(&fs::read(dir.join(FILE))?).map_err(Error::internal)?;
+            serde_json::from_slice(&fs::read(dir.join(MANIFEST_FILE))?).map_err(Error::internal)?;
         if listed.get(name) == Some(&described()?) {
             amendments::replace(dir, name, content.as_bytes())?;
             listed.insert(name.into(), described()?);
-            amendments::replace(dir, FILE, &serde_json::to_vec(&listed).map_err(Error::internal)?)?;
+            amendments::replace(
+                dir,
+                MANIFEST_FILE,
+                &serde_json::to_vec(&listed).map_err(Error::internal)?,
+            )?;
         }
     }
     Ok(())
@@ -73,7 +79,8 @@ fn scan(dir: &Path) -> Result<Manifest> {
             let name = path.strip_prefix(dir).unwrap_or(&path).to_string_lossy().into_owned();
             if !name.starts_with('.') {
                 let metadata = path.symlink_metadata().map_err(|e| io_error(&path, e))?;
-                manifest.insert(name, describe(&path, &metadata).map_err(|e| io_error(&path, e))?);
+                manifest
+                    .insert(name, describe_file(&path, &metadata).map_err(|e| io_error(&path, e))?);
                 folders.extend(metadata.is_dir().then_some(path));
             }
         }
@@ -81,7 +88,7 @@ fn scan(dir: &Path) -> Result<Manifest> {
     Ok(manifest)
 }
 
-fn describe(path: &Path, metadata: &fs::Metadata) -> std::io::Result<String> {
+fn describe_file(path: &Path, metadata: &fs::Metadata) -> std::io::Result<String> {
     let mode = metadata.permissions().mode();
     Ok(match metadata.file_type() {
         kind if kind.is_symlink() => format!("-> {}", fs::read_link(path)?.display()),

@@ -1,7 +1,10 @@
 //! The packages that make up each build, and the rules for which newer ones may replace them.
 //! `scripts/catalogue.py` reads the same recipes.
+//!
+//! A build is a set of conda packages that runs one engine. A recipe names its main packages; the
+//! others are their dependencies.
 
-use crate::releases::{Release, releases, series};
+use crate::releases::{PackageRelease, releases, series};
 use mainstay_model::build::{Build, VersionRequirement, compare_versions};
 use serde::Deserialize;
 use std::{cmp::Ordering, collections::BTreeMap};
@@ -27,7 +30,7 @@ pub(crate) struct Recipe {
 }
 
 /// The name in a requirement such as `openssl >=3.5`.
-pub(crate) fn name_in(spec: &str) -> &str {
+pub(crate) fn package_name_in(spec: &str) -> &str {
     spec.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c))
         .next()
         .unwrap_or_default()
@@ -35,7 +38,7 @@ pub(crate) fn name_in(spec: &str) -> &str {
 
 impl Recipe {
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.specs.iter().map(|spec| name_in(spec))
+        self.specs.iter().map(|spec| package_name_in(spec))
     }
 
     /// The name of the engine's own package.
@@ -43,7 +46,7 @@ impl Recipe {
         self.names().next().unwrap_or_default()
     }
 
-    fn makes(&self, build: &Build) -> bool {
+    fn matches_build(&self, build: &Build) -> bool {
         let version = self
             .specs
             .first()
@@ -57,27 +60,29 @@ impl Recipe {
     }
 }
 
-/// A build that later ones are compared with.
-pub(crate) struct Base<'a> {
+/// A known build with its recipe. Possible updates are compared with it.
+pub(crate) struct BaseBuild<'a> {
     pub build: &'a Build,
     pub recipe: &'a Recipe,
     pub recipes: &'a Recipes,
-    pub packages: BTreeMap<&'a str, Release<'a>>,
+    pub packages: BTreeMap<&'a str, PackageRelease<'a>>,
 }
 
 impl Recipes {
     /// Returns `None` for a build that no recipe makes.
-    pub(crate) fn base<'a>(&'a self, build: &'a Build) -> Option<Base<'a>> {
-        let recipe = self.recipes.iter().find(|recipe| recipe.makes(build))?;
-        Some(Base { build, recipe, recipes: self, packages: releases(build) })
+    pub(crate) fn base_for<'a>(&'a self, build: &'a Build) -> Option<BaseBuild<'a>> {
+        let recipe = self.recipes.iter().find(|recipe| recipe.matches_build(build))?;
+        Some(BaseBuild { build, recipe, recipes: self, packages: releases(build) })
     }
 
     /// The newest of `builds` that replaces `build`.
     pub fn replacement<'a>(&self, build: &Build, builds: &'a [Build]) -> Option<&'a Build> {
-        let base = self.base(build)?;
+        let base = self.base_for(build)?;
         let is_later =
             |next: &Build, best: &Build| match compare_versions(&next.version, &best.version) {
-                Ordering::Equal => !self.base(next).is_some_and(|next| next.is_replaced_by(best)),
+                Ordering::Equal => {
+                    !self.base_for(next).is_some_and(|next| next.is_replaced_by(best))
+                }
                 other => other.is_gt(),
             };
         builds
@@ -87,11 +92,11 @@ impl Recipes {
     }
 }
 
-impl Base<'_> {
+impl BaseBuild<'_> {
     /// Whether a later build may have this package. The packages that the recipe names keep their
     /// major version: another ICU sorts text in another order, and another major version of an
     /// extension may not read its data.
-    pub fn admits(&self, release: &Release<'_>) -> bool {
+    pub fn allows_package(&self, release: &PackageRelease<'_>) -> bool {
         let Some(current) = self.packages.get(release.name) else {
             return !release.is_prerelease();
         };
@@ -100,10 +105,10 @@ impl Base<'_> {
         release == current
             || !changes_major
                 && !release.is_prerelease()
-                && release.order(current).is_some_and(Ordering::is_ge)
+                && release.compare(current).is_some_and(Ordering::is_ge)
     }
 
-    pub fn is_patch(&self, version: &str) -> bool {
+    pub fn is_patch_version(&self, version: &str) -> bool {
         version.bytes().all(|b| b.is_ascii_digit() || b == b'.')
             && series(version) == series(&self.build.version)
     }
@@ -113,17 +118,17 @@ impl Base<'_> {
         let current = self.build;
         if (&other.name, &other.arch, &other.extensions)
             != (&current.name, &current.arch, &current.extensions)
-            || !self.is_patch(&other.version)
+            || !self.is_patch_version(&other.version)
         {
             return false;
         }
         let other_packages = releases(other);
-        let is_newer = |new: &Release<'_>| {
+        let is_newer = |new: &PackageRelease<'_>| {
             self.packages
                 .get(new.name)
-                .is_some_and(|current| new.order(current) == Some(Ordering::Greater))
+                .is_some_and(|current| new.compare(current) == Some(Ordering::Greater))
         };
-        other_packages.values().all(|release| self.admits(release))
+        other_packages.values().all(|release| self.allows_package(release))
             && other_packages.values().any(is_newer)
     }
 }

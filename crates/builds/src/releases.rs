@@ -6,19 +6,19 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 /// The parts of `NAME-VERSION-BUILD.conda`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Release<'a> {
+pub(crate) struct PackageRelease<'a> {
     pub name: &'a str,
     pub version: &'a str,
     build: &'a str,
 }
 
-impl<'a> Release<'a> {
+impl<'a> PackageRelease<'a> {
     /// Parses a file name, which may be preceded by a folder.
-    pub fn parse(path: &'a str) -> Option<Release<'a>> {
+    pub fn parse(path: &'a str) -> Option<PackageRelease<'a>> {
         let file = path.rsplit_once('/').map_or(path, |(_, file)| file).strip_suffix(".conda")?;
         let (rest, build) = file.rsplit_once('-')?;
         let (name, version) = rest.rsplit_once('-')?;
-        Some(Release { name, version, build })
+        Some(PackageRelease { name, version, build })
     }
 
     pub fn major(&self) -> &'a str {
@@ -26,7 +26,7 @@ impl<'a> Release<'a> {
     }
 
     /// Compares by version, and then by build number. Returns `None` if a version is invalid.
-    pub fn order(&self, other: &Release<'_>) -> Option<Ordering> {
+    pub fn compare(&self, other: &PackageRelease<'_>) -> Option<Ordering> {
         let versions = match self.version == other.version {
             true => Ordering::Equal,
             false => {
@@ -56,11 +56,11 @@ impl<'a> Release<'a> {
 }
 
 /// The build's packages by their names.
-pub(crate) fn releases(build: &Build) -> BTreeMap<&str, Release<'_>> {
+pub(crate) fn releases(build: &Build) -> BTreeMap<&str, PackageRelease<'_>> {
     build
         .files
         .iter()
-        .filter_map(|file| Release::parse(&file.path))
+        .filter_map(|file| PackageRelease::parse(&file.path))
         .map(|release| (release.name, release))
         .collect()
 }
@@ -85,12 +85,12 @@ mod tests {
             ("text-78.3-py310h1_2.conda", "text-78.3-py313h2_2.conda", Ordering::Equal),
         ] {
             assert_eq!(
-                Release::parse(a).unwrap().order(&Release::parse(b).unwrap()),
+                PackageRelease::parse(a).unwrap().compare(&PackageRelease::parse(b).unwrap()),
                 Some(order),
                 "{a}"
             );
         }
-        assert_eq!(Release::parse("packages.conda"), None);
+        assert_eq!(PackageRelease::parse("packages.conda"), None);
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
             ("1.1.1w", false),
         ] {
             assert_eq!(
-                Release { name: "a", version, build: "0" }.is_prerelease(),
+                PackageRelease { name: "a", version, build: "0" }.is_prerelease(),
                 expected,
                 "{version}"
             );

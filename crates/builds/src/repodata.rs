@@ -1,10 +1,14 @@
 //! The channel's index. It has hundreds of megabytes, so it stays compressed in temporary files,
 //! and each scan parses only the records whose file names are wanted.
+//!
+//! The channel is the conda repository of packages. Its index, `repodata.json`, maps the file name
+//! of each package to a record with its version, checksum and dependencies. A scan searches the
+//! text for keys that end in `conda"`, instead of parsing all of it.
 
 use crate::{
-    download::{Source, failed},
+    download::{ChannelClient, download_error},
     installs::Installs,
-    releases::Release,
+    releases::PackageRelease,
 };
 use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use memchr::memmem;
@@ -21,10 +25,10 @@ use std::{
 const MAX_DOWNLOAD_BYTES: u64 = 2 << 30;
 const MAX_JSON_BYTES: u64 = 4 << 30;
 /// The free space is checked again after so many bytes.
-const SPACE_STEP: u64 = 16 << 20;
-const CHUNK: usize = 4 << 20;
-const MAX_RECORD: usize = 256 << 10;
-const MAX_FILE_NAME: usize = 512;
+const SPACE_CHECK_INTERVAL_BYTES: u64 = 16 << 20;
+const READ_CHUNK_BYTES: usize = 4 << 20;
+const MAX_RECORD_BYTES: usize = 256 << 10;
+const MAX_FILE_NAME_BYTES: usize = 512;
 /// The limit of records that one scan may return.
 pub(crate) const MAX_RECORDS: usize = 50_000;
 /// The end of a record's key, and of the key [`V3_SECTION`]. Quotes inside JSON strings are
@@ -35,14 +39,14 @@ const KEY_END: &str = "conda\"";
 const V3_SECTION: &str = "conda";
 
 /// Selects the packages that a scan returns.
-pub(crate) type Filter<'a> = &'a dyn Fn(&Release<'_>) -> bool;
+pub(crate) type Filter<'a> = &'a dyn Fn(&PackageRelease<'_>) -> bool;
 
 /// The folders of the channel, each with its index.
 pub(crate) struct Repodata(Vec<(&'static str, File)>);
 
 impl Repodata {
     pub async fn download(
-        source: &Source<'_>,
+        source: &ChannelClient<'_>,
         arch: &str,
         installs: &Installs,
     ) -> Result<Repodata> {
@@ -91,51 +95,51 @@ impl Repodata {
 
 /// Downloads one folder's index. Some mirrors have only the plain index, which is compressed here.
 async fn download(
-    source: &Source<'_>,
+    source: &ChannelClient<'_>,
     folder: &str,
     file: &File,
     installs: &Installs,
 ) -> Result<()> {
     let path = format!("{folder}/repodata.json");
     match source.request(&format!("{path}.zst"), 0).await {
-        Ok(response) => copy(source, response, file, installs).await,
+        Ok(response) => save_response(source, response, file, installs).await,
         Err(e) if e.is_transient() => Err(e),
         Err(_) => {
             let response = source.request(&path, 0).await?;
             let mut compressed = zstd::Encoder::new(file, 1)?;
-            copy(source, response, &mut compressed, installs).await?;
+            save_response(source, response, &mut compressed, installs).await?;
             Ok(compressed.finish().map(drop)?)
         }
     }
 }
 
-async fn copy(
-    source: &Source<'_>,
+async fn save_response(
+    source: &ChannelClient<'_>,
     mut response: reqwest::Response,
     mut writer: impl Write,
     installs: &Installs,
 ) -> Result<()> {
     let mut size = 0;
     let mut checked = 0;
-    while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
-        source.refuse_cancelled()?;
+    while let Some(chunk) = response.chunk().await.map_err(|e| download_error(&e.without_url()))? {
+        source.require_not_cancelled()?;
         size += chunk.len() as u64;
         if size > MAX_DOWNLOAD_BYTES {
             return Err(Error::failed(ErrorCode::DownloadFailed, "the index is larger than 2 GiB"));
         }
         if size > checked {
-            installs.require_space("the channel's index", SPACE_STEP)?;
-            checked = size + SPACE_STEP;
+            installs.require_space("the channel's index", SPACE_CHECK_INTERVAL_BYTES)?;
+            checked = size + SPACE_CHECK_INTERVAL_BYTES;
         }
         writer.write_all(&chunk)?;
     }
     Ok(())
 }
 
-type Take<'a> = &'a mut dyn FnMut(&str, Value) -> Result<(), String>;
+type RecordVisitor<'a> = &'a mut dyn FnMut(&str, Value) -> Result<(), String>;
 
-/// Calls `take` with each wanted file name and its record.
-fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), String> {
+/// Calls `visit` with each wanted file name and its record.
+fn scan(json: impl Read, is_wanted: Filter<'_>, visit: RecordVisitor<'_>) -> Result<(), String> {
     let mut json = json.take(MAX_JSON_BYTES);
     let mut buffer = vec![];
     let key_ends = memmem::Finder::new(KEY_END);
@@ -144,18 +148,21 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
     let mut is_in_v3 = false;
     loop {
         let is_first = buffer.is_empty();
-        let is_last =
-            json.by_ref().take(CHUNK as u64).read_to_end(&mut buffer).map_err(|e| e.to_string())?
-                < CHUNK;
+        let is_last = json
+            .by_ref()
+            .take(READ_CHUNK_BYTES as u64)
+            .read_to_end(&mut buffer)
+            .map_err(|e| e.to_string())?
+            < READ_CHUNK_BYTES;
         if is_first && !buffer.trim_ascii_start().starts_with(b"{")
             || is_last && !buffer.trim_ascii_end().ends_with(b"}")
         {
             return Err("it is not a complete JSON object".into());
         }
-        let end = if is_last { buffer.len() } else { buffer.len() - MAX_RECORD };
+        let end = if is_last { buffer.len() } else { buffer.len() - MAX_RECORD_BYTES };
         while offset < end {
             if is_in_v3 {
-                match take_v3_entry(&buffer[offset..], is_wanted, take)? {
+                match visit_v3_entry(&buffer[offset..], is_wanted, visit)? {
                     Some(rest) => offset = buffer.len() - rest.len(),
                     None => is_in_v3 = false,
                 }
@@ -172,7 +179,7 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
             let Some(value) = after.trim_ascii_start().strip_prefix(b":") else { continue };
             let Some(key) = last_string(before) else { continue };
             if key != V3_SECTION {
-                take_if_wanted(key, value, is_wanted, take)?;
+                visit_if_wanted(key, value, is_wanted, visit)?;
             } else if let Some(entries) = value.trim_ascii_start().strip_prefix(b"{") {
                 offset = buffer.len() - entries.len();
                 is_in_v3 = true;
@@ -181,7 +188,7 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
         if is_last {
             return Ok(());
         }
-        let scanned = end - MAX_FILE_NAME;
+        let scanned = end - MAX_FILE_NAME_BYTES;
         buffer.drain(..scanned);
         offset -= scanned;
     }
@@ -189,10 +196,10 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
 
 /// Reads the entry of [`V3_SECTION`] that `json` begins with, and returns what follows it. `None`
 /// at the end of the section.
-fn take_v3_entry<'a>(
+fn visit_v3_entry<'a>(
     json: &'a [u8],
     is_wanted: Filter<'_>,
-    take: Take<'_>,
+    visit: RecordVisitor<'_>,
 ) -> Result<Option<&'a [u8]>, String> {
     let json = json.trim_ascii_start();
     if json.starts_with(b"}") {
@@ -202,23 +209,23 @@ fn take_v3_entry<'a>(
     let entry = json.strip_prefix(b",").unwrap_or(json);
     let (stem, after_key) = first_value::<String>(entry).ok_or(invalid)?;
     let value = after_key.trim_ascii_start().strip_prefix(b":").ok_or(invalid)?;
-    take_if_wanted(&format!("{stem}.conda"), value, is_wanted, take)?;
+    visit_if_wanted(&format!("{stem}.conda"), value, is_wanted, visit)?;
     let (_, rest) = first_value::<IgnoredAny>(value).ok_or(invalid)?;
     Ok(Some(rest))
 }
 
-/// Passes the record at the start of `json` to `take`, if `file` is wanted.
-fn take_if_wanted(
+/// Passes the record at the start of `json` to `visit`, if `file` is wanted.
+fn visit_if_wanted(
     file: &str,
     json: &[u8],
     is_wanted: Filter<'_>,
-    take: Take<'_>,
+    visit: RecordVisitor<'_>,
 ) -> Result<(), String> {
-    if !Release::parse(file).is_some_and(|release| is_wanted(&release)) {
+    if !PackageRelease::parse(file).is_some_and(|release| is_wanted(&release)) {
         return Ok(());
     }
     match first_value::<Value>(json) {
-        Some((value, _)) => take(file, value),
+        Some((value, _)) => visit(file, value),
         None => Err(format!("the record of {} is not JSON", sanitize(file))),
     }
 }
@@ -238,7 +245,7 @@ fn last_string(json: &[u8]) -> Option<&str> {
 
 /// Parses a record. An unusable one is skipped, so that it cannot prevent all updates.
 fn parse_record(folder: &str, file: &str, value: Value) -> Option<RepoDataRecord> {
-    let release = Release::parse(file)?;
+    let release = PackageRelease::parse(file)?;
     let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-+!".contains(&b));
     let is_usable = |record: &PackageRecord| {
         let is_as_named = record.name.as_normalized() == release.name
@@ -263,21 +270,21 @@ mod tests {
 
     fn names(json: &str) -> Result<Vec<String>, String> {
         let mut names = vec![];
-        let mut take = |name: &str, _: Value| {
+        let mut visit = |name: &str, _: Value| {
             names.push(name.to_string());
             Ok(())
         };
-        scan(json.as_bytes(), &|release| release.name == "a", &mut take)?;
+        scan(json.as_bytes(), &|release| release.name == "a", &mut visit)?;
         Ok(names)
     }
 
     #[test]
     fn each_record_is_found_once_wherever_a_chunk_ends() {
         let record = r#""a-1-0.conda" : {"license": "b-1-0.conda"}"#;
-        for border in [CHUNK - MAX_RECORD, CHUNK] {
+        for border in [READ_CHUNK_BYTES - MAX_RECORD_BYTES, READ_CHUNK_BYTES] {
             for before in [0, 8, 14, 16, 20, 40] {
                 let first = " ".repeat(border - before);
-                let second = " ".repeat(MAX_RECORD * 2);
+                let second = " ".repeat(MAX_RECORD_BYTES * 2);
                 let json = format!(
                     r#"{{{first}{record}, "b-1-0.conda": {{}}, {second}"removed": ["a-2-0.conda"]}}"#
                 );
@@ -291,8 +298,8 @@ mod tests {
         let v3 = r#""v3": {"conda" : {"a-1-0": {"extra_depends": {"conda": []}}, "b-1-0": {},
             "a-2-0" : {} }, "tar.bz2": {"a-3-0": {}}}"#;
         for before in [0, 8, 12, 17, 20, 40, 62, 70, 90, 104] {
-            let first = " ".repeat(CHUNK - MAX_RECORD - before);
-            let second = " ".repeat(MAX_RECORD * 2);
+            let first = " ".repeat(READ_CHUNK_BYTES - MAX_RECORD_BYTES - before);
+            let second = " ".repeat(MAX_RECORD_BYTES * 2);
             let json = format!(r#"{{{first}{v3}, {second}"a-4-0.conda": {{"name": "conda"}}}}"#);
             let expected = ["a-1-0.conda", "a-2-0.conda", "a-4-0.conda"];
             assert_eq!(names(&json).unwrap(), expected, "{before}");

@@ -1,9 +1,14 @@
 //! Chooses the packages of a build from the channel's index.
+//!
+//! The channel is the conda repository of packages, and a record is its index entry for one package
+//! file. A build is a set of packages that runs one engine, and its recipe names the main ones. The
+//! base is a build that Mainstay already knows: a result must follow the same recipe, and have no
+//! package that is older than the base's.
 
 use crate::{
     catalogue,
-    recipes::{Base, name_in},
-    releases::{Release, releases},
+    recipes::{BaseBuild, package_name_in},
+    releases::{PackageRelease, releases},
     repodata::{MAX_RECORDS, Repodata},
 };
 use mainstay_model::{
@@ -19,7 +24,7 @@ use rattler_conda_types::{
 use rattler_solve::{SolverImpl, SolverTask, resolvo::Solver};
 use std::{collections::BTreeSet, time::Duration};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const SOLVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each scan of the index follows new dependencies one level further.
 const MAX_SCANS: usize = 20;
 const OLDEST_KERNEL: &str = "4.18";
@@ -27,11 +32,11 @@ const MAX_REASON_CHARS: usize = 400;
 
 /// Finds the newest patch release that can be solved, with the newest libraries. The second value
 /// explains why a newer release was held back.
-pub(crate) fn newest(
-    base: &Base<'_>,
+pub(crate) fn find_newest_build(
+    base: &BaseBuild<'_>,
     repodata: &Repodata,
 ) -> Result<(SearchOutcome, Option<String>)> {
-    let records = reachable(base, repodata)?;
+    let records = load_candidate_records(base, repodata)?;
     let entries = records
         .iter()
         .map(|record| &record.package_record)
@@ -42,7 +47,7 @@ pub(crate) fn newest(
     versions.dedup();
     let mut held_back = None;
     for version in versions {
-        match solve(base, &records, &version) {
+        match solve_version(base, &records, &version) {
             Ok(build) if base.is_replaced_by(&build) => {
                 return Ok((found_outcome(base, build), held_back));
             }
@@ -62,8 +67,8 @@ pub(crate) fn newest(
     Ok((SearchOutcome::Failed { why: held_back.unwrap_or_else(missing) }, None))
 }
 
-fn found_outcome(base: &Base<'_>, build: Build) -> SearchOutcome {
-    let change = |new: &Release<'_>| match base.packages.get(new.name) {
+fn found_outcome(base: &BaseBuild<'_>, build: Build) -> SearchOutcome {
+    let change = |new: &PackageRelease<'_>| match base.packages.get(new.name) {
         Some(current) if current == new => None,
         Some(current) if current.version == new.version => {
             Some(format!("a rebuild of {} {}", new.name, new.version))
@@ -76,26 +81,30 @@ fn found_outcome(base: &Base<'_>, build: Build) -> SearchOutcome {
 
 /// Returns the records that a successor of the build may have. Starting with all packages of the
 /// build saves most scans.
-fn reachable(base: &Base<'_>, repodata: &Repodata) -> Result<Vec<RepoDataRecord>> {
+fn load_candidate_records(
+    base: &BaseBuild<'_>,
+    repodata: &Repodata,
+) -> Result<Vec<RepoDataRecord>> {
     let mut next: BTreeSet<String> =
         base.packages.keys().copied().chain(base.recipe.names()).map(String::from).collect();
     let mut seen = next.clone();
     let mut records = vec![];
     for _ in 0..MAX_SCANS {
-        let is_patch = |release: &Release<'_>| {
-            release.name != base.recipe.package() || base.is_patch(release.version)
+        let is_patch_version = |release: &PackageRelease<'_>| {
+            release.name != base.recipe.package() || base.is_patch_version(release.version)
         };
-        let read = repodata.records(&|release| {
-            next.contains(release.name) && is_patch(release) && base.admits(release)
+        let scanned = repodata.records(&|release| {
+            next.contains(release.name) && is_patch_version(release) && base.allows_package(release)
         })?;
-        let read = usable(base, read);
-        let needed = read
+        let scanned = drop_unusable(base, scanned);
+        let needed = scanned
             .iter()
             .flat_map(|record| &record.package_record.depends)
-            .map(|spec| name_in(spec).to_string());
+            .map(|spec| package_name_in(spec).to_string());
         // Names with two underscores stand for the machine, as `__glibc` does.
-        next = needed.filter(|name| !name.starts_with("__") && seen.insert(name.clone())).collect();
-        records.extend(read);
+        next = needed.filter(|name| !name.starts_with("__") && !seen.contains(name)).collect();
+        seen.extend(next.iter().cloned());
+        records.extend(scanned);
         if next.is_empty() {
             return Ok(records);
         }
@@ -110,7 +119,7 @@ fn reachable(base: &Base<'_>, repodata: &Repodata) -> Result<Vec<RepoDataRecord>
 }
 
 /// Drops the packages that Python has to install, and the dependencies on unused packages.
-fn usable(base: &Base<'_>, mut records: Vec<RepoDataRecord>) -> Vec<RepoDataRecord> {
+fn drop_unusable(base: &BaseBuild<'_>, mut records: Vec<RepoDataRecord>) -> Vec<RepoDataRecord> {
     records.retain(|record| !record.package_record.noarch.is_python());
     for record in &mut records {
         record.package_record.depends.retain(|spec| {
@@ -120,47 +129,58 @@ fn usable(base: &Base<'_>, mut records: Vec<RepoDataRecord>) -> Vec<RepoDataReco
     records
 }
 
-/// Whether a backup's list is worth a download of the index: it has what the recipe names, and
-/// nothing older than `base` has.
-pub(crate) fn may_list(base: &Base<'_>, paths: &[String]) -> bool {
-    let Some(listed) = paths.iter().map(|path| Release::parse(path)).collect::<Option<Vec<_>>>()
+/// Whether the packages that a backup lists could be an update of `base`: they include all that the
+/// recipe names, and none is older than in `base`. This check needs no download of the index.
+pub(crate) fn is_plausible_update(base: &BaseBuild<'_>, paths: &[String]) -> bool {
+    let Some(listed) =
+        paths.iter().map(|path| PackageRelease::parse(path)).collect::<Option<Vec<_>>>()
     else {
         return false;
     };
     base.recipe.names().all(|name| listed.iter().any(|release| release.name == name))
-        && listed.iter().all(|release| base.admits(release))
+        && listed.iter().all(|release| base.allows_package(release))
 }
 
 /// Returns the build of exactly these packages. They are not solved again, because the channel
 /// edits the dependencies of published packages. Each must have a name that `base` has, or be
 /// needed by such a package, so that a backup cannot add other software.
-pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> Result<Build> {
-    let wanted: Vec<Release<'_>> = paths.iter().filter_map(|path| Release::parse(path)).collect();
-    let mut records =
-        usable(base, repodata.records(&|release| wanted.iter().any(|other| other == release))?);
-    records.retain(|record| paths.contains(&path_of(record)));
+pub(crate) fn build_from_listed_packages(
+    base: &BaseBuild<'_>,
+    paths: &[String],
+    repodata: &Repodata,
+) -> Result<Build> {
+    let wanted: Vec<PackageRelease<'_>> =
+        paths.iter().filter_map(|path| PackageRelease::parse(path)).collect();
+    let mut records = drop_unusable(
+        base,
+        repodata.records(&|release| wanted.iter().any(|other| other == release))?,
+    );
+    records.retain(|record| paths.contains(&channel_path(record)));
     if let Some(path) =
-        paths.iter().find(|path| records.iter().all(|record| path_of(record) != **path))
+        paths.iter().find(|path| records.iter().all(|record| channel_path(record) != **path))
     {
-        return Err(refusal(format!("the channel does not list {}", sanitize(path))));
+        return Err(unsupported_error(format!("the channel does not list {}", sanitize(path))));
     }
     let version = wanted
         .iter()
         .find(|release| release.name == base.recipe.package())
         .map_or("", |release| release.version);
-    let mut unused = needed_names(base, &records);
-    match wanted.iter().find(|release| !unused.remove(release.name)) {
-        Some(release) => Err(refusal(format!(
-            "it lists a package {} that {} does not need",
-            sanitize(release.name),
-            base.recipe.title
-        ))),
-        None => build_of(base, records, version),
+    // Each name is accepted once, so a second package of the same name is refused too.
+    let mut allowed_names = needed_names(base, &records);
+    for release in &wanted {
+        if !allowed_names.remove(release.name) {
+            return Err(unsupported_error(format!(
+                "it lists a package {} that {} does not need",
+                sanitize(release.name),
+                base.recipe.title
+            )));
+        }
     }
+    assemble_build(base, records, version)
 }
 
 /// The names of the packages of `base`, and of all that they depend on through `records`.
-fn needed_names(base: &Base<'_>, records: &[RepoDataRecord]) -> BTreeSet<String> {
+fn needed_names(base: &BaseBuild<'_>, records: &[RepoDataRecord]) -> BTreeSet<String> {
     let mut needed = BTreeSet::new();
     let mut next: Vec<&str> = base.packages.keys().copied().chain(base.recipe.names()).collect();
     while let Some(name) = next.pop() {
@@ -169,26 +189,26 @@ fn needed_names(base: &Base<'_>, records: &[RepoDataRecord]) -> BTreeSet<String>
                 .iter()
                 .map(|record| &record.package_record)
                 .filter(|entry| entry.name.as_normalized() == name);
-            next.extend(entries.flat_map(|entry| &entry.depends).map(|spec| name_in(spec)));
+            next.extend(entries.flat_map(|entry| &entry.depends).map(|spec| package_name_in(spec)));
         }
     }
     needed
 }
 
-pub(crate) fn refusal(message: impl Into<String>) -> Error {
+pub(crate) fn unsupported_error(message: impl Into<String>) -> Error {
     Error::conflict(ErrorCode::BuildUnsupported, message)
 }
 
-fn path_of(record: &RepoDataRecord) -> String {
+fn channel_path(record: &RepoDataRecord) -> String {
     format!("{}/{}", record.package_record.subdir, record.identifier.to_file_name())
 }
 
 /// Solves the recipe with this version of the engine.
-fn solve(base: &Base<'_>, records: &[RepoDataRecord], version: &str) -> Result<Build> {
+fn solve_version(base: &BaseBuild<'_>, records: &[RepoDataRecord], version: &str) -> Result<Build> {
     let exact = format!("{} =={version}", base.recipe.package());
     let parse = |spec: &String| {
         MatchSpec::from_str(spec, ParseMatchSpecOptions::lenient())
-            .map_err(|e| refusal(e.to_string()))
+            .map_err(|e| unsupported_error(e.to_string()))
     };
     let specs = base.recipe.specs.iter().chain([&exact]).map(parse).collect::<Result<Vec<_>>>()?;
     let machine =
@@ -197,7 +217,7 @@ fn solve(base: &Base<'_>, records: &[RepoDataRecord], version: &str) -> Result<B
     let task = SolverTask {
         specs,
         virtual_packages,
-        timeout: Some(TIMEOUT),
+        timeout: Some(SOLVER_TIMEOUT),
         ..SolverTask::from_iter([records])
     };
     let solved = Solver.solve(task).map_err(|e| {
@@ -207,9 +227,9 @@ fn solve(base: &Base<'_>, records: &[RepoDataRecord], version: &str) -> Result<B
             .filter(|c| c.is_ascii_graphic() || *c == ' ')
             .take(MAX_REASON_CHARS)
             .collect();
-        refusal(format!("its packages do not fit together ({reason})"))
+        unsupported_error(format!("its packages do not fit together ({reason})"))
     })?;
-    build_of(base, solved.records, version)
+    assemble_build(base, solved.records, version)
 }
 
 fn virtual_package((name, version): (&str, &str)) -> Result<GenericVirtualPackage> {
@@ -223,10 +243,14 @@ fn virtual_package((name, version): (&str, &str)) -> Result<GenericVirtualPackag
 
 /// Assembles the build. Its files are sorted as in `scripts/catalogue.py`, so that the same
 /// packages give the same ID.
-fn build_of(base: &Base<'_>, mut records: Vec<RepoDataRecord>, version: &str) -> Result<Build> {
+fn assemble_build(
+    base: &BaseBuild<'_>,
+    mut records: Vec<RepoDataRecord>,
+    version: &str,
+) -> Result<Build> {
     records.sort_by_cached_key(|record| record.identifier.to_file_name());
     let package = |record: &RepoDataRecord| Package {
-        path: path_of(record),
+        path: channel_path(record),
         size: record.package_record.size.unwrap_or_default(),
         sha256: record.package_record.sha256.as_ref().map(hex::encode).unwrap_or_default(),
     };
@@ -282,7 +306,7 @@ mod tests {
     fn channel_with_v3(more: &[&str], v3: &[&str]) -> Repodata {
         let record = |line: &&str| {
             let file = file(line);
-            let release = Release::parse(&file).unwrap();
+            let release = PackageRelease::parse(&file).unwrap();
             let build = file.rsplit('-').next().unwrap().trim_end_matches(".conda");
             let record = json!({
                 "name": release.name, "version": release.version, "build": build, "build_number": build[2..].parse::<u64>().unwrap(),
@@ -336,7 +360,7 @@ mod tests {
             (&["memo-18.5-h_0,__glibc >=2.39"], "", true),
         ] {
             let (outcome, held_back) =
-                newest(&recipes.base(&build).unwrap(), &channel(more)).unwrap();
+                find_newest_build(&recipes.base_for(&build).unwrap(), &channel(more)).unwrap();
             let changes = match outcome {
                 SearchOutcome::Found { changes, .. } => changes.join(", "),
                 SearchOutcome::Current => String::new(),
@@ -355,7 +379,7 @@ mod tests {
         let (recipes, build) = first();
         let v3 = [r#"memo-18.5-h_0,zip[version=">=1"]"#, "ssl-3.5-h_1"];
         let channel = channel_with_v3(&["zip-1.0-h_0"], &v3);
-        let (outcome, _) = newest(&recipes.base(&build).unwrap(), &channel).unwrap();
+        let (outcome, _) = find_newest_build(&recipes.base_for(&build).unwrap(), &channel).unwrap();
         let SearchOutcome::Found { changes, .. } = outcome else { panic!("{outcome:?}") };
         assert_eq!(changes, ["memo 18.5", "zip 1.0"]);
     }
@@ -364,16 +388,18 @@ mod tests {
     fn an_index_without_the_engine_is_a_failure() {
         let (recipes, build) = first();
         let (outcome, _) =
-            newest(&recipes.base(&build).unwrap(), &Repodata::of_json(b"{}")).unwrap();
+            find_newest_build(&recipes.base_for(&build).unwrap(), &Repodata::of_json(b"{}"))
+                .unwrap();
         assert!(matches!(outcome, SearchOutcome::Failed { .. }), "{outcome:?}");
     }
 
     #[test]
     fn a_backup_keeps_its_build_when_the_channel_edits_dependencies() {
         let (recipes, build) = first();
-        let base = recipes.base(&build).unwrap();
+        let base = recipes.base_for(&build).unwrap();
         let published = channel(&["memo-18.5-h_0,ssl,zip", "zip-1.0-h_0"]);
-        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &published).unwrap()
+        let (SearchOutcome::Found { build: found, .. }, _) =
+            find_newest_build(&base, &published).unwrap()
         else {
             panic!("nothing was found")
         };
@@ -382,7 +408,8 @@ mod tests {
             ["memo-18.5-h_0,zip", "memo-18.5-h_0,ssl <3.5,zip", "memo-18.5-h_0,ssl,zip,other"]
         {
             assert_eq!(
-                listed(&base, &paths, &channel(&[edited, "zip-1.0-h_0"])).unwrap(),
+                build_from_listed_packages(&base, &paths, &channel(&[edited, "zip-1.0-h_0"]))
+                    .unwrap(),
                 *found,
                 "{edited}"
             );
@@ -392,13 +419,18 @@ mod tests {
     #[test]
     fn a_backup_gets_only_what_the_recipe_needs_and_the_channel_lists() {
         let (recipes, build) = first();
-        let base = recipes.base(&build).unwrap();
+        let base = recipes.base_for(&build).unwrap();
         let channel = channel(&["memo-18.5-h_0,ssl", "ssl-3.4-h_0", "shell-1.0-h_0"]);
         let good = ["icu-78.1-h_0", "memo-18.5-h_0", "ssl-3.5-h_1", "vector-0.8-h_0"];
         let resolve = |paths: &[String]| {
-            if may_list(&base, paths) { listed(&base, paths, &channel).ok() } else { None }
+            if is_plausible_update(&base, paths) {
+                build_from_listed_packages(&base, paths, &channel).ok()
+            } else {
+                None
+            }
         };
-        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &channel).unwrap()
+        let (SearchOutcome::Found { build: found, .. }, _) =
+            find_newest_build(&base, &channel).unwrap()
         else {
             panic!("nothing was found")
         };

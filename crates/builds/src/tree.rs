@@ -23,7 +23,7 @@ pub(crate) struct Tree<'a> {
 }
 
 /// Maps an entry to its destination below the directory, or to `None` to skip it.
-pub(crate) type Place<'a> = &'a dyn Fn(&Path) -> Result<Option<PathBuf>>;
+pub(crate) type MapDestination<'a> = &'a dyn Fn(&Path) -> Result<Option<PathBuf>>;
 
 impl<'a> Tree<'a> {
     pub fn create(path: &Path, progress: &'a Progress) -> Result<Tree<'a>> {
@@ -32,23 +32,25 @@ impl<'a> Tree<'a> {
         Ok(Tree { dir: Dir::open_ambient_dir(path, ambient_authority())?, links: vec![], progress })
     }
 
-    pub fn unpack(&mut self, tar: impl Read, place: Place<'_>) -> Result<()> {
+    pub fn unpack(&mut self, tar: impl Read, destination_of: MapDestination<'_>) -> Result<()> {
         let mut archive = tar::Archive::new(tar);
-        for entry in archive.entries().map_err(unreadable)? {
+        for entry in archive.entries().map_err(damaged_archive_error)? {
             if self.progress.is_cancelled() {
                 return Err(Error::conflict(ErrorCode::Cancelled, "the install was cancelled"));
             }
-            let mut entry = entry.map_err(unreadable)?;
-            let name = relative_path(&entry.path().map_err(unreadable)?)?;
+            let mut entry = entry.map_err(damaged_archive_error)?;
+            let name = relative_path(&entry.path().map_err(damaged_archive_error)?)?;
             if !name.as_os_str().is_empty()
                 && entry.header().entry_type() != EntryType::XGlobalHeader
-                && let Some(path) = place(&name)?
+                && let Some(path) = destination_of(&name)?
             {
-                self.unpack_entry(&mut entry, &name, &path, place)?;
+                self.unpack_entry(&mut entry, &name, &path, destination_of)?;
             }
         }
         // A compressor's own checksum follows the end of the tar.
-        io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop).map_err(unreadable)
+        io::copy(&mut archive.into_inner(), &mut io::sink())
+            .map(drop)
+            .map_err(damaged_archive_error)
     }
 
     fn unpack_entry(
@@ -56,27 +58,32 @@ impl<'a> Tree<'a> {
         entry: &mut tar::Entry<'_, impl Read>,
         name: &Path,
         path: &Path,
-        place: Place<'_>,
+        destination_of: MapDestination<'_>,
     ) -> Result<()> {
         let kind = entry.header().entry_type();
-        let mode = entry.header().mode().map_err(unreadable)?;
+        let mode = entry.header().mode().map_err(damaged_archive_error)?;
         if kind == EntryType::Directory {
             return self.make_dirs(path, name);
         }
         self.make_dirs(path.parent().unwrap_or(Path::new("")), name)?;
         // A later package replaces a file of an earlier one.
         let _ = self.dir.remove_file(path);
-        let target = entry.link_name().map_err(unreadable)?.unwrap_or_default().into_owned();
+        let target =
+            entry.link_name().map_err(damaged_archive_error)?.unwrap_or_default().into_owned();
         match kind {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let mut file =
                     self.dir.open_with(path, OpenOptions::new().write(true).create_new(true))?;
-                let written = crate::cache::each_chunk(ErrorMarkingReader(entry), |chunk| {
+                let written = crate::cache::for_each_chunk(ErrorMarkingReader(entry), |chunk| {
                     self.progress.add(chunk.len() as u64);
                     io::Write::write_all(&mut file, chunk)
                 });
                 written.map_err(|e| {
-                    if e.kind() == io::ErrorKind::InvalidData { unreadable(e) } else { e.into() }
+                    if e.kind() == io::ErrorKind::InvalidData {
+                        damaged_archive_error(e)
+                    } else {
+                        e.into()
+                    }
                 })?;
                 Ok(file.set_permissions(Permissions::from_mode(if mode & 0o111 == 0 {
                     0o644
@@ -84,7 +91,7 @@ impl<'a> Tree<'a> {
                     0o755
                 }))?)
             }
-            EntryType::Symlink if stays_inside(path, &target) => {
+            EntryType::Symlink if link_stays_inside(path, &target) => {
                 self.links.push(path.into());
                 Ok(self.dir.symlink(target, path)?)
             }
@@ -92,13 +99,15 @@ impl<'a> Tree<'a> {
                 let is_file = |source: &PathBuf| {
                     self.dir.symlink_metadata(source).is_ok_and(|found| found.is_file())
                 };
-                let source = place(&relative_path(&target)?)?
+                let source = destination_of(&relative_path(&target)?)?
                     .filter(is_file)
-                    .ok_or_else(|| unsafe_entry(name, "is a hard link to no file of it"))?;
+                    .ok_or_else(|| unsafe_entry_error(name, "is a hard link to no file of it"))?;
                 Ok(self.dir.hard_link(source, &self.dir, path)?)
             }
-            EntryType::Symlink => Err(unsafe_entry(name, "is a link that leaves its directory")),
-            _ => Err(unsafe_entry(name, "is neither a file, a folder nor a link")),
+            EntryType::Symlink => {
+                Err(unsafe_entry_error(name, "is a link that leaves its directory"))
+            }
+            _ => Err(unsafe_entry_error(name, "is neither a file, a folder nor a link")),
         }
     }
 
@@ -110,7 +119,7 @@ impl<'a> Tree<'a> {
             current.push(part);
             match self.dir.symlink_metadata(&current) {
                 Ok(found) if found.is_dir() => {}
-                Ok(_) => return Err(unsafe_entry(name, "lies below a link or a file")),
+                Ok(_) => return Err(unsafe_entry_error(name, "lies below a link or a file")),
                 Err(_) => {
                     self.dir.create_dir(&current)?;
                     self.dir.set_permissions(&current, Permissions::from_mode(0o755))?;
@@ -140,10 +149,9 @@ impl<'a> Tree<'a> {
         let escapes = |link: &&PathBuf| {
             self.dir.metadata(link).is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied)
         };
-        self.links
-            .iter()
-            .find(escapes)
-            .map_or(Ok(()), |link| Err(unsafe_entry(link, "is a link that leaves its directory")))
+        self.links.iter().find(escapes).map_or(Ok(()), |link| {
+            Err(unsafe_entry_error(link, "is a link that leaves its directory"))
+        })
     }
 }
 
@@ -177,11 +185,11 @@ pub(crate) fn relative_path(path: &Path) -> Result<PathBuf> {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     match parts.clone().all(|part| matches!(part, Component::Normal(_))) {
         true => Ok(parts.collect()),
-        false => Err(unsafe_entry(path, "leaves its directory")),
+        false => Err(unsafe_entry_error(path, "leaves its directory")),
     }
 }
 
-fn stays_inside(link: &Path, target: &Path) -> bool {
+fn link_stays_inside(link: &Path, target: &Path) -> bool {
     let step = |depth: usize, part| match part {
         Component::Normal(_) => Some(depth + 1),
         Component::CurDir => Some(depth),
@@ -191,7 +199,7 @@ fn stays_inside(link: &Path, target: &Path) -> bool {
     target.components().try_fold(link.components().count().saturating_sub(1), step).is_some()
 }
 
-pub(crate) fn unsafe_entry(path: &Path, reason: &str) -> Error {
+pub(crate) fn unsafe_entry_error(path: &Path, reason: &str) -> Error {
     Error::new(
         ErrorKind::Invalid,
         ErrorCode::UnsafeArchive,
@@ -199,7 +207,7 @@ pub(crate) fn unsafe_entry(path: &Path, reason: &str) -> Error {
     )
 }
 
-pub(crate) fn unreadable(e: impl std::fmt::Display) -> Error {
+pub(crate) fn damaged_archive_error(e: impl std::fmt::Display) -> Error {
     let reason: String = e.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
     Error::invalid("from", format!("the archive is damaged or incomplete ({reason}); get it again"))
 }

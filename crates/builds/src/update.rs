@@ -4,10 +4,10 @@
 use crate::{
     catalogue::{ARCH, Catalogue},
     conda,
-    download::Source,
+    download::ChannelClient,
     installs::Installs,
     repodata::Repodata,
-    solve::{self, refusal},
+    solve::{self, unsupported_error},
 };
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{
@@ -18,14 +18,14 @@ use mainstay_model::{
 use std::{sync::Arc, time::Duration};
 
 const INDEX_TIMEOUT: Duration = Duration::from_secs(1800);
-const MAX_LISTED: usize = 500;
+const MAX_LISTED_PACKAGES: usize = 500;
 
 /// The channel of a catalogue. Its files pass through the cache of `installs`, and nothing stays
 /// there.
 pub struct Channel<'a> {
     catalogue: &'a Catalogue,
     installs: &'a Installs,
-    source: Source<'a>,
+    source: ChannelClient<'a>,
 }
 
 impl<'a> Channel<'a> {
@@ -37,7 +37,7 @@ impl<'a> Channel<'a> {
         Ok(Channel {
             catalogue,
             installs,
-            source: Source::new(catalogue.mirror.as_ref(), progress)?,
+            source: ChannelClient::new(catalogue.mirror.as_ref(), progress)?,
         })
     }
 
@@ -50,26 +50,26 @@ impl<'a> Channel<'a> {
         checks_packages: bool,
     ) -> Result<Vec<BuildSearch>> {
         let repodata =
-            match builds.iter().find(|build| self.catalogue.recipes.base(build).is_some()) {
-                Some(build) => Some(Arc::new(self.index(&build.arch).await?)),
+            match builds.iter().find(|build| self.catalogue.recipes.base_for(build).is_some()) {
+                Some(build) => Some(Arc::new(self.download_index(&build.arch).await?)),
                 None => None,
             };
         let mut searches = vec![];
         for old in builds {
-            self.source.refuse_cancelled()?;
+            self.source.require_not_cancelled()?;
             self.source.progress.start_phase(&format!("searching for updates of {}", old.label()));
             let recipes = self.catalogue.recipes.clone();
             let current = old.clone();
             let repodata = repodata.clone();
-            let solving = blocking(move || match (recipes.base(&current), repodata) {
-                (Some(base), Some(repodata)) => solve::newest(&base, &repodata),
+            let solving = run_blocking(move || match (recipes.base_for(&current), repodata) {
+                (Some(base), Some(repodata)) => solve::find_newest_build(&base, &repodata),
                 _ => Ok((SearchOutcome::NotFromChannel, None)),
             });
-            let (outcome, held_back) = solving.await.map_err(|e| self.unreadable(e))?;
+            let (outcome, held_back) = solving.await.map_err(|e| self.channel_error(e))?;
             let mut search =
                 BuildSearch { label: old.to_engine_build(false, 0).label(), outcome, held_back };
             if let Some(new) = search.newer_build().filter(|_| checks_packages).cloned() {
-                match self.check_packages(&new, old).await {
+                match self.verify_new_packages(&new, old).await {
                     Ok(()) => {}
                     Err(e) if e.code == ErrorCode::Cancelled => return Err(e),
                     Err(e) => search.outcome = SearchOutcome::Failed { why: e.message },
@@ -84,30 +84,32 @@ impl<'a> Channel<'a> {
     /// are not trusted: the checksums come from the channel, and all else from a recipe.
     pub async fn resolve(&self, id: &str, paths: &[String]) -> Result<Build> {
         let recipes = self.catalogue.recipes.clone();
-        let fits = |build: &&Build| {
+        let is_candidate = |build: &&Build| {
             build.arch == ARCH
-                && paths.len() <= MAX_LISTED
-                && recipes.base(build).is_some_and(|base| solve::may_list(&base, paths))
+                && paths.len() <= MAX_LISTED_PACKAGES
+                && recipes
+                    .base_for(build)
+                    .is_some_and(|base| solve::is_plausible_update(&base, paths))
         };
         let Some(base_build) = self
             .catalogue
             .builds
             .iter()
-            .filter(fits)
+            .filter(is_candidate)
             .max_by_key(|build| build.extensions.len())
             .cloned()
         else {
-            return Err(refusal(
+            return Err(unsupported_error(
                 "its packages are not an update of any build that this version of Mainstay has for this processor",
             ));
         };
-        let repodata = self.index(ARCH).await?;
+        let repodata = self.download_index(ARCH).await?;
         let paths = paths.to_vec();
-        let solving = blocking(move || {
+        let solving = run_blocking(move || {
             let base = recipes
-                .base(&base_build)
+                .base_for(&base_build)
                 .ok_or_else(|| Error::internal("the build has no recipe"))?;
-            solve::listed(&base, &paths, &repodata)
+            solve::build_from_listed_packages(&base, &paths, &repodata)
         });
         match solving.await? {
             build if build.id == id => Ok(build),
@@ -117,7 +119,7 @@ impl<'a> Channel<'a> {
         }
     }
 
-    async fn index(&self, arch: &str) -> Result<Repodata> {
+    async fn download_index(&self, arch: &str) -> Result<Repodata> {
         self.source.progress.start_phase("downloading the channel's index");
         let download = tokio::time::timeout(
             INDEX_TIMEOUT,
@@ -126,12 +128,12 @@ impl<'a> Channel<'a> {
         .await;
         let timed_out =
             || Error::failed(ErrorCode::DownloadFailed, "the download took more than 30 minutes");
-        download.unwrap_or_else(|_| Err(timed_out())).map_err(|e| self.unreadable(e))
+        download.unwrap_or_else(|_| Err(timed_out())).map_err(|e| self.channel_error(e))
     }
 
     /// Makes a channel error permanent, so that an operation ends instead of waiting for the
     /// channel.
-    fn unreadable(&self, e: Error) -> Error {
+    fn channel_error(&self, e: Error) -> Error {
         let e = match e.code {
             ErrorCode::DownloadFailed => Error::failed(ErrorCode::DownloadFailed, e.message),
             ErrorCode::Integrity => e,
@@ -142,7 +144,7 @@ impl<'a> Channel<'a> {
         )
     }
 
-    async fn check_packages(&self, new: &Build, old: &Build) -> Result<()> {
+    async fn verify_new_packages(&self, new: &Build, old: &Build) -> Result<()> {
         for package in new.files.iter().filter(|package| !old.files.contains(package)) {
             self.installs.require_space(&package.path, package.size)?;
             let file = self.source.receive(package, &self.installs.cache).await?;
@@ -153,11 +155,11 @@ impl<'a> Channel<'a> {
                 ))
             };
             let file = file.into_file(&package.sha256).ok_or_else(wrong_checksum)?;
-            if blocking(move || conda::has_install_script(file))
+            if run_blocking(move || conda::has_install_script(file))
                 .await
                 .map_err(|e| e.context(&package.path))?
             {
-                return Err(refusal(format!(
+                return Err(unsupported_error(format!(
                     "{} has an install script, which Mainstay does not run",
                     package.path
                 )));
@@ -167,7 +169,7 @@ impl<'a> Channel<'a> {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(Error::internal)?

@@ -23,9 +23,9 @@ fn open() -> (TempDir, Installs) {
 }
 
 fn install(installs: &Installs, build: &Build) -> Result<()> {
-    installs.admit(build)?;
+    installs.prepare_install(build)?;
     installs.unpack(build, build.is_archive.then_some(&ARCHIVE), &Progress::default())?;
-    installs.mark(build)
+    installs.mark_installed(build)
 }
 
 fn names(dir: &Path) -> Vec<String> {
@@ -48,7 +48,7 @@ fn tool() -> Vec<u8> {
 }
 
 fn imported(installs: &Installs, file: &[u8]) -> Result<Vec<Build>> {
-    let upload = installs.cache.upload("a").unwrap();
+    let upload = installs.cache.upload_path("a").unwrap();
     fs::write(&upload, file).unwrap();
     let builds = import(
         &upload,
@@ -76,11 +76,11 @@ fn a_build_knows_its_directory_and_has_no_special_rights() {
         [b"program"; 2]
     );
     assert_eq!(usr.join("bin/tool").metadata().unwrap().permissions().mode() & 0o7777, 0o755);
-    assert!(installs.has(&build));
+    assert!(installs.is_installed(&build));
 
     fs::rename(installs.dir(), dir.path().join("moved")).unwrap();
     let moved = Installs::open(dir.path().join("moved"));
-    assert!(!moved.has(&build));
+    assert!(!moved.is_installed(&build));
     install(&moved, &build).unwrap();
     assert!(
         fs::read_to_string(moved.home(&build).join("usr/etc/home")).unwrap().contains("/moved/")
@@ -112,10 +112,10 @@ fn every_change_is_found_and_repaired() {
 fn what_an_interrupted_install_left_is_deleted() {
     let (_dir, installs) = open();
     let build = cached(&tool(), &installs.cache);
-    installs.admit(&build).unwrap();
+    installs.prepare_install(&build).unwrap();
     installs.unpack(&build, None, &Progress::default()).unwrap();
     std::mem::forget(installs.cache.begin().unwrap());
-    assert!(!installs.has(&build));
+    assert!(!installs.is_installed(&build));
     let installs = Installs::open(installs.dir().into());
     assert_eq!(names(installs.dir()), [".cache"]);
     assert_eq!(names(installs.cache.dir()).len(), 2);
