@@ -111,7 +111,8 @@ impl Exchange<'_> {
             let builder = Account::builder_with_http(Box::new(self.client.clone()));
             let account = builder.from_credentials(credentials).await?;
             match account.new_order(&new_order).await {
-                Err(Error::Api(problem)) if failure::kind(&problem) == "accountDoesNotExist" => {}
+                Err(Error::Api(problem))
+                    if failure::problem_type(&problem) == "accountDoesNotExist" => {}
                 result => return result,
             }
         }

@@ -182,14 +182,14 @@ impl IdentityProvider {
         let request =
             request.set_redirect_uri(Cow::Owned(parse_redirect_uri(&authorization.redirect_uri)?));
         let reply =
-            TokenReply(request.request_async(&self.http).await.map_err(failed_token_request)?);
+            TokenReply(request.request_async(&self.http).await.map_err(token_request_error)?);
         let nonce = Nonce::new(authorization.nonce.reveal().to_string());
         let claims = self
             .verified_claims(&reply, &nonce)?
             .ok_or_else(|| unexpected_reply("it has no ID token"))?;
         let subject = claims["sub"].as_str().unwrap_or_default().to_string();
         if subject.is_empty() || subject.len() > 255 || subject.contains(char::is_control) {
-            return Err(refused_token("its subject is not valid"));
+            return Err(invalid_token_error("its subject is not valid"));
         }
         let identity =
             self.complete_identity(&subject, Some(claims), &reply).await?.ok_or_else(|| {
@@ -205,8 +205,8 @@ impl IdentityProvider {
         let request = self.client.exchange_refresh_token(&token).map_err(Error::internal)?;
         match request.request_async(&self.http).await {
             Ok(reply) => Ok(Some(TokenReply(reply))),
-            Err(RequestTokenError::ServerResponse(e)) if is_withdrawal(e.error()) => Ok(None),
-            Err(e) => Err(failed_token_request(e)),
+            Err(RequestTokenError::ServerResponse(e)) if is_token_revoked(e.error()) => Ok(None),
+            Err(e) => Err(token_request_error(e)),
         }
     }
 
@@ -218,7 +218,7 @@ impl IdentityProvider {
         subject: &str,
         reply: &TokenReply,
     ) -> Result<Option<Identity>> {
-        let claims = self.verified_claims(reply, any_nonce)?;
+        let claims = self.verified_claims(reply, accept_any_nonce)?;
         self.complete_identity(subject, claims, reply).await
     }
 
@@ -230,16 +230,16 @@ impl IdentityProvider {
     ) -> Result<Option<Value>> {
         let Some(token) = reply.0.extra_fields().id_token() else { return Ok(None) };
         let token: WholeIdToken =
-            token.to_string().parse().map_err(|_| refused_token("it is not readable"))?;
+            token.to_string().parse().map_err(|_| invalid_token_error("it is not readable"))?;
         // Further audiences are allowed if the token says that it was issued to Mainstay.
         let verifier = self.client.id_token_verifier().set_other_audience_verifier_fn(|_| true);
-        let claims = token.claims(&verifier, nonce).map_err(failed_verification)?;
+        let claims = token.claims(&verifier, nonce).map_err(verification_error)?;
         let is_ours = match claims.authorized_party() {
             Some(party) => party.as_str() == self.settings.client_id,
             None => claims.audiences().len() == 1,
         };
         if !is_ours {
-            return Err(refused_token("it is for another audience"));
+            return Err(invalid_token_error("it is for another audience"));
         }
         serde_json::to_value(claims).map(Some).map_err(Error::internal)
     }
@@ -310,7 +310,7 @@ async fn read_metadata(issuer: &IssuerUrl, http: &ProviderHttp) -> Result<CorePr
             "it publishes no signing key; choose one for Mainstay's client at the provider",
         ));
     }
-    Err(failed_discovery(error))
+    Err(discovery_error(error))
 }
 
 async fn has_configuration(issuer: &IssuerUrl, http: &ProviderHttp) -> Result<bool> {
@@ -322,7 +322,7 @@ async fn has_configuration(issuer: &IssuerUrl, http: &ProviderHttp) -> Result<bo
 
 /// The standard's error for a withdrawn refresh token is `invalid_grant`. Dex sends
 /// `invalid_request`, and Entra ID `interaction_required` if a policy demands a new sign-in.
-fn is_withdrawal(error: &CoreErrorResponseType) -> bool {
+fn is_token_revoked(error: &CoreErrorResponseType) -> bool {
     match error {
         CoreErrorResponseType::InvalidGrant | CoreErrorResponseType::InvalidRequest => true,
         CoreErrorResponseType::Extension(code) => code == "interaction_required",
@@ -335,7 +335,7 @@ pub fn is_client_refused(error: &Error) -> bool {
     error.field.as_deref() == Some(CLIENT_SECRET_FIELD)
 }
 
-fn any_nonce(_: Option<&Nonce>) -> std::result::Result<(), String> {
+fn accept_any_nonce(_: Option<&Nonce>) -> std::result::Result<(), String> {
     Ok(())
 }
 
@@ -374,7 +374,7 @@ fn auth_type(metadata: &CoreProviderMetadata) -> AuthType {
     if needs_body { AuthType::RequestBody } else { AuthType::BasicAuth }
 }
 
-fn failed_discovery(e: DiscoveryError<Error>) -> Error {
+fn discovery_error(e: DiscoveryError<Error>) -> Error {
     match e {
         DiscoveryError::Request(e) => e,
         DiscoveryError::Response(_, _, reason) | DiscoveryError::Validation(reason) => {
@@ -388,7 +388,7 @@ fn failed_discovery(e: DiscoveryError<Error>) -> Error {
 }
 
 /// Converts the error. The reply itself is never quoted, as it may hold tokens.
-fn failed_token_request(e: CoreRequestTokenError<Error>) -> Error {
+fn token_request_error(e: CoreRequestTokenError<Error>) -> Error {
     match e {
         RequestTokenError::Request(e) => e,
         RequestTokenError::ServerResponse(e) => {
@@ -417,28 +417,34 @@ pub fn refused_by_provider(reason: &str) -> Error {
     )
 }
 
-fn failed_verification(e: ClaimsVerificationError) -> Error {
+fn verification_error(e: ClaimsVerificationError) -> Error {
     match e {
-        ClaimsVerificationError::Expired(_) => {
-            refused_token("it has expired, or the clock of Mainstay or of the provider is wrong")
+        ClaimsVerificationError::Expired(_) => invalid_token_error(
+            "it has expired, or the clock of Mainstay or of the provider is wrong",
+        ),
+        ClaimsVerificationError::InvalidAudience(_) => {
+            invalid_token_error("it is for another audience")
         }
-        ClaimsVerificationError::InvalidAudience(_) => refused_token("it is for another audience"),
-        ClaimsVerificationError::InvalidIssuer(_) => refused_token("it is from another issuer"),
-        ClaimsVerificationError::InvalidNonce(_) => refused_token("it belongs to another sign-in"),
+        ClaimsVerificationError::InvalidIssuer(_) => {
+            invalid_token_error("it is from another issuer")
+        }
+        ClaimsVerificationError::InvalidNonce(_) => {
+            invalid_token_error("it belongs to another sign-in")
+        }
         ClaimsVerificationError::SignatureVerification(SignatureVerificationError::NoSignature) => {
-            refused_token("it is not signed")
+            invalid_token_error("it is not signed")
         }
         ClaimsVerificationError::SignatureVerification(
             SignatureVerificationError::NoMatchingKey,
-        ) => refused_token("it is signed with a key that the provider does not publish"),
+        ) => invalid_token_error("it is signed with a key that the provider does not publish"),
         ClaimsVerificationError::SignatureVerification(reason) => {
-            refused_token(&format!("its signature is not valid ({reason})"))
+            invalid_token_error(&format!("its signature is not valid ({reason})"))
         }
-        other => refused_token(&other.to_string()),
+        other => invalid_token_error(&other.to_string()),
     }
 }
 
-fn refused_token(reason: &str) -> Error {
+fn invalid_token_error(reason: &str) -> Error {
     let message = format!(
         "the identity provider's ID token was refused: {}; sign in again, or tell an administrator",
         printable(reason)

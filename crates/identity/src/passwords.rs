@@ -8,7 +8,7 @@ const MAX_CHECKED_CHARS: usize = 64;
 
 /// Fails if about a million guesses find the password. `about_user` holds the user's name and
 /// e-mail address. The estimate takes processor time: call it on a thread that may block.
-pub fn refuse_common(password: &str, about_user: &[String]) -> Result<()> {
+pub fn validate_strength(password: &str, about_user: &[String]) -> Result<()> {
     let prefix: String = password.chars().take(MAX_CHECKED_CHARS).collect();
     let mut user_inputs = vec!["mainstay"];
     user_inputs.extend(about_user.iter().map(String::as_str));
@@ -41,7 +41,7 @@ mod tests {
             "ada@db.example",
             "quenneville1",
         ] {
-            let refusal = refuse_common(common, &about_user).unwrap_err();
+            let refusal = validate_strength(common, &about_user).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::CommonPassword, "{common}");
             assert!(!refusal.message.contains(common));
         }
@@ -52,7 +52,7 @@ mod tests {
             "a staple of horses",
             "Grüße aus Köln 🙂",
         ] {
-            assert_eq!(refuse_common(good, &about_user), Ok(()), "{good}");
+            assert_eq!(validate_strength(good, &about_user), Ok(()), "{good}");
         }
     }
 }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// How long a new secret waits for its first code.
-const SETUP_SECONDS: i64 = 15 * 60;
-const RECOVERY_CODES: usize = 10;
+const SETUP_TIMEOUT_SECONDS: i64 = 15 * 60;
+const RECOVERY_CODE_COUNT: usize = 10;
 /// The alphabet has no `l`, `o`, `0` and `1`. Sixteen characters are 80 bits, which need neither a
 /// slow hash nor a limit on guesses.
 const RECOVERY_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
@@ -74,18 +74,18 @@ impl SecondFactor {
     pub fn set_up(&mut self, now: Time) -> Setup {
         let secret = totp::new_secret();
         let recovery_codes: Vec<Secret> =
-            (0..RECOVERY_CODES).map(|_| new_recovery_code()).collect();
+            (0..RECOVERY_CODE_COUNT).map(|_| new_recovery_code()).collect();
         let recovery_hashes =
             recovery_codes.iter().map(|code| hash(&normalized(code.reveal()))).collect();
         let authenticator = Authenticator { secret: secret.clone(), last_step: 0, recovery_hashes };
-        let expires_at = now.plus_seconds(SETUP_SECONDS);
+        let expires_at = now.plus_seconds(SETUP_TIMEOUT_SECONDS);
         self.pending = Some(PendingEnrolment { authenticator, expires_at });
         Setup { secret, recovery_codes, expires_at }
     }
 
     /// Enables the pending setup. This needs a code from the app, which proves that the app has the
     /// secret.
-    pub fn confirm(&mut self, typed: &str, now: Time) -> Result<CodeKind> {
+    pub fn confirm(&mut self, input: &str, now: Time) -> Result<CodeKind> {
         let expired = || {
             Error::conflict(
                 ErrorCode::SetupExpired,
@@ -95,7 +95,7 @@ impl SecondFactor {
         let pending =
             self.pending.clone().filter(|pending| now < pending.expires_at).ok_or_else(expired)?;
         let last_step =
-            self.check_throttled(&pending.authenticator.secret, &normalized(typed), now)?;
+            self.check_throttled(&pending.authenticator.secret, &normalized(input), now)?;
         *self = SecondFactor {
             active: Some(Authenticator { last_step, ..pending.authenticator }),
             ..SecondFactor::default()
@@ -105,9 +105,9 @@ impl SecondFactor {
 
     /// Uses up a code or a recovery code. Recovery codes also work during a wait, so that guesses
     /// lock nobody out.
-    pub fn check(&mut self, typed: &str, now: Time) -> Result<CodeKind> {
-        let mut active = self.active.clone().ok_or_else(wrong_code)?;
-        let code = normalized(typed);
+    pub fn check(&mut self, input: &str, now: Time) -> Result<CodeKind> {
+        let mut active = self.active.clone().ok_or_else(wrong_code_error)?;
+        let code = normalized(input);
         let kind = if code.len() == totp::DIGITS {
             let step = self.check_throttled(&active.secret, &code, now)?;
             if step <= active.last_step {
@@ -125,7 +125,7 @@ impl SecondFactor {
                 .recovery_hashes
                 .iter()
                 .position(|known| *known == wanted)
-                .ok_or_else(wrong_recovery_code)?;
+                .ok_or_else(wrong_recovery_code_error)?;
             active.recovery_hashes.remove(position);
             CodeKind::RecoveryCode
         };
@@ -137,7 +137,7 @@ impl SecondFactor {
 
     fn check_throttled(&mut self, secret: &Secret, code: &str, now: Time) -> Result<u64> {
         if let Some(until) = self.wait_until.filter(|until| now < *until) {
-            return Err(self.too_many(until.seconds_since(now).ceil() as u64));
+            return Err(self.too_many_codes_error(until.seconds_since(now).ceil() as u64));
         }
         if let Some(step) = totp::step_of(secret, code, now)? {
             return Ok(step);
@@ -147,10 +147,10 @@ impl SecondFactor {
             let wait = (FIRST_WAIT_SECONDS << doublings.min(16)).min(LONGEST_WAIT_SECONDS);
             self.wait_until = Some(now.plus_seconds(wait));
         }
-        Err(wrong_code())
+        Err(wrong_code_error())
     }
 
-    fn too_many(&self, wait: u64) -> Error {
+    fn too_many_codes_error(&self, wait: u64) -> Error {
         let alternative =
             if self.recovery_codes_left() > 0 { ", or enter a recovery code" } else { "" };
         let message = format!("too many wrong codes; try again in {wait} s{alternative}");
@@ -158,12 +158,12 @@ impl SecondFactor {
     }
 }
 
-fn wrong_code() -> Error {
+fn wrong_code_error() -> Error {
     let message = "wrong code; enter the current code of your authenticator app, and check the clock of its device";
     Error::new(ErrorKind::Unauthenticated, ErrorCode::WrongCode, message)
 }
 
-fn wrong_recovery_code() -> Error {
+fn wrong_recovery_code_error() -> Error {
     Error::new(
         ErrorKind::Unauthenticated,
         ErrorCode::WrongCode,
@@ -180,12 +180,12 @@ fn new_recovery_code() -> Secret {
 }
 
 /// Removes the spaces and hyphens that people type or paste, and converts full-width digits.
-fn normalized(typed: &str) -> String {
+fn normalized(input: &str) -> String {
     let plain = |c: char| match c {
         '\u{ff10}'..='\u{ff19}' => char::from_digit(u32::from(c) - 0xff10, 10).unwrap_or(c),
         _ => c.to_ascii_lowercase(),
     };
-    typed.chars().filter(|c| c.is_alphanumeric()).map(plain).collect()
+    input.chars().filter(|c| c.is_alphanumeric()).map(plain).collect()
 }
 
 fn hash(code: &str) -> String {
@@ -213,10 +213,10 @@ mod tests {
 
     #[test]
     fn codes_are_read_as_people_type_them() {
-        for typed in
+        for input in
             ["123456", "123 456", " 123-456\n", "123\u{a0}456", "\u{200b}123456", "１２３４５６"]
         {
-            assert_eq!(normalized(typed), "123456", "{typed:?}");
+            assert_eq!(normalized(input), "123456", "{input:?}");
         }
         assert_eq!(normalized("ABCD efgh-2345"), "abcdefgh2345");
     }

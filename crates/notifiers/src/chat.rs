@@ -8,22 +8,26 @@ use serde_json::{Value, json};
 
 const OPEN_LABEL: &str = "Open in Mainstay";
 const MANUAL_LABEL: &str = "Read the manual";
+const DISCORD_GREEN: u32 = 0x2f_9e_44;
+const DISCORD_RED: u32 = 0xe0_31_31;
+const NTFY_DEFAULT_PRIORITY: u8 = 3;
+const NTFY_HIGH_PRIORITY: u8 = 4;
 
 /// Builds the JSON body for a chat service. Only ntfy uses `topic`.
-pub(crate) fn payload(chat: ChatService, notice: &Notification, topic: &str) -> Value {
-    let text = reformat_times(&notice.text, Time::format_utc);
-    let text = if text.trim().is_empty() { &notice.title } else { &text };
+pub(crate) fn payload(chat: ChatService, notification: &Notification, topic: &str) -> Value {
+    let text = reformat_times(&notification.text, Time::format_utc);
+    let text = if text.trim().is_empty() { &notification.title } else { &text };
     match chat {
-        ChatService::Slack => slack(notice, text),
-        ChatService::Discord => discord(notice, text),
-        ChatService::Teams => teams(notice, text),
-        ChatService::Ntfy => ntfy(notice, text, topic),
+        ChatService::Slack => slack(notification, text),
+        ChatService::Discord => discord(notification, text),
+        ChatService::Teams => teams(notification, text),
+        ChatService::Ntfy => ntfy(notification, text, topic),
     }
 }
 
 /// The label and the URL of each link.
-fn links(notice: &Notification) -> impl Iterator<Item = (&'static str, &str)> {
-    [(OPEN_LABEL, &notice.link), (MANUAL_LABEL, &notice.manual_link)]
+fn links(notification: &Notification) -> impl Iterator<Item = (&'static str, &str)> {
+    [(OPEN_LABEL, &notification.link), (MANUAL_LABEL, &notification.manual_link)]
         .into_iter()
         .filter_map(|(label, url)| Some((label, url.as_deref()?)))
 }
@@ -40,7 +44,7 @@ fn truncate(text: &str, max_bytes: usize, escape: fn(char) -> String) -> String 
     truncated
 }
 
-fn slack(notice: &Notification, text: &str) -> Value {
+fn slack(notification: &Notification, text: &str) -> Value {
     let escape = |c| match c {
         '&' => "&amp;".into(),
         '<' => "&lt;".into(),
@@ -49,27 +53,27 @@ fn slack(notice: &Notification, text: &str) -> Value {
     };
     let plain = |text: &str, max_bytes| json!({ "type": "plain_text", "text": truncate(text, max_bytes, escape), "emoji": false });
     let mut blocks = vec![
-        json!({ "type": "header", "text": plain(&notice.title, 150) }),
+        json!({ "type": "header", "text": plain(&notification.title, 150) }),
         json!({ "type": "section", "text": plain(text, 3000) }),
     ];
     let link = |(label, url): (&str, &str)| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{label}>", truncate(url, 2900, escape)) }] });
-    blocks.extend(links(notice).map(link));
-    json!({ "text": truncate(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
+    blocks.extend(links(notification).map(link));
+    json!({ "text": truncate(&notification.title, 150, escape), "mrkdwn": false, "blocks": blocks })
 }
 
-fn discord(notice: &Notification, text: &str) -> Value {
+fn discord(notification: &Notification, text: &str) -> Value {
     let escape = |c: char| if "\\*_~`|<>[]#-:@".contains(c) { format!("\\{c}") } else { c.into() };
     let mut embed = json!({
-        "title": truncate(&notice.title, 256, escape),
+        "title": truncate(&notification.title, 256, escape),
         "description": truncate(text, 4096, escape),
-        "color": if notice.needs_no_action { 0x2f_9e_44 } else { 0xe0_31_31 },
-        "timestamp": notice.at,
+        "color": if notification.needs_no_action { DISCORD_GREEN } else { DISCORD_RED },
+        "timestamp": notification.at,
     });
     // Discord refuses the whole message if the host of its link has no dot.
-    if let Some(link) = notice.link.as_ref().filter(|link| has_dotted_host(link)) {
+    if let Some(link) = notification.link.as_ref().filter(|link| has_dotted_host(link)) {
         embed["url"] = link.as_str().into();
     }
-    if let Some(link) = notice.manual_link.as_ref().filter(|link| has_dotted_host(link)) {
+    if let Some(link) = notification.manual_link.as_ref().filter(|link| has_dotted_host(link)) {
         embed["fields"] = json!([{ "name": "Help", "value": format!("[{MANUAL_LABEL}]({link})") }]);
     }
     json!({ "embeds": [embed], "allowed_mentions": { "parse": [] } })
@@ -83,10 +87,10 @@ fn has_dotted_host(link: &str) -> bool {
 
 /// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28
 /// kB.
-fn teams(notice: &Notification, text: &str) -> Value {
+fn teams(notification: &Notification, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
-    let title = truncate(&notice.title, 300, String::from);
-    let color = if notice.needs_no_action { "good" } else { "attention" };
+    let title = truncate(&notification.title, 300, String::from);
+    let color = if notification.needs_no_action { "good" } else { "attention" };
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
@@ -95,20 +99,20 @@ fn teams(notice: &Notification, text: &str) -> Value {
             block(json!({ "type": "TextRun", "text": title, "weight": "bolder", "size": "medium", "color": color })),
             block(json!({ "type": "TextRun", "text": truncate(text, 4000, String::from) })),
         ],
-        "actions": Vec::from_iter(links(notice).map(|(label, url)| json!({ "type": "Action.OpenUrl", "title": label, "url": url }))),
+        "actions": Vec::from_iter(links(notification).map(|(label, url)| json!({ "type": "Action.OpenUrl", "title": label, "url": url }))),
     });
     json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }] })
 }
 
 /// The text is truncated because ntfy would turn a longer message into an attachment.
-fn ntfy(notice: &Notification, text: &str, topic: &str) -> Value {
-    let title = truncate(&notice.title, 250, String::from);
+fn ntfy(notification: &Notification, text: &str, topic: &str) -> Value {
+    let title = truncate(&notification.title, 250, String::from);
     let message = truncate(text, 3500, String::from);
-    let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.needs_no_action { 3 } else { 4 } });
-    if let Some(link) = &notice.link {
+    let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notification.needs_no_action { NTFY_DEFAULT_PRIORITY } else { NTFY_HIGH_PRIORITY } });
+    if let Some(link) = &notification.link {
         body["click"] = link.as_str().into();
     }
-    if let Some(link) = &notice.manual_link {
+    if let Some(link) = &notification.manual_link {
         body["actions"] = json!([{ "action": "view", "label": MANUAL_LABEL, "url": link }]);
     }
     body
@@ -122,7 +126,7 @@ mod tests {
     const LINK: &str = "https://db.example.com/p/default/alerts";
     const MANUAL: &str = "https://db.example.com/docs/run/alerts#node_down";
 
-    fn notice(text: &str) -> Notification {
+    fn notification(text: &str) -> Notification {
         Notification {
             id: NotificationId::new(),
             project: ProjectId::new(),
@@ -140,7 +144,7 @@ mod tests {
     }
 
     fn sent(chat: ChatService, text: &str) -> Value {
-        payload(chat, &notice(text), "ops")
+        payload(chat, &notification(text), "ops")
     }
 
     #[test]
@@ -183,7 +187,7 @@ mod tests {
         ] {
             let body = payload(
                 ChatService::Discord,
-                &Notification { link: Some(link.into()), ..notice("down") },
+                &Notification { link: Some(link.into()), ..notification("down") },
                 "",
             );
             assert_eq!(body["embeds"][0].get("url").is_some(), is_kept, "{link}");

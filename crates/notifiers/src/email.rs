@@ -4,7 +4,7 @@
 //! only to a loopback address: that traffic cannot be intercepted, and local relays have no
 //! matching certificate.
 
-use crate::{MAX_TEXT, TIMEOUT};
+use crate::{MAX_INPUT_BYTES, TIMEOUT};
 use async_trait::async_trait;
 use lettre::{
     Message,
@@ -56,7 +56,7 @@ struct Server {
     host: String,
     port: u16,
     /// Whether TLS starts with the first byte, rather than with STARTTLS.
-    implicit: bool,
+    uses_implicit_tls: bool,
 }
 
 impl EmailNotifier {
@@ -74,7 +74,7 @@ impl EmailNotifier {
             ));
         }
         let login = match (&spec.username, secret) {
-            (Some(user), Some(password)) if !user.is_empty() && user.len() <= MAX_TEXT => {
+            (Some(user), Some(password)) if !user.is_empty() && user.len() <= MAX_INPUT_BYTES => {
                 Some((user.clone(), password))
             }
             (None, None) => None,
@@ -102,7 +102,7 @@ impl EmailNotifier {
 
     /// Returns the TLS settings, or `None` for a plain connection.
     fn tls(&self, address: SocketAddr) -> Result<Option<TlsParameters>> {
-        if !self.server.implicit
+        if !self.server.uses_implicit_tls
             && self.certificate.is_none()
             && address.ip().to_canonical().is_loopback()
         {
@@ -121,7 +121,8 @@ impl EmailNotifier {
     /// name.
     async fn connect(&self, address: SocketAddr) -> Result<AsyncSmtpConnection> {
         let tls = self.tls(address)?;
-        let (implicit_tls, starttls) = if self.server.implicit { (tls, None) } else { (None, tls) };
+        let (implicit_tls, starttls) =
+            if self.server.uses_implicit_tls { (tls, None) } else { (None, tls) };
         let client = ClientId::default();
         let connected = AsyncSmtpConnection::connect_tokio1(
             address,
@@ -150,7 +151,7 @@ impl EmailNotifier {
     async fn submit(
         &self,
         connection: &mut AsyncSmtpConnection,
-        notice: &Notification,
+        notification: &Notification,
     ) -> Result<SendReceipt> {
         self.send_mail_from(connection).await?;
         let mut accepted = vec![];
@@ -167,7 +168,7 @@ impl EmailNotifier {
             let index = refusals.iter().position(Error::is_transient).unwrap_or(0);
             return Err(refusals.swap_remove(index));
         }
-        let message = self.message(notice, &accepted)?.formatted();
+        let message = self.build_message(notification, &accepted)?.formatted();
         connection.command(Data).await.map_err(|e| self.smtp_error(e))?;
         let response = connection.message(&message).await.map_err(|e| self.smtp_error(e))?;
         let words: Vec<&str> = response.message().collect();
@@ -181,7 +182,7 @@ impl EmailNotifier {
 
     async fn send_mail_from(&self, connection: &mut AsyncSmtpConnection) -> Result<()> {
         if !is_ascii(&self.from) && !supports_utf8(connection) {
-            return Err(self.lacks_utf8());
+            return Err(self.no_utf8_error());
         }
         let mut parameters = vec![];
         if supports_utf8(connection) && !(is_ascii(&self.from) && self.to.iter().all(is_ascii)) {
@@ -205,7 +206,7 @@ impl EmailNotifier {
         to: &Mailbox,
     ) -> Result<Option<Error>> {
         if !is_ascii(to) && !supports_utf8(connection) {
-            return Ok(Some(self.lacks_utf8()));
+            return Ok(Some(self.no_utf8_error()));
         }
         match connection.command(Rcpt::new(to.email.clone(), vec![])).await {
             Ok(_) => Ok(None),
@@ -214,7 +215,7 @@ impl EmailNotifier {
         }
     }
 
-    fn lacks_utf8(&self) -> Error {
+    fn no_utf8_error(&self) -> Error {
         Error::failed(
             ErrorCode::SmtpRefused,
             format!("{} accepts only addresses with ASCII characters", self.target()),
@@ -240,11 +241,11 @@ impl EmailNotifier {
                 ErrorCode::SmtpUnreachable,
                 format!("{} cannot be reached: {reason}", self.target()),
             )),
-            Err(_) => Err(self.no_connection()),
+            Err(_) => Err(self.connect_timeout_error()),
         }
     }
 
-    fn no_connection(&self) -> Error {
+    fn connect_timeout_error(&self) -> Error {
         let port = self.server.port;
         if !OFTEN_BLOCKED_PORTS.contains(&port) {
             return self.timed_out();
@@ -256,40 +257,45 @@ impl EmailNotifier {
         Error::timed_out(format!("{} did not answer in time", self.target()))
     }
 
-    fn message(&self, notice: &Notification, recipients: &[Mailbox]) -> Result<Message> {
+    fn build_message(
+        &self,
+        notification: &Notification,
+        recipients: &[Mailbox],
+    ) -> Result<Message> {
         let header = |name: &'static str, value: &str| {
             HeaderValue::new(HeaderName::new_from_ascii_str(name), value.into())
         };
         // A title may contain text from users, and a line break in it would begin another header.
         let mut builder = Message::builder()
             .from(self.from.clone())
-            .subject(format!("[Mainstay] {}", one_line(&notice.title)))
+            .subject(format!("[Mainstay] {}", one_line(&notification.title)))
             .date(
-                UNIX_EPOCH + Duration::from_micros(u64::try_from(notice.at.micros()).unwrap_or(0)),
+                UNIX_EPOCH
+                    + Duration::from_micros(u64::try_from(notification.at.micros()).unwrap_or(0)),
             )
-            .message_id(Some(format!("<{}@mainstay>", notice.id)))
+            .message_id(Some(format!("<{}@mainstay>", notification.id)))
             .raw_header(header("Auto-Submitted", "auto-generated"))
-            .raw_header(header("Mainstay-Delivery", notice.id.as_str()))
-            .raw_header(header("Mainstay-Event", notice.kind.as_str()));
+            .raw_header(header("Mainstay-Delivery", notification.id.as_str()))
+            .raw_header(header("Mainstay-Event", notification.kind.as_str()));
         for to in recipients {
             builder = builder.to(to.clone());
         }
         let cluster_line =
-            notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
-        let text = reformat_times(&notice.text, Time::format_utc)
+            notification.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
+        let text = reformat_times(&notification.text, Time::format_utc)
             .replace("\r\n", "\n")
             .replace('\n', "\r\n");
-        let link = notice.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
-        let manual = notice
+        let link = notification.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
+        let manual = notification
             .manual_link
             .as_ref()
             .map(|link| format!("Manual: {link}\r\n"))
             .unwrap_or_default();
         let body = format!(
             "{text}\r\n\r\n{link}{manual}{cluster_line}{}: {}\r\nTime: {}\r\n",
-            capitalize(&notice.object_kind),
-            notice.object,
-            notice.at.format_utc()
+            capitalize(&notification.object_kind),
+            notification.object,
+            notification.at.format_utc()
         );
         builder.singlepart(SinglePart::plain(body)).map_err(|e| {
             Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}"))
@@ -369,7 +375,7 @@ fn parse_server(text: &str) -> Result<Server> {
             format!("expected smtps://host[:port], or smtp://host[:port] for STARTTLS: {reason}"),
         )
     };
-    let (implicit, rest) = match text.split_once("://") {
+    let (uses_implicit_tls, rest) = match text.split_once("://") {
         Some(("smtps", rest)) => (true, rest),
         Some(("smtp", rest)) => (false, rest),
         _ => return Err(invalid("the address must start with smtps:// or smtp://")),
@@ -379,7 +385,11 @@ fn parse_server(text: &str) -> Result<Server> {
         return Err(invalid("enter the user name and password separately"));
     }
     let (host, port) = host_name::parse_with_port("smtp", rest)?;
-    Ok(Server { host, port: port.unwrap_or(if implicit { 465 } else { 587 }), implicit })
+    Ok(Server {
+        host,
+        port: port.unwrap_or(if uses_implicit_tls { 465 } else { 587 }),
+        uses_implicit_tls,
+    })
 }
 
 fn parse_mailbox(field: &str, text: &str) -> Result<Mailbox> {
@@ -414,9 +424,9 @@ impl Notifier for EmailNotifier {
     }
 
     fn target(&self) -> String {
-        let Server { host, port, implicit } = &self.server;
+        let Server { host, port, uses_implicit_tls } = &self.server;
         let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-        format!("{}://{host}:{port}", if *implicit { "smtps" } else { "smtp" })
+        format!("{}://{host}:{port}", if *uses_implicit_tls { "smtps" } else { "smtp" })
     }
 
     async fn check(&self) -> Result<()> {
@@ -436,11 +446,11 @@ impl Notifier for EmailNotifier {
         }
     }
 
-    async fn send(&self, notice: &Notification, _: Time) -> Result<SendReceipt> {
+    async fn send(&self, notification: &Notification, _: Time) -> Result<SendReceipt> {
         let address = self.reachable_address().await?;
         let session = async {
             let mut connection = self.connect(address).await?;
-            let sent = self.submit(&mut connection, notice).await;
+            let sent = self.submit(&mut connection, notification).await;
             // A server that does not answer the QUIT has the message anyway.
             let _ = tokio::time::timeout(QUIT_TIMEOUT, connection.abort()).await;
             sent
@@ -470,10 +480,10 @@ mod tests {
 
     #[test]
     fn servers() {
-        let is = |text: &str, host: &str, port, implicit| {
+        let is = |text: &str, host: &str, port, uses_implicit_tls| {
             assert_eq!(
                 parse_server(text).unwrap(),
-                Server { host: host.into(), port, implicit },
+                Server { host: host.into(), port, uses_implicit_tls },
                 "{text}"
             )
         };
@@ -506,7 +516,9 @@ mod tests {
             ("smtp://mail.example.com:25", true),
             ("smtp://mail.example.com", false),
         ] {
-            let e = opened(EmailChannel { smtp: smtp.into(), ..spec() }).unwrap().no_connection();
+            let e = opened(EmailChannel { smtp: smtp.into(), ..spec() })
+                .unwrap()
+                .connect_timeout_error();
             assert_eq!(e.message.contains("block outgoing port"), has_hint, "{e}");
         }
     }
@@ -539,7 +551,7 @@ mod tests {
 
     #[test]
     fn a_title_stays_in_its_header() {
-        let notice = Notification {
+        let notification = Notification {
             link: None,
             manual_link: Some("http://db1/docs/run/alerts#node_down".into()),
             id: NotificationId::new(),
@@ -554,8 +566,10 @@ mod tests {
             text: "down since 2026-12-23T16:50:22.155316Z\n.\nsecond".into(),
         };
         let notifier = opened(spec()).unwrap();
-        let text = String::from_utf8(notifier.message(&notice, &notifier.to).unwrap().formatted())
-            .unwrap();
+        let text = String::from_utf8(
+            notifier.build_message(&notification, &notifier.to).unwrap().formatted(),
+        )
+        .unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         let names: Vec<_> = head
             .lines()
@@ -567,7 +581,7 @@ mod tests {
         assert!(names.contains(&"subject".into()), "{head}");
         assert!(head.contains("MIME-Version: 1.0"), "{head}");
         assert!(head.contains("Content-Type: text/plain; charset=utf-8"), "{head}");
-        assert!(head.contains(&format!("Message-ID: <{}@mainstay>", notice.id)), "{head}");
+        assert!(head.contains(&format!("Message-ID: <{}@mainstay>", notification.id)), "{head}");
         assert!(body.contains("down since 2026-12-23 16:50:22 UTC"), "{body}");
         assert!(body.contains("second"), "{body}");
         assert!(body.contains("Manual: http://db1/docs/run/alerts#node_down"), "{body}");

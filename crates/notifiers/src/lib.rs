@@ -8,7 +8,7 @@ mod chat;
 mod email;
 mod webhook;
 
-pub use webhook::{DELIVERY, EVENT, SIGNATURE, sign};
+pub use webhook::{DELIVERY_HEADER, EVENT_HEADER, SIGNATURE_HEADER, sign};
 
 use mainstay_drivers::{
     egress::EgressPolicy,
@@ -21,7 +21,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum length of an address, a URL or a name from a user.
-const MAX_TEXT: usize = 2048;
+const MAX_INPUT_BYTES: usize = 2048;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OpenNotifiers;

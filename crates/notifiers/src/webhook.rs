@@ -5,7 +5,7 @@
 //! HMAC-SHA256(secret, "<t>.<body>")>`. A receiver refuses old times, and drops a
 //! `Mainstay-Delivery` it has seen before: messages come at least once.
 
-use crate::{MAX_TEXT, TIMEOUT, chat};
+use crate::{MAX_INPUT_BYTES, TIMEOUT, chat};
 use async_trait::async_trait;
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
@@ -23,9 +23,9 @@ use reqwest::{
 use serde::Serialize;
 use std::net::IpAddr;
 
-pub const SIGNATURE: &str = "mainstay-signature";
-pub const DELIVERY: &str = "mainstay-delivery";
-pub const EVENT: &str = "mainstay-event";
+pub const SIGNATURE_HEADER: &str = "mainstay-signature";
+pub const DELIVERY_HEADER: &str = "mainstay-delivery";
+pub const EVENT_HEADER: &str = "mainstay-event";
 
 pub(crate) struct WebhookNotifier {
     name: String,
@@ -58,7 +58,7 @@ struct Body<'a> {
     manual_link: Option<&'a str>,
 }
 
-/// The value of [`SIGNATURE`] for a body sent at a time.
+/// The value of [`SIGNATURE_HEADER`] for a body sent at a time.
 pub fn sign(secret: &str, at: Time, body: &[u8]) -> String {
     let seconds = at.micros().div_euclid(1_000_000);
     let mut context =
@@ -81,7 +81,7 @@ impl WebhookNotifier {
                            create a webhook with the Workflows app in Teams, and add a channel with its URL";
             return Err(Error::invalid("url", retired));
         }
-        check_login(spec.chat, &url, secret.as_ref().map(Secret::reveal))?;
+        validate_secret(spec.chat, &url, secret.as_ref().map(Secret::reveal))?;
         let certificates = match &spec.ca {
             None => vec![],
             Some(pem) => match Certificate::from_pem_bundle(pem.as_bytes()) {
@@ -125,10 +125,20 @@ impl WebhookNotifier {
         self.egress.route("url", self.url.scheme(), &self.host, self.port).await
     }
 
-    async fn post(&self, client: &Client, notice: &Notification, now: Time) -> Result<Response> {
+    async fn post(
+        &self,
+        client: &Client,
+        notification: &Notification,
+        now: Time,
+    ) -> Result<Response> {
         let secret = self.secret.as_ref().map(Secret::reveal);
         let request = match self.chat {
-            None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
+            None => with_signed_body(
+                client.post(self.url.clone()),
+                notification,
+                secret.unwrap_or_default(),
+                now,
+            )?,
             Some(chat) => {
                 let mut url = self.url.clone();
                 if chat == ChatService::Ntfy {
@@ -143,7 +153,7 @@ impl WebhookNotifier {
                 }
                 let request = client
                     .post(url)
-                    .body(chat::payload(chat, notice, topic(&self.url)).to_string());
+                    .body(chat::payload(chat, notification, topic(&self.url)).to_string());
                 secret.into_iter().fold(request, RequestBuilder::bearer_auth)
             }
         };
@@ -155,7 +165,7 @@ impl WebhookNotifier {
     }
 }
 
-fn check_login(chat: Option<ChatService>, url: &Url, secret: Option<&str>) -> Result<()> {
+fn validate_secret(chat: Option<ChatService>, url: &Url, secret: Option<&str>) -> Result<()> {
     let refused = |message: &str| Err(Error::invalid("secret", message));
     match (chat, secret) {
         (None, None) => refused("a webhook needs a secret to sign its messages"),
@@ -194,7 +204,7 @@ fn parse_url(text: &str) -> Result<(Url, String, u16)> {
     let invalid = |reason: &str| {
         Error::invalid("url", format!("expected http(s)://host[:port]/path: {reason}"))
     };
-    if text.len() > MAX_TEXT {
+    if text.len() > MAX_INPUT_BYTES {
         return Err(invalid("the URL is too long"));
     }
     let url: Url = text.parse().map_err(|_| invalid("the URL is not valid"))?;
@@ -257,52 +267,52 @@ impl Notifier for WebhookNotifier {
         }
     }
 
-    async fn send(&self, notice: &Notification, now: Time) -> Result<SendReceipt> {
+    async fn send(&self, notification: &Notification, now: Time) -> Result<SendReceipt> {
         let client = self.client(self.route().await?)?;
-        let mut response = self.post(&client, notice, now).await?;
+        let mut response = self.post(&client, notification, now).await?;
         // Chat services have undocumented rules for links, and refuse the whole message for a link
         // that breaks one.
-        if response.status().as_u16() == 400 && self.chat.is_some() && notice.link.is_some() {
-            let plain = Notification { link: None, manual_link: None, ..notice.clone() };
+        if response.status().as_u16() == 400 && self.chat.is_some() && notification.link.is_some() {
+            let plain = Notification { link: None, manual_link: None, ..notification.clone() };
             response = self.post(&client, &plain, now).await?;
         }
         // The body of the response is ignored: it could reveal internal services to the user who
         // entered the address.
         let status = response.status();
-        let answer = check_status(&self.target(), status.as_u16(), &status.to_string())?;
+        let answer = require_success(&self.target(), status.as_u16(), &status.to_string())?;
         Ok(SendReceipt { response: answer, refusals: vec![] })
     }
 }
 
-fn signed(
+fn with_signed_body(
     request: RequestBuilder,
-    notice: &Notification,
+    notification: &Notification,
     secret: &str,
     now: Time,
 ) -> Result<RequestBuilder> {
     let body = serde_json::to_vec(&Body {
-        delivery: notice.id.as_str(),
-        event: notice.kind.as_str(),
-        at: notice.at,
-        project: notice.project.as_str(),
-        cluster: notice.cluster.as_deref(),
-        object_kind: &notice.object_kind,
-        object: &notice.object,
-        good: notice.needs_no_action,
-        title: &notice.title,
-        text: &reformat_times(&notice.text, Time::format_utc),
-        link: notice.link.as_deref(),
-        manual_link: notice.manual_link.as_deref(),
+        delivery: notification.id.as_str(),
+        event: notification.kind.as_str(),
+        at: notification.at,
+        project: notification.project.as_str(),
+        cluster: notification.cluster.as_deref(),
+        object_kind: &notification.object_kind,
+        object: &notification.object,
+        good: notification.needs_no_action,
+        title: &notification.title,
+        text: &reformat_times(&notification.text, Time::format_utc),
+        link: notification.link.as_deref(),
+        manual_link: notification.manual_link.as_deref(),
     })
     .map_err(Error::internal)?;
     Ok(request
-        .header(DELIVERY, notice.id.as_str())
-        .header(EVENT, notice.kind.as_str())
-        .header(SIGNATURE, sign(secret, now, &body))
+        .header(DELIVERY_HEADER, notification.id.as_str())
+        .header(EVENT_HEADER, notification.kind.as_str())
+        .header(SIGNATURE_HEADER, sign(secret, now, &body))
         .body(body))
 }
 
-fn check_status(target: &str, code: u16, status_line: &str) -> Result<String> {
+fn require_success(target: &str, code: u16, status_line: &str) -> Result<String> {
     let refused = |reason: &str| {
         Err(Error::failed(
             ErrorCode::WebhookRefused,
@@ -425,12 +435,12 @@ mod tests {
 
     #[test]
     fn what_makes_sense_to_try_again() {
-        assert_eq!(check_status("x", 204, "204 No Content").as_deref(), Ok("204 No Content"));
+        assert_eq!(require_success("x", 204, "204 No Content").as_deref(), Ok("204 No Content"));
         for again in [408, 429, 500, 503] {
-            assert!(check_status("x", again, "").unwrap_err().is_transient(), "{again}");
+            assert!(require_success("x", again, "").unwrap_err().is_transient(), "{again}");
         }
         for never in [301, 302, 400, 401, 403, 404, 410, 413] {
-            assert!(!check_status("x", never, "").unwrap_err().is_transient(), "{never}");
+            assert!(!require_success("x", never, "").unwrap_err().is_transient(), "{never}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! HTTPS to the CA. Unlike the client of `instant-acme`, it uses the proxy variables, reads a file
 //! with several certificates, and keeps the `Retry-After` of a refusal.
 
-use super::failure::{Failure, quote, root_cause};
+use super::failure::{Failure, root_cause, sanitize_excerpt};
 use bytes::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -56,7 +56,7 @@ impl Client {
         url: &str,
         now: Time,
     ) -> Result<JsonReply<T>, String> {
-        let failed = |e: reqwest::Error| quote(&root_cause(&e.without_url()));
+        let failed = |e: reqwest::Error| sanitize_excerpt(&root_cause(&e.without_url()));
         let agent = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
         let sent = self.http.get(url).header(USER_AGENT, agent).send().await;
         let response = sent.and_then(reqwest::Response::error_for_status).map_err(failed)?;

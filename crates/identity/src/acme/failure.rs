@@ -21,7 +21,7 @@ impl Failure {
 }
 
 /// The type of a problem as in section 6.7 of RFC 8555, such as `rateLimited`.
-pub(super) fn kind(problem: &Problem) -> &str {
+pub(super) fn problem_type(problem: &Problem) -> &str {
     problem
         .r#type
         .as_deref()
@@ -37,14 +37,14 @@ pub(super) fn explain(error: &Error, settings: &Settings) -> String {
                 problem.detail.as_deref().or(problem.r#type.as_deref()).unwrap_or("no reason");
             format!(
                 "the CA at {ca} refused the order ({}); {}",
-                quote(detail),
-                advice(kind(problem), settings)
+                sanitize_excerpt(detail),
+                advice(problem_type(problem), settings)
             )
         }
         Error::Other(cause) if cause.is::<reqwest::Error>() => format!(
             "the connection to the CA at {ca} failed ({}); check the network and --acme-directory, and use --acme-directory-ca if this \
              machine does not trust the HTTPS certificate of the CA",
-            quote(&root_cause(error))
+            sanitize_excerpt(&root_cause(error))
         ),
         Error::Timeout(_) => format!(
             "the CA at {ca} did not finish the order in time; {}",
@@ -57,7 +57,7 @@ pub(super) fn explain(error: &Error, settings: &Settings) -> String {
         }
         _ => format!(
             "the answer of the CA at {ca} cannot be used ({}); check that the CA works, and that --acme-directory is its ACME directory",
-            quote(&error.to_string())
+            sanitize_excerpt(&error.to_string())
         ),
     }
 }
@@ -91,7 +91,7 @@ pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
-pub(super) fn quote(text: &str) -> String {
+pub(super) fn sanitize_excerpt(text: &str) -> String {
     text.chars().take(MAX_QUOTE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 

@@ -1,4 +1,7 @@
 //! The stored state of the public certificate, and the schedule of orders.
+//!
+//! An order asks the CA for a new certificate. A check asks the CA only when to renew the current
+//! one (ACME Renewal Information).
 
 use super::{failure::Failure, settings::Settings};
 use mainstay_model::{Secret, Time};
@@ -31,7 +34,9 @@ pub struct IssuedCertificate {
     pub directory: String,
     pub chain: String,
     pub key: Secret,
+    /// When the certificate was issued.
     pub at: Time,
+    /// When the certificate expires.
     pub until: Time,
     /// The time of renewal that the CA suggested last.
     #[serde(default)]
@@ -50,6 +55,8 @@ pub struct RenewalAdvice {
     pub ask_again_at: Option<Time>,
 }
 
+/// The failures in a row, and when to order again: `at`, or `after_restart` if Mainstay is
+/// restarted before then.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Retry {
     attempts: usize,
@@ -60,7 +67,7 @@ struct Retry {
 
 impl IssuedCertificate {
     /// Returns when to renew: after two thirds of the lifetime, or earlier if the CA suggests that.
-    fn renewal(&self) -> Time {
+    fn renewal_time(&self) -> Time {
         let lifetime = self.until.micros() - self.at.micros();
         let latest = Time::from_micros(self.until.micros() - lifetime / 3);
         self.suggested_renewal.map_or(latest, |suggested| suggested.min(latest))
@@ -91,7 +98,7 @@ impl Record {
         let current =
             self.issued.as_ref().filter(|issued| issued.directory == self.settings.directory);
         let retry = self.retry.as_ref().map(|retry| retry.at);
-        retry.or(current.map(IssuedCertificate::renewal)).unwrap_or(now)
+        retry.or(current.map(IssuedCertificate::renewal_time)).unwrap_or(now)
     }
 
     /// Returns the certificate if it is time to ask the CA about its renewal.

@@ -59,17 +59,17 @@ pub struct Settings {
 
 impl Settings {
     pub fn new(flags: Flags<'_>) -> Result<Settings> {
-        let (name, port) = public_name(flags.public_url)?;
+        let (name, port) = parse_public_name(flags.public_url)?;
         let directory = match flags.directory {
-            Some(directory) => check_directory(directory)?,
-            None => check_for_public_ca(&name, port, flags.listen)
+            Some(directory) => validate_directory(directory)?,
+            None => validate_for_public_ca(&name, port, flags.listen)
                 .map(|()| LetsEncrypt::Production.url())?,
         };
         Ok(Settings {
             name,
             directory: directory.into(),
-            directory_ca: flags.directory_ca.map(check_certificates).transpose()?,
-            email: flags.email.map(check_email).transpose()?,
+            directory_ca: flags.directory_ca.map(validate_certificates).transpose()?,
+            email: flags.email.map(validate_email).transpose()?,
             challenge: choose_challenge(port, flags.http_port, flags.listen)?,
         })
     }
@@ -80,7 +80,7 @@ impl Settings {
     }
 }
 
-fn public_name(public_url: Option<&str>) -> Result<(String, u16)> {
+fn parse_public_name(public_url: Option<&str>) -> Result<(String, u16)> {
     let invalid = |reason: &str| {
         Error::invalid(
             "public_url",
@@ -100,7 +100,7 @@ fn public_name(public_url: Option<&str>) -> Result<(String, u16)> {
     Ok((name.trim_end_matches('.').to_ascii_lowercase(), port.unwrap_or(HTTPS_PORT)))
 }
 
-fn check_for_public_ca(name: &str, port: u16, listen: SocketAddr) -> Result<()> {
+fn validate_for_public_ca(name: &str, port: u16, listen: SocketAddr) -> Result<()> {
     let is_reserved = RESERVED_DOMAINS
         .iter()
         .any(|domain| name == *domain || name.ends_with(&format!(".{domain}")));
@@ -119,7 +119,7 @@ fn check_for_public_ca(name: &str, port: u16, listen: SocketAddr) -> Result<()> 
     Ok(())
 }
 
-fn check_directory(directory: &str) -> Result<&str> {
+fn validate_directory(directory: &str) -> Result<&str> {
     let has_no_login = |url: Url| url.username().is_empty() && url.password().is_none();
     // `instant-acme` panics if the directory is no `Uri`.
     let is_https = directory.starts_with("https://") && directory.parse::<Uri>().is_ok();
@@ -132,7 +132,7 @@ fn check_directory(directory: &str) -> Result<&str> {
     ))
 }
 
-fn check_certificates(pem: &str) -> Result<String> {
+fn validate_certificates(pem: &str) -> Result<String> {
     match Certificate::from_pem_bundle(pem.as_bytes()) {
         Ok(certificates) if !certificates.is_empty() => Ok(pem.into()),
         _ => Err(Error::invalid(
@@ -142,7 +142,7 @@ fn check_certificates(pem: &str) -> Result<String> {
     }
 }
 
-fn check_email(email: &str) -> Result<String> {
+fn validate_email(email: &str) -> Result<String> {
     let is_local_part = |part: &str| {
         !part.is_empty()
             && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-_'=".contains(&byte))
@@ -257,7 +257,7 @@ mod tests {
             ("db.latest", "[::1]:8420", Some("listen")),
             ("db.latest", "0.0.0.0:443", None),
         ] {
-            let refusal = check_for_public_ca(name, 443, listen.parse().unwrap()).err();
+            let refusal = validate_for_public_ca(name, 443, listen.parse().unwrap()).err();
             assert_eq!(refusal.and_then(|e| e.field).as_deref(), field, "{name} {listen}");
         }
     }

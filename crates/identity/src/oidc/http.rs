@@ -39,9 +39,9 @@ impl ProviderHttp {
         let origin = request.url().origin().ascii_serialization();
         let url = request.url().clone();
         let client = self.client(&url, &origin).await?;
-        let mut reply = client.execute(request).await.map_err(|e| failed_request(&origin, &e))?;
+        let mut reply = client.execute(request).await.map_err(|e| request_error(&origin, &e))?;
         if reply.status().is_server_error() {
-            return Err(unreachable_provider(
+            return Err(unreachable_error(
                 &origin,
                 &format!("it answers with HTTP status {}", reply.status().as_u16()),
             ));
@@ -49,7 +49,7 @@ impl ProviderHttp {
         let mut response = HttpResponse::new(Vec::new());
         *response.status_mut() = reply.status();
         *response.headers_mut() = reply.headers().clone();
-        while let Some(chunk) = reply.chunk().await.map_err(|e| failed_request(&origin, &e))? {
+        while let Some(chunk) = reply.chunk().await.map_err(|e| request_error(&origin, &e))? {
             if response.body().len() + chunk.len() > MAX_REPLY_BYTES {
                 return Err(unexpected_reply(&format!(
                     "it is larger than {MAX_REPLY_BYTES} bytes"
@@ -69,7 +69,7 @@ impl ProviderHttp {
         let port = url.port_or_known_default().unwrap_or_default();
         let route = self.egress.route("issuer", url.scheme(), host(url), port).await.map_err(
             |e| match e.code {
-                ErrorCode::HostUnknown => unreachable_provider(origin, &e.message),
+                ErrorCode::HostUnknown => unreachable_error(origin, &e.message),
                 _ => e,
             },
         )?;
@@ -130,16 +130,16 @@ pub(super) fn require_tls(url: &Url) -> Result<()> {
     ))
 }
 
-fn unreachable_provider(origin: &str, reason: &str) -> Error {
+fn unreachable_error(origin: &str, reason: &str) -> Error {
     let message = format!(
         "the identity provider at {origin} cannot be reached: {reason}; try again later, or tell an administrator"
     );
     Error::unavailable(ErrorCode::SsoUnreachable, message)
 }
 
-fn failed_request(origin: &str, e: &reqwest::Error) -> Error {
+fn request_error(origin: &str, e: &reqwest::Error) -> Error {
     if e.is_timeout() {
-        return unreachable_provider(
+        return unreachable_error(
             origin,
             &format!("it did not answer within {} s", TIMEOUT.as_secs()),
         );
@@ -149,7 +149,7 @@ fn failed_request(origin: &str, e: &reqwest::Error) -> Error {
     while let Some(inner) = reason.source() {
         reason = inner;
     }
-    unreachable_provider(origin, &reason.to_string())
+    unreachable_error(origin, &reason.to_string())
 }
 
 pub(super) fn unexpected_reply(reason: &str) -> Error {
