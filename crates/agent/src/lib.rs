@@ -20,14 +20,16 @@ mod text;
 mod wal;
 
 pub use agent::{AdoptedNode, Agent, AgentConfig};
-pub use backup::control_plane::{CA, COPIES, DATABASE, INSTALLATION, KEY};
-pub use host::pooler::POOLER;
+pub use backup::control_plane::{
+    CA_FILES, DATABASE_FILE, INSTALLATION_FILE, KEY_FILE, SELF_BACKUP_DIR,
+};
+pub use host::pooler::POOLER_ID_PREFIX;
 pub use host::{
-    claim_state::CLAIM,
+    claim_state::CLAIM_FILE,
     endpoint::{Gateway, GatewayControl},
     firewall::free_all_ports,
     gateway_processes::{GatewayProcesses, REPLACES_GATEWAY, is_gateway},
-    network::{STANDBY, dial, dial_first, has_other_hosts},
+    network::{STANDBY_FILE, dial, dial_first, has_other_hosts},
     own_address::lacks_address,
 };
 pub use inspect::samplers::set_query_interval;

@@ -11,7 +11,10 @@ use crate::{
     },
     host::files::blocking,
     host::tree::tree_bytes,
-    node::{lifecycle::refuse_stale_read, registry::DesiredRunState, volumes::DATA},
+    node::{
+        lifecycle::require_current_generation_if_given, registry::DesiredRunState,
+        volumes::DATA_DIR_NAME,
+    },
     peers::barrier::RemoteMember,
     text,
 };
@@ -63,17 +66,22 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Vec<Result<StoredSnapshot, Error>>> {
         if verb.shards.is_empty() && verb.cold.is_none() {
-            refuse_stale_read(&self.registry.get(&verb.plan.id)?, context.generation)?;
+            require_current_generation_if_given(
+                &self.registry.get(&verb.plan.id)?,
+                context.generation,
+            )?;
         }
         self.last_backup_generation.raise(context.generation).await;
         let _lock =
-            self.locks.hold(format!("backup/{}", verb.label.backup), &context.progress).await?;
+            self.locks.acquire(format!("backup/{}", verb.label.backup), &context.progress).await?;
         // Only one backup of a sharded cluster runs at a time, as one would end the other's pause
         // of writes.
         let _shards_lock = match verb.shards.is_empty() {
             true => None,
             false => Some(
-                self.locks.hold(format!("shards/{}", verb.plan.cluster), &context.progress).await?,
+                self.locks
+                    .acquire(format!("shards/{}", verb.plan.cluster), &context.progress)
+                    .await?,
             ),
         };
         // The members of a group wait for each other, so none of them may wait here.
@@ -113,7 +121,7 @@ impl Agent {
         if verb.expected.iter().flatten().count() == verb.repositories.len() {
             return Ok(0);
         }
-        let data = self.volumes.root_path(&verb.plan.id).join(DATA);
+        let data = self.volumes.root_path(&verb.plan.id).join(DATA_DIR_NAME);
         blocking(move || Ok(tree_bytes(&data))).await
     }
 
@@ -202,7 +210,8 @@ impl Agent {
         verb: CopySnapshot,
         context: &CallContext,
     ) -> Result<StoredSnapshot> {
-        let _lock = self.locks.hold(format!("backup/{}", verb.backup), &context.progress).await?;
+        let _lock =
+            self.locks.acquire(format!("backup/{}", verb.backup), &context.progress).await?;
         let _slot = self.storage_slots.acquire(1, &context.progress).await?;
         let from = self.open_repository(&verb.from).await?;
         let to = with_storage_timeout(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true))
@@ -228,7 +237,7 @@ impl Agent {
             return self.capture_cold(cold).await;
         }
         let node = self.node(&verb.plan).await?;
-        if !self.is_attached(&verb.plan) && !self.is_running(&verb.plan.id).await? {
+        if !self.is_external_cluster(&verb.plan) && !self.is_running(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
             let is_stopped = record.initialised
                 && record.wanted == DesiredRunState::Stopped

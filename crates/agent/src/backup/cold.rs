@@ -6,10 +6,10 @@ use crate::{
     host::{files::blocking, tree::tree_bytes},
     node::{
         heartbeat::with_heartbeat,
-        lifecycle::refuse_stale_read,
+        lifecycle::require_current_generation_if_given,
         locks::cancelled,
         registry::DesiredRunState,
-        volumes::{DATA, DirectoryState, make_dir},
+        volumes::{DATA_DIR_NAME, DirectoryState, make_dir},
     },
     peers::seed::{COPY_FILE_SET, RemoteError, STOPPED_FILE_SET, stream_from_peer},
 };
@@ -55,7 +55,7 @@ impl Agent {
         let plan = &verb.plan;
         self.cold_backups(&plan.engine)?;
         self.volumes.require_data(plan)?;
-        let data = self.volumes.root_path(&plan.id).join(DATA);
+        let data = self.volumes.root_path(&plan.id).join(DATA_DIR_NAME);
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         let Some(reserved) = verb.copy_after else { return Ok(bytes) };
         let needed = bytes.saturating_add(reserved).saturating_add(bytes / 10);
@@ -79,8 +79,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let plan = &verb.plan;
-        let _lock = self.locks.hold(lock_key(&plan.id), &context.progress).await?;
-        refuse_stale_read(&self.registry.get(&plan.id)?, context.generation)?;
+        let _lock = self.locks.acquire(lock_key(&plan.id), &context.progress).await?;
+        require_current_generation_if_given(&self.registry.get(&plan.id)?, context.generation)?;
         self.require_stopped(plan).await?;
         let root = self.volumes.verified_root(plan)?;
         let progress = context.progress.clone();
@@ -91,7 +91,7 @@ impl Agent {
             root.ensure_dir(UNFINISHED_COPY_DIR, None)?;
             let target_dir = root.open(UNFINISHED_COPY_DIR)?;
             // The checksums are computed later, so they would not show what a power cut has lost.
-            let copied = copy_tree(&root.path().join(DATA), &target_dir, &progress)
+            let copied = copy_tree(&root.path().join(DATA_DIR_NAME), &target_dir, &progress)
                 .and_then(|()| Ok(rustix::fs::syncfs(&target_dir).map_err(io::Error::from)?));
             if copied.is_err() {
                 // The nodes may need the space to start again.
@@ -112,7 +112,7 @@ impl Agent {
     ) -> Result<Done> {
         let key = lock_key(&verb.node);
         self.cancel_work(&verb.node, &key, context)?;
-        let _lock = self.locks.hold(key, &context.progress).await?;
+        let _lock = self.locks.acquire(key, &context.progress).await?;
         if let Some(root) = self.volumes.root(&verb.node)? {
             blocking(move || {
                 root.discard(UNFINISHED_COPY_DIR).and_then(|()| root.discard(COPY_DIR))

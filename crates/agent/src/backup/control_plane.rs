@@ -19,12 +19,12 @@ use std::{
 };
 
 /// The directory below the data directory that has a subdirectory for each copy.
-pub const COPIES: &str = "control-plane";
+pub const SELF_BACKUP_DIR: &str = "control-plane";
 /// The files of the CA in a copy. This and the next constants are in the order of their paths.
-pub const CA: [&str; 2] = ["ca.key", "ca.pem"];
-pub const INSTALLATION: &str = "installation.json";
-pub const KEY: &str = "key";
-pub const DATABASE: &str = "mainstay.db";
+pub const CA_FILES: [&str; 2] = ["ca.key", "ca.pem"];
+pub const INSTALLATION_FILE: &str = "installation.json";
+pub const KEY_FILE: &str = "key";
+pub const DATABASE_FILE: &str = "mainstay.db";
 /// After a recovery, which may have been a mistake, the newest copy of each other history is kept
 /// for this many days.
 const OTHER_HISTORY_DAYS: i64 = 30;
@@ -43,7 +43,7 @@ impl Agent {
                 ),
             ));
         }
-        let _lock = self.locks.hold(verb.label.backup.to_string(), &context.progress).await?;
+        let _lock = self.locks.acquire(verb.label.backup.to_string(), &context.progress).await?;
         let source = self.control_plane_source(&verb)?;
         let storage = self.config.storages.open(&verb.repository, true).await?;
         // A repository that is already open does not get a replaced key by being opened again.
@@ -71,14 +71,14 @@ impl Agent {
     }
 
     fn control_plane_source(&self, verb: &StoreControlPlane) -> Result<ControlPlaneSource> {
-        let copy = self.config.data_dir.join(COPIES).join(verb.label.backup.as_str());
+        let copy = self.config.data_dir.join(SELF_BACKUP_DIR).join(verb.label.backup.as_str());
         let agent_dir = self.config.data_dir.join("agent");
-        let ca = CA.map(|name| (name, self.config.data_dir.join("tls").join(name)));
+        let ca = CA_FILES.map(|name| (name, self.config.data_dir.join("tls").join(name)));
         let mut files = if ca.iter().all(|(_, file)| file.exists()) { ca.to_vec() } else { vec![] };
         files.extend([
-            (INSTALLATION, agent_dir.join(INSTALLATION)),
-            (KEY, copy.join(KEY)),
-            (DATABASE, copy.join(DATABASE)),
+            (INSTALLATION_FILE, agent_dir.join(INSTALLATION_FILE)),
+            (KEY_FILE, copy.join(KEY_FILE)),
+            (DATABASE_FILE, copy.join(DATABASE_FILE)),
         ]);
         let expected_bytes =
             files.iter().map(|(_, path)| Ok(path.metadata()?.len())).sum::<std::io::Result<u64>>();

@@ -23,7 +23,7 @@ impl Agent {
         }
         let _lock = self
             .locks
-            .hold(
+            .acquire(
                 format!("tests/{}/{}", verb.repository.cluster, verb.repository.storage.id),
                 &context.progress,
             )

@@ -27,7 +27,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Vec<BuildSearch>> {
         let builds = verb.ids.iter().map(|id| self.find_build(id)).collect::<Result<Vec<_>>>()?;
-        let _lock = self.locks.hold(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
         let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         channel.search(&builds, verb.checks_packages).await
     }
@@ -37,7 +37,7 @@ impl Agent {
         verb: ResolveBuild,
         context: &CallContext,
     ) -> Result<Done> {
-        let _lock = self.locks.hold(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
         if self.find_build(&verb.id).is_ok() {
             return Ok(Done {});
         }

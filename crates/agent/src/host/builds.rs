@@ -160,7 +160,7 @@ impl Agent {
     /// number of changed files.
     async fn ensure_build(&self, id: &str, repair: bool, progress: &Progress) -> Result<u64> {
         progress.start_phase("waiting for another install");
-        let _lock = self.locks.hold(LOCK, progress).await?;
+        let _lock = self.locks.acquire(LOCK, progress).await?;
         progress.start_phase("checking the engine");
         let build = self.look_up_build(id, false, progress).await?;
         let installs = self.installs.clone();
@@ -233,7 +233,7 @@ impl Agent {
         if let [program, args @ ..] = build.check.as_slice() {
             let user = self.config.engine_user.clone().or(Some("nobody".into()));
             crate::host::owner::Owner::for_user(user.as_deref())?
-                .map_or(Ok(()), |owner| owner.check_access(self.installs.dir()))?;
+                .map_or(Ok(()), |owner| owner.require_access(self.installs.dir()))?;
             let command = ToolCommand::new(self.installs.home(build).join(program), args);
             let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
             self.run_build_tool(
@@ -346,7 +346,7 @@ impl Agent {
         if verb.install {
             self.ensure_build(&verb.id, false, &context.progress).await?;
             // Packages may have been lost since the install.
-            let _lock = self.locks.hold(LOCK, &context.progress).await?;
+            let _lock = self.locks.acquire(LOCK, &context.progress).await?;
             let cache = self.installs.cache.clone();
             let owned_build = build.clone();
             blocking(move || cache.drop_damaged(&owned_build)).await?;
@@ -389,7 +389,7 @@ impl Agent {
         verb: RemoveBuild,
         context: &CallContext,
     ) -> Result<Done> {
-        let _lock = self.locks.hold(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
         let Ok(build) = self.find_build(&verb.id) else { return Ok(Done {}) };
         let node = self
             .registry
@@ -435,7 +435,7 @@ impl Agent {
         if !file.exists() {
             return Err(Error::not_found("upload", &verb.upload));
         }
-        let _lock = self.locks.hold(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
         let engines: Vec<EngineInfo> =
             self.config.engines.iter().map(|engine| engine.info()).collect();
         let builds = blocking(move || {

@@ -4,7 +4,7 @@
 use crate::{
     agent::{Agent, CallContext},
     host::{
-        claim_state::CLAIM,
+        claim_state::CLAIM_FILE,
         files::{blocking, write_json},
     },
     node::registry::instance_id,
@@ -44,7 +44,7 @@ impl Agent {
         }
         tracing::info!("this host now obeys the Mainstay on machine {}", claim.machine);
         self.claims.highest.set(claim.clone());
-        let file = self.config.data_dir.join(CLAIM);
+        let file = self.config.data_dir.join(CLAIM_FILE);
         if let Err(e) = blocking(move || write_json(&file, &claim)).await {
             tracing::warn!("the claim of the control plane could not be saved: {e}");
         }

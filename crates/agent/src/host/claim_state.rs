@@ -9,7 +9,7 @@ use std::{
 
 /// The file with the highest claim, relative to the data directory. It exists on a host that knows
 /// of a recovery.
-pub const CLAIM: &str = "agent/claim.json";
+pub const CLAIM_FILE: &str = "agent/claim.json";
 
 pub(crate) struct Claims {
     pub highest: SharedClaim,
@@ -22,7 +22,7 @@ impl Claims {
     /// Reads the saved claim. A damaged file must not stop the agent from managing its nodes, so it
     /// is ignored; the next call of the control plane replaces it.
     pub fn open(data_dir: &Path) -> Claims {
-        let saved = read_json(&data_dir.join(CLAIM))
+        let saved = read_json(&data_dir.join(CLAIM_FILE))
             .inspect_err(|e| tracing::warn!("the claim of the control plane is unknown: {e}"));
         let highest = SharedClaim::default();
         highest.set(saved.ok().flatten().unwrap_or_default());

@@ -262,7 +262,7 @@ impl Agent {
 /// Removes all rules of a data directory. Call it after the directory's engines were stopped.
 pub async fn free_all_ports(runtime: &dyn Runtime, data_dir: &Path) -> Result<()> {
     let Some(installation) =
-        read_json::<Installation>(&data_dir.join("agent").join(crate::INSTALLATION))?
+        read_json::<Installation>(&data_dir.join("agent").join(crate::INSTALLATION_FILE))?
     else {
         return Ok(());
     };

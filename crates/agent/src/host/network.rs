@@ -23,7 +23,7 @@ use mainstay_rpc::{
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 /// The file that marks a host that may run the control plane, relative to the data directory.
-pub const STANDBY: &str = "agent/standby.json";
+pub const STANDBY_FILE: &str = "agent/standby.json";
 const EXTERNAL_ETCD_TIMEOUT: Duration = Duration::from_secs(3);
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -94,7 +94,7 @@ impl Agent {
     }
 
     pub(crate) async fn set_standby(&self, verb: SetStandby, _: &CallContext) -> Result<Done> {
-        let file = self.config.data_dir.join(STANDBY);
+        let file = self.config.data_dir.join(STANDBY_FILE);
         blocking(move || {
             verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))
         })

@@ -62,7 +62,7 @@ impl Owner {
 
     /// Fails if this user cannot access the path, and names the command that fixes it. Only the
     /// user's main group counts, as a runtime may not set the others.
-    pub fn check_access(&self, path: &Path) -> Result<()> {
+    pub fn require_access(&self, path: &Path) -> Result<()> {
         let mut dirs: Vec<_> = path.ancestors().collect();
         dirs.reverse();
         match dirs.into_iter().find(|dir| dir.exists() && !self.can_enter(dir)) {
@@ -129,7 +129,7 @@ mod tests {
         std::fs::set_permissions(top.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::set_permissions(&blocked, std::fs::Permissions::from_mode(0o700)).unwrap();
         let stranger = Owner { name: "stranger".into(), uid: 4_000_001, gid: 4_000_001 };
-        let e = stranger.check_access(&inner).unwrap_err();
+        let e = stranger.require_access(&inner).unwrap_err();
         assert!(
             e.message.ends_with(&format!(
                 "run: chmod o+x '{}'",
@@ -139,6 +139,6 @@ mod tests {
             e.message
         );
         std::fs::set_permissions(&blocked, std::fs::Permissions::from_mode(0o711)).unwrap();
-        stranger.check_access(&inner).unwrap();
+        stranger.require_access(&inner).unwrap();
     }
 }

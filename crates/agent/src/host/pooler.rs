@@ -23,12 +23,12 @@ use std::{path::PathBuf, time::Duration};
 use tokio::net::TcpStream;
 
 /// The prefix of the instance IDs of poolers.
-pub const POOLER: &str = "pooler-";
+pub const POOLER_ID_PREFIX: &str = "pooler-";
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn pooler_id(cluster: &ClusterId) -> InstanceId {
-    InstanceId(format!("{POOLER}{cluster}"))
+    InstanceId(format!("{POOLER_ID_PREFIX}{cluster}"))
 }
 
 impl Agent {
@@ -66,7 +66,7 @@ impl Agent {
         let id = pooler_id(&verb.cluster);
         let dir = self.pooler_dir(&verb.cluster);
         let runtime = &self.config.runtime;
-        let _lock = self.locks.hold(id.0.clone(), &context.progress).await?;
+        let _lock = self.locks.acquire(id.0.clone(), &context.progress).await?;
         let status = self.config.endpoint.route_statuses().await?.remove(verb.cluster.as_str());
         if !status
             .is_some_and(|status| status.listens.contains(&verb.pooling.route.pooler_upstream))
@@ -157,7 +157,7 @@ impl Agent {
         if !dir.exists() {
             return Ok(());
         }
-        let _lock = self.locks.hold(id.0.clone(), &Progress::default()).await?;
+        let _lock = self.locks.acquire(id.0.clone(), &Progress::default()).await?;
         self.config.runtime.remove(&id).await?;
         let log = self.config.data_dir.join(format!("agent/{id}.log"));
         blocking(move || {

@@ -158,7 +158,7 @@ impl Agent {
     }
 
     pub(crate) async fn create_user(&self, cluster: &ClusterId, kind: UserKind) -> Result<Owner> {
-        let _lock = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
+        let _lock = self.locks.acquire(format!("{cluster}/users"), &Progress::default()).await?;
         if let Some(owner) = self.cluster_user(cluster, kind) {
             return Ok(owner);
         }
@@ -199,7 +199,7 @@ impl Agent {
     /// Deletes users of a cluster after their files were deleted. The users of nodes and companions
     /// stay while the cluster has a node on this host.
     pub(crate) async fn delete_users(&self, cluster: &ClusterId, kinds: &[UserKind]) -> Result<()> {
-        let _lock = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
+        let _lock = self.locks.acquire(format!("{cluster}/users"), &Progress::default()).await?;
         let unused = kinds.iter().filter(|kind| {
             is_root()
                 && (matches!(kind, UserKind::Pooler) || self.registry.ids_of(cluster).is_empty())

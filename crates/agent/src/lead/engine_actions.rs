@@ -225,7 +225,8 @@ impl Agent {
                 let primary = peers_where(&|other| other == primary)
                     .pop()
                     .ok_or_else(|| Error::not_found("node", primary.as_str()))?;
-                let _lock = with_timeout(self.locks.hold(id.as_str(), &context.progress)).await?;
+                let _lock =
+                    with_timeout(self.locks.acquire(id.as_str(), &context.progress)).await?;
                 let node = self.initialised_node(&plan).await?;
                 with_timeout(self.failover_control(&node)?.follow(&node, &primary)).await?;
             }

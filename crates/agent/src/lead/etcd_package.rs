@@ -20,7 +20,7 @@ const UPDATE_ATTEMPTS: u64 = 4;
 
 impl Agent {
     pub(crate) async fn install_etcd(&self, _: InstallEtcd, context: &CallContext) -> Result<Done> {
-        let _lock = self.locks.hold("etcd-package".to_string(), &context.progress).await?;
+        let _lock = self.locks.acquire("etcd-package".to_string(), &context.progress).await?;
         if let Some(program) = self.etcd_program() {
             self.check_etcd_version(&program.to_string_lossy(), "--version", "etcd Version: ")
                 .await?;

@@ -11,7 +11,7 @@ use mainstay_model::{ActionKind, Error, ErrorCode, Result, backup::RestoreStep};
 use mainstay_rpc::verbs::{CheckAttached, Done, GetRestoreSteps};
 
 impl Agent {
-    pub(crate) fn is_attached(&self, plan: &NodePlan) -> bool {
+    pub(crate) fn is_external_cluster(&self, plan: &NodePlan) -> bool {
         self.attached_backups(&plan.engine).is_ok()
     }
 

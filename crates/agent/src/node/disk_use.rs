@@ -56,9 +56,11 @@ impl Agent {
     async fn sizes_by_kind(&self, record: &Record) -> Result<[(DiskUseKind, u64); 4]> {
         let plan = &record.plan;
         let root = self.volumes.root_path(&plan.id);
-        let asides: Vec<PathBuf> = record.asides.keys().map(|label| root.join(label)).collect();
+        let inactive_dirs: Vec<PathBuf> =
+            record.inactive_dirs.keys().map(|label| root.join(label)).collect();
         let replaced =
-            blocking(move || Ok(asides.iter().map(|dir| tree_bytes(dir)).sum::<u64>())).await?;
+            blocking(move || Ok(inactive_dirs.iter().map(|dir| tree_bytes(dir)).sum::<u64>()))
+                .await?;
         let temporary = self.temporary_bytes(plan).await?;
         Ok([
             (DiskUseKind::Log, self.wal_bytes(plan)),
@@ -83,7 +85,7 @@ impl Agent {
                     .map(|record| (record.plan, readers)),
             );
         }
-        nodes.retain(|(plan, _)| !self.is_attached(plan));
+        nodes.retain(|(plan, _)| !self.is_external_cluster(plan));
         let mut outcomes = vec![];
         if verb.goal == CleanupLevel::Emergency {
             // The nodes are cleaned one after the other and the largest first, so that no more is

@@ -7,11 +7,11 @@ use crate::{
     node::{
         attached::write_attached_marker,
         heartbeat::{cancellable_with_heartbeat, with_heartbeat},
-        locks::NodeLockGuard,
+        locks::KeyedLockGuard,
         membership::StartMode,
         ready::{AwaitedInstance, is_caught_up, is_ready},
         registry::{self, DesiredRunState, Record, Stop},
-        volumes::{DATA, DirectoryState},
+        volumes::{DATA_DIR_NAME, DirectoryState},
     },
 };
 use futures::FutureExt;
@@ -67,9 +67,9 @@ impl Agent {
             self.config.runtime.stop(&registry::instance_id(id), StopMode::Kill).await?;
             let forget = |record: &mut Record| {
                 record.initialised = false;
-                record.asides.clear();
+                record.inactive_dirs.clear();
                 record.fenced = false;
-                record.fenced_asides.clear();
+                record.fenced_inactive_dirs.clear();
             };
             self.registry.change(id, forget).await?;
             self.prepared_node(&verb.plan).await?;
@@ -94,7 +94,7 @@ impl Agent {
         let node = self.prepared_node(&verb.plan).await?;
         let engine = self.engine(&verb.plan.engine)?;
         if !self.registry.get(&verb.plan.id)?.initialised {
-            match self.is_attached(&node.plan) {
+            match self.is_external_cluster(&node.plan) {
                 true => write_attached_marker(&node).await?,
                 false => engine.server()?.bootstrap(&node).await?,
             }
@@ -151,9 +151,9 @@ impl Agent {
     /// Deletes the files of an interrupted copy.
     async fn clear_partial_copy(&self, id: &NodeId) -> Result<()> {
         let Some(root) = self.volumes.root(id)? else { return Ok(()) };
-        if root.dir_state(DATA)? == DirectoryState::NonEmpty {
+        if root.dir_state(DATA_DIR_NAME)? == DirectoryState::NonEmpty {
             self.config.runtime.stop(&registry::instance_id(id), StopMode::Kill).await?;
-            files::blocking(move || root.discard(DATA)).await?;
+            files::blocking(move || root.discard(DATA_DIR_NAME)).await?;
         }
         Ok(())
     }
@@ -184,7 +184,7 @@ impl Agent {
         verb: ResumeNode,
         context: &CallContext,
     ) -> Result<Done> {
-        let _lock = self.locks.hold(verb.node.as_str(), &context.progress).await?;
+        let _lock = self.locks.acquire(verb.node.as_str(), &context.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let should_run = record.wanted == DesiredRunState::Running
             && record.initialised
@@ -351,12 +351,12 @@ impl Agent {
         self.cancel_work(&id, id.as_str(), context)?;
         self.cancel_work(&id, &staging_lock_key(&id), context)?;
         let _lock = self.lock_node_by_id(&id, context).await?;
-        let _staging_lock = self.locks.hold(staging_lock_key(&id), &context.progress).await?;
+        let _staging_lock = self.locks.acquire(staging_lock_key(&id), &context.progress).await?;
         self.end_isolated_instances(Some(&id)).await?;
         if let Some(record) = self.registry.find(&id)? {
             self.remove_spool_of_node(&id, &record.plan.cluster).await?;
             self.remove_dump_if_last_node(&record).await?;
-            if self.is_attached(&record.plan) {
+            if self.is_external_cluster(&record.plan) {
                 self.release_attached(&record.plan).await;
             } else if self.may_wait_for_majority(&record.plan).await {
                 // The node's data is deleted next, so a clean stop would save nothing.
@@ -413,13 +413,13 @@ impl Agent {
         plan: &NodePlan,
         context: &CallContext,
         if_unknown: IfUnknown,
-    ) -> Result<NodeLockGuard<'_>> {
-        let lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+    ) -> Result<KeyedLockGuard<'_>> {
+        let lock = self.locks.acquire(plan.id.as_str(), &context.progress).await?;
         let mut record = match self.registry.find(&plan.id)? {
             Some(record) => record,
             None => self.first_record(plan, if_unknown)?,
         };
-        refuse_stale(&record, context.generation)?;
+        require_current_generation(&record, context.generation)?;
         if (&record.plan.cluster, &record.plan.engine) != (&plan.cluster, &plan.engine) {
             let message = format!(
                 "node {} already belongs to cluster {} ({}) on this host",
@@ -446,7 +446,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<()> {
         if let Some(record) = self.registry.find(node)? {
-            refuse_stale(&record, context.generation)?;
+            require_current_generation(&record, context.generation)?;
         }
         self.locks.cancel(key);
         Ok(())
@@ -456,10 +456,10 @@ impl Agent {
         &self,
         node: &NodeId,
         context: &CallContext,
-    ) -> Result<NodeLockGuard<'_>> {
-        let lock = self.locks.hold(node.as_str(), &context.progress).await?;
+    ) -> Result<KeyedLockGuard<'_>> {
+        let lock = self.locks.acquire(node.as_str(), &context.progress).await?;
         if let Some(record) = self.registry.find(node)? {
-            refuse_stale(&record, context.generation)?;
+            require_current_generation(&record, context.generation)?;
             self.registry.put(Record { generation: context.generation, ..record }).await?;
         }
         Ok(lock)
@@ -469,9 +469,10 @@ impl Agent {
     /// with this node's identity is used with its data.
     fn first_record(&self, plan: &NodePlan, if_unknown: IfUnknown) -> Result<Record> {
         let has_data = match self.volumes.root(&plan.id)? {
-            Some(_) => {
-                Some(self.volumes.verified_root(plan)?.dir_state(DATA)? == DirectoryState::NonEmpty)
-            }
+            Some(_) => Some(
+                self.volumes.verified_root(plan)?.dir_state(DATA_DIR_NAME)?
+                    == DirectoryState::NonEmpty,
+            ),
             None => None,
         };
         if if_unknown == IfUnknown::Refuse && has_data.is_none() {
@@ -483,14 +484,14 @@ impl Agent {
             initialised: has_data.unwrap_or(false),
             wanted: DesiredRunState::Stopped,
             role: None,
-            asides: Default::default(),
+            inactive_dirs: Default::default(),
             fenced: false,
-            fenced_asides: Default::default(),
+            fenced_inactive_dirs: Default::default(),
             runs_with: None,
             refused: None,
             held_back: None,
             rebuild: None,
-            held_asides: Default::default(),
+            inactive_dir_holds: Default::default(),
             stop: None,
             history: None,
             service_revision: None,
@@ -532,7 +533,7 @@ impl Agent {
     /// Returns the prepared node. Fails if it is fenced or its data is incomplete.
     pub(crate) async fn initialised_node(&self, plan: &NodePlan) -> Result<Node> {
         let record = self.registry.get(&plan.id)?;
-        refuse_fenced(&record)?;
+        require_not_fenced(&record)?;
         if !record.initialised {
             let message =
                 format!("the database of {} is not complete: its setup did not finish", plan.name);
@@ -560,7 +561,7 @@ impl Agent {
         is_done: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
         let engine = self.engine(&node.plan.engine)?;
-        refuse_fenced(&self.registry.get(&node.plan.id)?)?;
+        require_not_fenced(&self.registry.get(&node.plan.id)?)?;
         // A retired host starts a node only so that its data can be saved.
         if !self.failover.may_run(&node.plan.id) && !self.claims.is_retired() {
             let message = format!(
@@ -575,7 +576,7 @@ impl Agent {
             record.stop = None;
         };
         self.registry.change(&node.plan.id, mark_running).await?;
-        if self.is_attached(&node.plan) {
+        if self.is_external_cluster(&node.plan) {
             engine.after_start(node).await?;
             return Ok(self.probe_engine(engine.as_ref(), node).await);
         }
@@ -623,7 +624,7 @@ impl Agent {
 }
 
 /// The data of a fenced node must not be served again.
-fn refuse_fenced(record: &Record) -> Result<()> {
+fn require_not_fenced(record: &Record) -> Result<()> {
     if !record.fenced {
         return Ok(());
     }
@@ -644,11 +645,11 @@ fn is_primary(observation: &NodeObservation) -> bool {
 }
 
 /// Refuses an outdated call that changes nothing. Such a call may also come without a generation.
-pub(crate) fn refuse_stale_read(record: &Record, generation: i64) -> Result<()> {
-    if generation == 0 { Ok(()) } else { refuse_stale(record, generation) }
+pub(crate) fn require_current_generation_if_given(record: &Record, generation: i64) -> Result<()> {
+    if generation == 0 { Ok(()) } else { require_current_generation(record, generation) }
 }
 
-fn refuse_stale(record: &Record, generation: i64) -> Result<()> {
+fn require_current_generation(record: &Record, generation: i64) -> Result<()> {
     if generation >= record.generation {
         return Ok(());
     }

@@ -21,7 +21,7 @@ struct LockEntry {
 }
 
 /// A held lock, which is released on drop. Other calls can cancel the holder's work by the key.
-pub(crate) struct NodeLockGuard<'a> {
+pub(crate) struct KeyedLockGuard<'a> {
     locks: &'a Locks,
     key: String,
     _guard: OwnedMutexGuard<()>,
@@ -30,18 +30,18 @@ pub(crate) struct NodeLockGuard<'a> {
 impl Locks {
     /// Waits for the lock `key`, first come, first served. Fails if the call is cancelled in the
     /// meantime.
-    pub async fn hold(
+    pub async fn acquire(
         &self,
         key: impl Into<String>,
         progress: &Progress,
-    ) -> Result<NodeLockGuard<'_>> {
+    ) -> Result<KeyedLockGuard<'_>> {
         let key = key.into();
-        let guard = self.lock(&key).lock_owned().await;
+        let guard = self.mutex_for(&key).lock_owned().await;
         if progress.is_cancelled() {
             return Err(cancelled());
         }
         self.entries().entry(key.clone()).or_default().holder = Some(progress.clone());
-        Ok(NodeLockGuard { locks: self, key, _guard: guard })
+        Ok(KeyedLockGuard { locks: self, key, _guard: guard })
     }
 
     /// Asks the current holder of `key` to stop.
@@ -51,7 +51,7 @@ impl Locks {
         }
     }
 
-    fn lock(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
+    fn mutex_for(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut entries = self.entries();
         entries.retain(|_, e| e.lock.strong_count() > 0);
         let entry = entries.entry(key.into()).or_default();
@@ -72,7 +72,7 @@ pub(crate) fn cancelled() -> Error {
     Error::conflict(ErrorCode::Cancelled, "it was cancelled before it finished")
 }
 
-impl Drop for NodeLockGuard<'_> {
+impl Drop for KeyedLockGuard<'_> {
     fn drop(&mut self) {
         if let Some(entry) = self.locks.entries().get_mut(&self.key) {
             entry.holder = None;
@@ -90,21 +90,21 @@ mod tests {
         let locks = Locks::default();
         let first = Progress::default();
         let second = Progress::default();
-        let held = locks.hold("a", &first).await.unwrap();
+        let held = locks.acquire("a", &first).await.unwrap();
         assert!(
-            tokio::time::timeout(Duration::from_millis(20), locks.hold("a", &second))
+            tokio::time::timeout(Duration::from_millis(20), locks.acquire("a", &second))
                 .await
                 .is_err()
         );
-        let _other = locks.hold("b", &second).await.unwrap();
+        let _other = locks.acquire("b", &second).await.unwrap();
         locks.cancel("a");
         assert!(first.is_cancelled());
         assert!(!second.is_cancelled());
         drop(held);
         assert!(
-            locks.hold("a", &first).await.is_err(),
+            locks.acquire("a", &first).await.is_err(),
             "what was cancelled while it waited does not begin"
         );
-        locks.hold("a", &second).await.unwrap();
+        locks.acquire("a", &second).await.unwrap();
     }
 }

@@ -59,7 +59,7 @@ impl Agent {
         verb: GetLastPosition,
         context: &CallContext,
     ) -> Result<WalPosition> {
-        let _lock = self.locks.hold(verb.plan.id.as_str(), &context.progress).await?;
+        let _lock = self.locks.acquire(verb.plan.id.as_str(), &context.progress).await?;
         let node = self.initialised_node(&verb.plan).await?;
         if self.is_running(&verb.plan.id).await? {
             return Err(Error::conflict(

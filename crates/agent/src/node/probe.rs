@@ -7,7 +7,7 @@ use crate::{
         membership,
         ready::ENGINE_PROBE_TIMEOUT,
         registry::{Record, instance_id},
-        volumes::DATA,
+        volumes::DATA_DIR_NAME,
     },
     text::clean,
 };
@@ -78,7 +78,7 @@ impl Agent {
                 ..NodeObservation::unknown(now, "is not on this host any more")
             });
         };
-        if self.is_attached(plan) {
+        if self.is_external_cluster(plan) {
             return Ok(self
                 .probe_engine(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?)
                 .await);
@@ -106,7 +106,8 @@ impl Agent {
                 no_process(EngineState::Crashed, clean(&loss.message))
             }
             InstanceState::Stopped if !record.initialised => {
-                let is_data_set_aside = record.asides.values().any(|is_complete| *is_complete);
+                let is_data_set_aside =
+                    record.inactive_dirs.values().any(|is_complete| *is_complete);
                 NodeObservation {
                     is_blank: !is_data_set_aside,
                     is_data_set_aside,
@@ -163,7 +164,7 @@ impl Agent {
     /// Returns why a stopped node must not start with what is left of its data. `None` if the data
     /// is there, or cannot be checked.
     pub(crate) async fn data_loss(&self, record: &Record) -> Option<Error> {
-        if !record.initialised || self.is_attached(&record.plan) {
+        if !record.initialised || self.is_external_cluster(&record.plan) {
             return None;
         }
         let volumes = self.volumes.clone();
@@ -226,7 +227,7 @@ impl Agent {
         self.registry.get(&verb.node)?;
         let usage = self.config.runtime.usage(&instance_id(&verb.node)).await.unwrap_or_default();
         let host = self.config.runtime.host_resources(&self.volumes.root_path(&verb.node)).await?;
-        let data = self.volumes.root_path(&verb.node).join(DATA);
+        let data = self.volumes.root_path(&verb.node).join(DATA_DIR_NAME);
         let data_bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         Ok(NodeUsageReply {
             usage,

@@ -3,6 +3,9 @@
 //!
 //! Records contain the plan with encrypted passwords. They are in a directory that only the agent
 //! can read, not in the node's directory, which belongs to the engine's user.
+//!
+//! A node's database is in its directory `data`. An inactive directory has former content of `data`
+//! that a restore, an upgrade or a rebuild has moved aside, so that it can be put back.
 
 use crate::host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json};
 use mainstay_drivers::{engine::NodePlan, runtime::InstanceId};
@@ -44,15 +47,15 @@ pub(crate) struct Record {
     pub wanted: DesiredRunState,
     /// The role after the last change.
     pub role: Option<NodeRole>,
-    /// Directories that were moved aside, and whether each contains a complete database.
-    #[serde(default)]
-    pub asides: BTreeMap<String, bool>,
+    /// The inactive directories by name, and whether each contains a complete database.
+    #[serde(default, rename = "asides")]
+    pub inactive_dirs: BTreeMap<String, bool>,
     /// Whether `data` belongs to a former primary. It is never started, only replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
-    /// The moved directories with such data.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub fenced_asides: BTreeSet<String>,
+    /// The inactive directories that have the data of a former primary.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty", rename = "fenced_asides")]
+    pub fenced_inactive_dirs: BTreeSet<String>,
     /// The settings of the last successful start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_with: Option<EngineConfig>,
@@ -67,10 +70,10 @@ pub(crate) struct Record {
     /// reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<RebuildResult>,
-    /// The holds of directories that were moved aside, for an operation that fails and puts them
-    /// back.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub held_asides: BTreeMap<String, HeldBackPrimary>,
+    /// The value of `held_back` for each inactive directory, for an operation that fails and puts
+    /// the directory back.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", rename = "held_asides")]
+    pub inactive_dir_holds: BTreeMap<String, HeldBackPrimary>,
     /// How the node was stopped. It is forgotten when the node starts or gets other data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<Stop>,
@@ -102,20 +105,20 @@ impl Record {
     /// Whether `data` is complete and was rewound from the directory `aside`, which is therefore
     /// incomplete.
     pub fn is_rewound_from(&self, aside: &str) -> bool {
-        self.fenced_asides.contains(aside)
+        self.fenced_inactive_dirs.contains(aside)
             && self.rebuild.as_ref().is_some_and(|rebuild| rebuild.method != RebuildMethod::Copy)
     }
 
     /// Moves the state of `data` to `aside`. Call it before the directory is moved; the call can be
     /// repeated.
-    pub fn note_aside(&mut self, aside: &str) {
-        self.asides.entry(aside.into()).or_insert(self.initialised);
-        self.held_asides.extend(self.held_back.take().map(|hold| (aside.into(), hold)));
+    pub fn record_inactive_dir(&mut self, aside: &str) {
+        self.inactive_dirs.entry(aside.into()).or_insert(self.initialised);
+        self.inactive_dir_holds.extend(self.held_back.take().map(|hold| (aside.into(), hold)));
         self.stop = None;
         self.history = None;
         self.rebuild = None;
         if self.fenced {
-            self.fenced_asides.insert(aside.into());
+            self.fenced_inactive_dirs.insert(aside.into());
         }
     }
 }
@@ -193,7 +196,7 @@ impl Registry {
             return Ok(());
         }
         let path = record_file(&self.dir, &id);
-        let sealed = to_sealed_json(&record, &*self.sealer)?;
+        let sealed = to_encrypted_json(&record, &*self.sealer)?;
         blocking(move || write_json(&path, &sealed)).await?;
         self.nodes.lock().records.insert(id, record);
         Ok(())
@@ -215,13 +218,14 @@ impl Registry {
 }
 
 /// The name under which the passwords are encrypted.
-const ACCOUNTS: &str = "accounts";
+const ACCOUNTS_FIELD: &str = "accounts";
 
-fn to_sealed_json(record: &Record, sealer: &dyn SecretCipher) -> Result<Value> {
+fn to_encrypted_json(record: &Record, sealer: &dyn SecretCipher) -> Result<Value> {
     let mut value = serde_json::to_value(record).map_err(Error::internal)?;
-    let accounts = &mut value["plan"][ACCOUNTS];
-    *accounts =
-        sealer.encrypt(record.plan.id.as_str(), ACCOUNTS, accounts.to_string().as_bytes())?.into();
+    let accounts = &mut value["plan"][ACCOUNTS_FIELD];
+    *accounts = sealer
+        .encrypt(record.plan.id.as_str(), ACCOUNTS_FIELD, accounts.to_string().as_bytes())?
+        .into();
     Ok(value)
 }
 
@@ -233,18 +237,18 @@ fn read_record(file: &Path, id: &NodeId, sealer: &dyn SecretCipher) -> Result<Op
         Error::integrity(format!("{} is damaged and cannot be read", file.display()))
             .with_internal_detail(e)
     };
-    let accounts = value.get_mut("plan").and_then(|plan| plan.get_mut(ACCOUNTS));
-    let was_sealed = match accounts {
+    let accounts = value.get_mut("plan").and_then(|plan| plan.get_mut(ACCOUNTS_FIELD));
+    let was_encrypted = match accounts {
         Some(Value::String(text)) => {
-            let plain = sealer.decrypt(id.as_str(), ACCOUNTS, text)?;
-            value["plan"][ACCOUNTS] = serde_json::from_slice(&plain).map_err(damaged)?;
+            let plain = sealer.decrypt(id.as_str(), ACCOUNTS_FIELD, text)?;
+            value["plan"][ACCOUNTS_FIELD] = serde_json::from_slice(&plain).map_err(damaged)?;
             true
         }
         _ => false,
     };
     let record: Record = serde_json::from_value(value).map_err(damaged)?;
-    if !was_sealed {
-        write_json(file, &to_sealed_json(&record, sealer)?)?;
+    if !was_encrypted {
+        write_json(file, &to_encrypted_json(&record, sealer)?)?;
     }
     Ok(Some(record))
 }

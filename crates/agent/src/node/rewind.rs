@@ -12,7 +12,7 @@ use crate::{
         lifecycle::IfUnknown,
         ready::is_caught_up,
         registry::{DesiredRunState, Record, instance_id},
-        volumes::{DATA, DirectoryState, Label},
+        volumes::{DATA_DIR_NAME, DirectoryState, Label},
     },
 };
 use mainstay_drivers::{
@@ -73,7 +73,8 @@ impl Agent {
         let rebuild = match rewound {
             Ok(method) => {
                 blocking(move || {
-                    root.remove_empty(DATA).and_then(|()| root.rename(work.as_str(), DATA))
+                    root.remove_empty(DATA_DIR_NAME)
+                        .and_then(|()| root.rename(work.as_str(), DATA_DIR_NAME))
                 })
                 .await?;
                 RebuildResult { method: method.into(), reason: None, kept_in }
@@ -94,7 +95,7 @@ impl Agent {
         progress: &Progress,
     ) -> Result<RebuildMethod> {
         let record = self.registry.get(&verb.plan.id)?;
-        if record.initialised || record.asides.get(&verb.aside) != Some(&true) {
+        if record.initialised || record.inactive_dirs.get(&verb.aside) != Some(&true) {
             return Err(Error::conflict(
                 ErrorCode::NotInitialised,
                 "its old data is missing, or an earlier rewind was interrupted",
@@ -117,8 +118,8 @@ impl Agent {
         };
         let plan = self.rewinder(&verb.plan)?.plan(&crashed, &verb.upstream, progress).await?;
         let mark_incomplete = |record: &mut Record| {
-            record.asides.insert(verb.aside.clone(), false);
-            record.fenced_asides.insert(verb.aside.clone());
+            record.inactive_dirs.insert(verb.aside.clone(), false);
+            record.fenced_inactive_dirs.insert(verb.aside.clone());
         };
         self.registry.change(&verb.plan.id, mark_incomplete).await?;
         plan.apply(&old_node, &old_node.paths.root.join(&verb.work), &verb.upstream, progress).await
@@ -154,7 +155,7 @@ impl Agent {
         self.config.runtime.stop(&instance_id(&verb.plan.id), StopMode::Kill).await?;
         let root = self.volumes.verified_root(&verb.plan)?;
         if root.dir_state(aside.as_str())? == DirectoryState::Missing {
-            blocking(move || root.rename(DATA, aside.as_str())).await?;
+            blocking(move || root.rename(DATA_DIR_NAME, aside.as_str())).await?;
         }
         // Data that was not rewound may have writes that its WAL did not show.
         let kept_in = if rebuild.method == RebuildMethod::Follow {
@@ -211,7 +212,7 @@ impl Agent {
         if !self.engine(&plan.engine).is_ok_and(|engine| engine.capabilities().rewind.is_some()) {
             return Ok(false);
         }
-        let mark = self.volumes.root_path(&plan.id).join(DATA).join(UNVERIFIED_FILE);
+        let mark = self.volumes.root_path(&plan.id).join(DATA_DIR_NAME).join(UNVERIFIED_FILE);
         blocking(move || Ok(files::exists(mark))).await
     }
 

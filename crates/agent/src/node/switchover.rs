@@ -5,7 +5,7 @@ use crate::{
     agent::{Agent, CallContext},
     node::{
         heartbeat::with_heartbeat,
-        lifecycle::{IfUnknown, refuse_stale_read},
+        lifecycle::{IfUnknown, require_current_generation_if_given},
         ready::{is_ready, is_replicating},
         registry::{DesiredRunState, Record},
     },
@@ -61,7 +61,10 @@ impl Agent {
         verb: WaitForPosition,
         context: &CallContext,
     ) -> Result<Done> {
-        refuse_stale_read(&self.registry.get(&verb.plan.id)?, context.generation)?;
+        require_current_generation_if_given(
+            &self.registry.get(&verb.plan.id)?,
+            context.generation,
+        )?;
         let node = self.node(&verb.plan).await?;
         self.failover_control(&node)?
             .wait_for_position(&node, &verb.position, Duration::from_millis(verb.timeout_ms))

@@ -42,7 +42,7 @@ impl Agent {
     ) -> Result<OpenedNode> {
         let plan = self.find_by_name(&verb.name)?.plan;
         if !self.is_running(&plan.id).await? {
-            let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+            let _lock = self.locks.acquire(plan.id.as_str(), &context.progress).await?;
             self.start_unmanaged(&self.registry.get(&plan.id)?, context).await?;
         }
         let role = self.probe_node(&plan).await.role;
@@ -106,7 +106,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let plan = self.find_by_name(&verb.name)?.plan;
-        let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+        let _lock = self.locks.acquire(plan.id.as_str(), &context.progress).await?;
         self.stop_cleanly(&instance_id(&plan.id), context).await.map(|_| Done {})
     }
 

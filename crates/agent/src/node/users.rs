@@ -130,7 +130,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let plan = &verb.plan;
-        let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+        let _lock = self.locks.acquire(plan.id.as_str(), &context.progress).await?;
         let node = self.running_node(plan).await?;
         let users = self.users(plan)?;
         for account in
@@ -202,7 +202,7 @@ impl Agent {
         EnableSlotFailover { plan }: EnableSlotFailover,
         context: &CallContext,
     ) -> Result<Vec<ReplicationSlot>> {
-        let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+        let _lock = self.locks.acquire(plan.id.as_str(), &context.progress).await?;
         let node = self.running_node(&plan).await?;
         let slots = self.slots(&plan)?;
         let enabled =

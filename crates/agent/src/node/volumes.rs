@@ -31,10 +31,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(crate) const DATA: &str = "data";
+pub(crate) const DATA_DIR_NAME: &str = "data";
 /// The directory for WAL that is to be archived, with a subdirectory for each cluster.
 const SPOOLS: &str = "logs";
-const RESERVED_NAMES: [&str; 3] = [DATA, "run", "log"];
+const RESERVED_NAMES: [&str; 3] = [DATA_DIR_NAME, "run", "log"];
 const IDENTITY_FILE: &str = "identity.json";
 /// Paths of Unix sockets can have 107 bytes. The rest is for the engine's file name.
 const SOCKET_PATH_BYTES: usize = 90;
@@ -132,7 +132,7 @@ impl Volumes {
     pub fn node_paths(&self, node: &NodeId) -> NodePaths {
         let root = self.root_path(node);
         NodePaths {
-            data: root.join(DATA),
+            data: root.join(DATA_DIR_NAME),
             run: root.join("run"),
             log: root.join("log"),
             sockets: self.sockets(node.as_str()),
@@ -200,8 +200,8 @@ impl Volumes {
     /// this is an error.
     pub fn prepare(&self, plan: &NodePlan, owner: Option<&Owner>, initialised: bool) -> Result<()> {
         if let Some(owner) = owner {
-            owner.check_access(&self.data_dir.join("nodes"))?;
-            owner.check_access(&self.sockets_root)?;
+            owner.require_access(&self.data_dir.join("nodes"))?;
+            owner.require_access(&self.sockets_root)?;
         }
         let root = self.ensure_root(plan, owner, initialised)?;
         if let Some(owner) = owner.filter(|owner| {
@@ -214,7 +214,7 @@ impl Volumes {
         if initialised {
             self.check_data_exists(&root, plan)?;
         } else {
-            root.ensure_dir(DATA, owner)?;
+            root.ensure_dir(DATA_DIR_NAME, owner)?;
         }
         self.prepare_sockets(&self.node_paths(&plan.id).sockets, owner)
     }
@@ -288,7 +288,7 @@ impl Volumes {
                         "its identity file is missing; mount the volume that contains it",
                     ));
                 }
-                None if root.dir_state(DATA)? == DirectoryState::NonEmpty => {
+                None if root.dir_state(DATA_DIR_NAME)? == DirectoryState::NonEmpty => {
                     return Err(self.foreign_directory_error(
                         plan,
                         "it contains data, but no identity file; move the data away",
@@ -367,8 +367,8 @@ impl Volumes {
 
     /// Fails if the data directory is missing or has no files.
     pub fn check_data_exists(&self, root: &Root, plan: &NodePlan) -> Result<()> {
-        let path = root.path.join(DATA);
-        if root.dir_state(DATA)? == DirectoryState::NonEmpty && !has_no_files(&path) {
+        let path = root.path.join(DATA_DIR_NAME);
+        if root.dir_state(DATA_DIR_NAME)? == DirectoryState::NonEmpty && !has_no_files(&path) {
             return Ok(());
         }
         let message = format!(
@@ -417,7 +417,7 @@ impl Volumes {
         let is_ours = match root.read_identity()? {
             Some(found) => found.node == *node && found.installation == self.installation,
             // A root without an identity file counts as the agent's own only if it has no data.
-            None => plan.is_some() && root.dir_state(DATA)? != DirectoryState::NonEmpty,
+            None => plan.is_some() && root.dir_state(DATA_DIR_NAME)? != DirectoryState::NonEmpty,
         };
         if !is_ours {
             let path = root.path.display();

@@ -6,7 +6,7 @@ use crate::{
     agent::{Agent, CallContext},
     backup::pipe::CHUNK_BYTES,
     host::{files::blocking, owner::Owner},
-    node::volumes::DATA,
+    node::volumes::DATA_DIR_NAME,
     peers::{
         relay::{RelayedSource, compressing, send_source},
         remote_storage::next_chunk,
@@ -55,7 +55,7 @@ impl Agent {
         // Servers make one copy at a time.
         let _lock = self
             .locks
-            .hold(
+            .acquire(
                 format!("copy/{}/{}", plan.id, verb.lent.as_deref().unwrap_or_default()),
                 &context.progress,
             )
@@ -109,7 +109,7 @@ impl Agent {
         let map_path =
             move |snapshot_path: &Path| engine.capabilities().backups?.restored_path(snapshot_path);
         let sink = DirectorySink::new(
-            self.volumes.verified_root(&node.plan)?.open(DATA)?,
+            self.volumes.verified_root(&node.plan)?.open(DATA_DIR_NAME)?,
             owner,
             map_path,
         );

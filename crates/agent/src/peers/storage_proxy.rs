@@ -97,7 +97,7 @@ impl Agent {
                     }
                     // An earlier call, whose connection was lost, may not have ended yet.
                     let lock_name = format!("lent/{}/{}", label.backup, repository.storage.id);
-                    let _lock = self.locks.hold(lock_name, &context.progress).await?;
+                    let _lock = self.locks.acquire(lock_name, &context.progress).await?;
                     let source = receive_source(base, expected_bytes, deduplicate, context);
                     let stored = put_with_heartbeat(&*storage, &label, source, context).await?;
                     replies.send(&stored).await

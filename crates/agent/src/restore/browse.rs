@@ -37,7 +37,7 @@ impl Agent {
     ) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
-        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let wait = Wait::new(Duration::from_secs(verb.seconds), POLL_INTERVAL);
         let work = Box::pin(with_heartbeat(
             &context.progress,

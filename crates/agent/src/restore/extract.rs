@@ -54,7 +54,7 @@ impl Agent {
     ) -> Result<CopiedItem> {
         let label = Label::parse(&verb.label)?;
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
-        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         if !self.markers.get(&verb.plan.id, &label)?.is_some_and(|m| m.is_ready()) {
             return Err(Error::conflict(
                 ErrorCode::NotRestored,

@@ -76,7 +76,7 @@ impl Agent {
         let plan = &verb.restore.plan;
         let label = Label::parse(&verb.restore.label)?;
         drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
-        let _lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
+        let _lock = self.locks.acquire(staging_lock_key(&plan.id), &context.progress).await?;
         match self.finished_restore(&verb.restore, &label)? {
             Some(restored) if is_partial(&restored) => {
                 return Ok(RestoredFiles::Partial { bytes: restored.bytes });

@@ -39,7 +39,7 @@ impl Agent {
     ) -> Result<Vec<String>> {
         let label = Label::parse(&verb.label)?;
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
-        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let missing = || {
             Error::conflict(
                 ErrorCode::RestoreUnfinished,

@@ -109,7 +109,7 @@ impl Agent {
             context.progress.set_background();
         }
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
-        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         if let Some(reply) = self.finished_restore(&verb, &label)? {
             return Ok(reply);
         }

@@ -12,7 +12,7 @@ use crate::{
     node::{
         lifecycle::{IfUnknown, staging_lock_key},
         registry::Record,
-        volumes::{DATA, DirectoryState, Label, Root},
+        volumes::{DATA_DIR_NAME, DirectoryState, Label, Root},
     },
 };
 use mainstay_drivers::engine::NodePlan;
@@ -56,13 +56,16 @@ fn next_step(data: DirectoryState, incoming: DirectoryState, outgoing: Directory
 /// Does all remaining steps: `data` becomes `outgoing`, and `incoming` becomes `data`.
 fn exchange(root: &Root, incoming: &str, outgoing: &str, owner: Option<&Owner>) -> Result<()> {
     loop {
-        match next_step(root.dir_state(DATA)?, root.dir_state(incoming)?, root.dir_state(outgoing)?)
-        {
+        match next_step(
+            root.dir_state(DATA_DIR_NAME)?,
+            root.dir_state(incoming)?,
+            root.dir_state(outgoing)?,
+        ) {
             Step::Done => return Ok(()),
-            Step::CreateEmpty => root.ensure_dir(DATA, owner)?,
-            Step::RemoveEmpty => root.remove_empty(DATA)?,
-            Step::MoveOut => root.rename(DATA, outgoing)?,
-            Step::MoveIn => root.rename(incoming, DATA)?,
+            Step::CreateEmpty => root.ensure_dir(DATA_DIR_NAME, owner)?,
+            Step::RemoveEmpty => root.remove_empty(DATA_DIR_NAME)?,
+            Step::MoveOut => root.rename(DATA_DIR_NAME, outgoing)?,
+            Step::MoveIn => root.rename(incoming, DATA_DIR_NAME)?,
             Step::Missing => {
                 let message = format!(
                     "there is no directory \"{incoming}\" in {} to replace the data",
@@ -91,11 +94,11 @@ impl Agent {
         let (label, aside) = parse_labels(&verb.label, &verb.aside)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _staging_lock =
-            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+            self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         let id = &verb.plan.id;
         let Some(label) = label else {
-            self.note_aside(id, &aside).await?;
+            self.record_inactive_dir(id, &aside).await?;
             self.put_aside(root, &verb.plan, &aside).await?;
             return Ok(Done {});
         };
@@ -108,12 +111,12 @@ impl Agent {
             );
             return Err(Error::conflict(ErrorCode::RestoreUnfinished, message));
         }
-        self.note_aside(id, &aside).await?;
+        self.record_inactive_dir(id, &aside).await?;
         self.swap_directories(root, &verb.plan, &label, &aside).await?;
         let record_swap = |record: &mut Record| {
             record.initialised =
-                record.asides.remove(label.as_str()).unwrap_or(true) || marker.is_some();
-            record.fenced = record.fenced_asides.remove(label.as_str());
+                record.inactive_dirs.remove(label.as_str()).unwrap_or(true) || marker.is_some();
+            record.fenced = record.fenced_inactive_dirs.remove(label.as_str());
         };
         self.registry.change(id, record_swap).await?;
         self.markers.remove(id, &label).await?;
@@ -122,8 +125,8 @@ impl Agent {
     }
 
     /// Records whether the data that is moved aside is a complete database.
-    async fn note_aside(&self, id: &NodeId, aside: &Label) -> Result<()> {
-        self.registry.change(id, |record| record.note_aside(aside.as_str())).await
+    async fn record_inactive_dir(&self, id: &NodeId, aside: &Label) -> Result<()> {
+        self.registry.change(id, |record| record.record_inactive_dir(aside.as_str())).await
     }
 
     pub(crate) async fn swap_back(&self, verb: SwapBack, context: &CallContext) -> Result<Done> {
@@ -131,14 +134,14 @@ impl Agent {
         let (label, aside) = parse_labels(&verb.label, &verb.aside)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _staging_lock =
-            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+            self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         self.require_masked(&verb.plan, &aside)?;
         let id = verb.plan.id.clone();
         match &label {
             Some(label) => {
                 if root.dir_state(aside.as_str())? != DirectoryState::Missing {
-                    self.note_aside(&id, label).await?;
+                    self.record_inactive_dir(&id, label).await?;
                 }
                 self.swap_directories(root, &verb.plan, &aside, label).await?;
             }
@@ -153,10 +156,10 @@ impl Agent {
         }
         self.registry
             .change(&id, |record| {
-                if let Some(is_complete) = record.asides.remove(aside.as_str()) {
+                if let Some(is_complete) = record.inactive_dirs.remove(aside.as_str()) {
                     record.initialised = is_complete;
-                    record.fenced = record.fenced_asides.remove(aside.as_str());
-                    record.held_back = record.held_asides.remove(aside.as_str());
+                    record.fenced = record.fenced_inactive_dirs.remove(aside.as_str());
+                    record.held_back = record.inactive_dir_holds.remove(aside.as_str());
                 }
             })
             .await?;
@@ -188,13 +191,13 @@ impl Agent {
         let lock = self.lock_node_by_id(&verb.node, context).await?;
         let Some(mut record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let plan = record.plan.clone();
-        record.asides.remove(label.as_str());
-        record.fenced_asides.remove(label.as_str());
-        record.held_asides.remove(label.as_str());
+        record.inactive_dirs.remove(label.as_str());
+        record.fenced_inactive_dirs.remove(label.as_str());
+        record.inactive_dir_holds.remove(label.as_str());
         self.registry.put(record).await?;
         drop(lock);
         let _staging_lock =
-            self.locks.hold(staging_lock_key(&verb.node), &context.progress).await?;
+            self.locks.acquire(staging_lock_key(&verb.node), &context.progress).await?;
         self.remove_staged_data(&plan, &label).await?;
         Ok(Done {})
     }
@@ -226,15 +229,18 @@ impl Agent {
     async fn put_aside(&self, root: Root, plan: &NodePlan, aside: &Label) -> Result<()> {
         let outgoing = aside.clone();
         let owner = self.owner_of(plan).await?;
-        let emptied =
-            blocking(move || match (root.dir_state(DATA)?, root.dir_state(outgoing.as_str())?) {
+        let emptied = blocking(move || {
+            match (root.dir_state(DATA_DIR_NAME)?, root.dir_state(outgoing.as_str())?) {
                 // `data` is missing: an empty directory takes its place, so that the undo finds it.
                 (DirectoryState::Missing, DirectoryState::Missing) => {
                     root.ensure_dir(outgoing.as_str(), owner.as_ref()).map(|()| true)
                 }
-                (_, DirectoryState::Missing) => root.rename(DATA, outgoing.as_str()).map(|()| true),
+                (_, DirectoryState::Missing) => {
+                    root.rename(DATA_DIR_NAME, outgoing.as_str()).map(|()| true)
+                }
                 (data, _) => Ok(data != DirectoryState::NonEmpty),
-            });
+            }
+        });
         if emptied.await? {
             let mark_empty = |record: &mut Record| {
                 record.initialised = false;
@@ -250,14 +256,14 @@ impl Agent {
         let incoming = aside.clone();
         blocking(move || {
             if root.dir_state(incoming.as_str())? == DirectoryState::Missing {
-                return if root.dir_state(DATA)? == DirectoryState::Missing {
+                return if root.dir_state(DATA_DIR_NAME)? == DirectoryState::Missing {
                     Err(no_data_error(&root))
                 } else {
                     Ok(())
                 };
             }
-            root.discard(DATA)?;
-            root.rename(incoming.as_str(), DATA)
+            root.discard(DATA_DIR_NAME)?;
+            root.rename(incoming.as_str(), DATA_DIR_NAME)
         })
         .await
     }

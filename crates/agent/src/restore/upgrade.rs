@@ -118,7 +118,7 @@ impl Agent {
         let label = Label::parse(&verb.label)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _staging_lock =
-            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+            self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         drop(self.stopped_root(&verb.plan).await?);
         if let Some(reply) = self.finished_upgrade(&verb, &label)? {
             return Ok(reply);

@@ -13,7 +13,7 @@ use crate::{
         copies::{STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
     },
     host::owner::Owner,
-    node::lifecycle::refuse_stale_read,
+    node::lifecycle::require_current_generation_if_given,
     wal::spool::{self, SpooledChain},
 };
 use mainstay_drivers::{
@@ -63,7 +63,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<SpoolStatus> {
         let cluster = &verb.plan.cluster;
-        let _lock = self.locks.hold(wal_lock_key(cluster), &context.progress).await?;
+        let _lock = self.locks.acquire(wal_lock_key(cluster), &context.progress).await?;
         let node = self.running_wal_source(&verb.plan, context).await?;
         let archiver = self.wal_archiver(&verb.plan.engine)?;
         let spool = self.ensure_receiver(&verb, &node, archiver).await?;
@@ -84,7 +84,7 @@ impl Agent {
         plan: &NodePlan,
         context: &CallContext,
     ) -> Result<Node> {
-        refuse_stale_read(&self.registry.get(&plan.id)?, context.generation)?;
+        require_current_generation_if_given(&self.registry.get(&plan.id)?, context.generation)?;
         if !self.is_running(&plan.id).await? {
             return Err(Error::unavailable(
                 ErrorCode::NodeNotRunning,
@@ -147,7 +147,7 @@ impl Agent {
         let cluster = &verb.plan.cluster;
         let _lock = self
             .locks
-            .hold(
+            .acquire(
                 format!("{}/{}", wal_lock_key(cluster), verb.repository.storage.id),
                 &context.progress,
             )
@@ -190,7 +190,7 @@ impl Agent {
         verb: ReleaseWal,
         context: &CallContext,
     ) -> Result<Done> {
-        let _lock = self.locks.hold(wal_lock_key(&verb.cluster), &context.progress).await?;
+        let _lock = self.locks.acquire(wal_lock_key(&verb.cluster), &context.progress).await?;
         self.config.runtime.stop(&receiver_id(&verb.cluster), StopMode::Graceful).await?;
         self.config.runtime.remove(&receiver_id(&verb.cluster)).await?;
         self.release_retained_wal(&verb.nodes).await?;

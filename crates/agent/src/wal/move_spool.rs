@@ -26,7 +26,7 @@ use std::{io::Read, path::Path};
 
 impl Agent {
     pub(crate) async fn send_spool(&self, verb: SendSpool, context: &CallContext) -> Result<Done> {
-        let _lock = self.locks.hold(wal_lock_key(&verb.cluster), &context.progress).await?;
+        let _lock = self.locks.acquire(wal_lock_key(&verb.cluster), &context.progress).await?;
         let has_chain = self.spools.get(&verb.cluster)?.is_some_and(|s| s.chain == verb.chain);
         let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| has_chain);
         let spool = spool.ok_or_else(|| {
@@ -50,7 +50,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let cluster = &verb.plan.cluster;
-        let _lock = self.locks.hold(wal_lock_key(cluster), &context.progress).await?;
+        let _lock = self.locks.acquire(wal_lock_key(cluster), &context.progress).await?;
         let owner = Owner::for_user(self.node(&verb.plan).await?.installed.user.as_deref())?;
         self.config.runtime.stop(&receiver_id(cluster), StopMode::Graceful).await?;
         self.spools.remove(cluster).await?;

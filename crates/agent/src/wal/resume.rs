@@ -19,7 +19,7 @@ const RETAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Agent {
     pub(crate) async fn retain_wal(&self, verb: RetainWal, context: &CallContext) -> Result<Done> {
-        let _lock = self.locks.hold(wal_lock_key(&verb.cluster), &context.progress).await?;
+        let _lock = self.locks.acquire(wal_lock_key(&verb.cluster), &context.progress).await?;
         if self.spools.get(&verb.cluster)?.is_some() {
             // This spool dates from before this host was lost.
             self.remove_spool(&verb.cluster).await?;
@@ -49,7 +49,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Option<String>> {
         let cluster = &verb.plan.cluster;
-        let _lock = self.locks.hold(wal_lock_key(cluster), &context.progress).await?;
+        let _lock = self.locks.acquire(wal_lock_key(cluster), &context.progress).await?;
         let node = self.running_wal_source(&verb.plan, context).await?;
         self.remove_spool(cluster).await?;
         let spool = spool::ensure(

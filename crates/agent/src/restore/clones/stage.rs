@@ -56,7 +56,7 @@ impl Agent {
         let label = Label::parse(&restore.label)?;
         let unverified_label = Label::parse(UNVERIFIED_LABEL)?;
         drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
-        let _lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
+        let _lock = self.locks.acquire(staging_lock_key(&plan.id), &context.progress).await?;
         if let Some(reply) = self.finished_restore(&restore, &label)? {
             return Ok(reply);
         }

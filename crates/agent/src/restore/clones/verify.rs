@@ -54,7 +54,7 @@ impl Agent {
         let label = Label::parse(UNVERIFIED_LABEL)?;
         context.progress.set_background();
         let key = format!("{}/{UNVERIFIED_LABEL}", plan.id);
-        let _lock = self.locks.hold(key, &context.progress).await?;
+        let _lock = self.locks.acquire(key, &context.progress).await?;
         let missing = || {
             let message =
                 format!("{} no longer has the files that the copy started from", plan.name);

@@ -13,7 +13,7 @@ use crate::{
     agent::{Agent, CallContext},
     node::{
         lifecycle::{IfUnknown, staging_lock_key},
-        volumes::{DATA, DirectoryState, Label},
+        volumes::{DATA_DIR_NAME, DirectoryState, Label},
     },
 };
 use mainstay_drivers::{
@@ -43,13 +43,14 @@ impl Agent {
     ) -> Result<Done> {
         let CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes } = verb;
         drop(self.lock_node(&plan, context, IfUnknown::Refuse).await?);
-        let _staging_lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
+        let _staging_lock =
+            self.locks.acquire(staging_lock_key(&plan.id), &context.progress).await?;
         self.comparisons.discard(&plan.id);
         let root = self.volumes.verified_root(&plan)?;
-        if root.dir_state(DATA)? != DirectoryState::NonEmpty {
+        if root.dir_state(DATA_DIR_NAME)? != DirectoryState::NonEmpty {
             return Ok(Done {});
         }
-        let chunks = match ChunkStore::create(root.open(DATA)?, prefetch_bytes) {
+        let chunks = match ChunkStore::create(root.open(DATA_DIR_NAME)?, prefetch_bytes) {
             Ok(chunks) => Arc::new(chunks),
             Err(e) => {
                 tracing::warn!(node = %plan.id, "the files are compared only after the stop: {e}");

@@ -4,7 +4,9 @@ use super::{compare::Comparer, directory::Differences, verbs::move_data};
 use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
-    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown, registry::Record, volumes::DATA},
+    node::{
+        heartbeat::with_heartbeat, lifecycle::IfUnknown, registry::Record, volumes::DATA_DIR_NAME,
+    },
     restore::disk_watch::Purpose,
 };
 use mainstay_drivers::{delta::ReplicasFromBackups, engine::NodePlan, files};
@@ -40,7 +42,7 @@ impl Agent {
         let ahead = self.comparisons.take(plan, true).await?;
         self.failover.mark_data_replaced(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
-        blocking(move || move_data(&root, DATA)).await?;
+        blocking(move || move_data(&root, DATA_DIR_NAME)).await?;
         let node = self.prepared_node(plan).await?;
         let directory = files::open(&node.paths.data)?;
         let hooks = match &ahead {

@@ -8,7 +8,7 @@ use crate::{
     host::tree::tree_bytes,
     node::{
         lifecycle::{IfUnknown, staging_lock_key},
-        volumes::{DATA, DirectoryState, Label, Root},
+        volumes::{DATA_DIR_NAME, DirectoryState, Label, Root},
     },
     restore::{
         markers::Stage,
@@ -63,11 +63,11 @@ impl Agent {
         let has_incremental_backups =
             self.engine(&verb.plan.engine)?.capabilities().incremental.is_some();
         blocking(move || {
-            let data_bytes = [DATA, MOVING_DIR, OVERWRITE_LABEL]
+            let data_bytes = [DATA_DIR_NAME, MOVING_DIR, OVERWRITE_LABEL]
                 .iter()
                 .map(|name| tree_bytes(&root.join(name)))
                 .sum();
-            let data = root.join(DATA);
+            let data = root.join(DATA_DIR_NAME);
             let ahead = AheadSupport {
                 margin_bytes: space.margin(),
                 recently_written_bytes: stamp::recently_written_bytes(&data, stamp::now()),
@@ -119,7 +119,7 @@ impl Agent {
         let label = Label::parse(&verb.label)?;
         let lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _staging_lock =
-            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+            self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await?;
         let ahead = self.comparisons.take(&verb.plan, false).await?;
@@ -215,12 +215,12 @@ impl Agent {
 /// rename would not do: incremental backups recognize a data directory by its inode, and must not
 /// take the restored data for the earlier data.
 pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
-    if root.dir_state(DATA)? == DirectoryState::NonEmpty {
+    if root.dir_state(DATA_DIR_NAME)? == DirectoryState::NonEmpty {
         root.discard(MOVING_DIR)?;
-        if to != DATA {
+        if to != DATA_DIR_NAME {
             root.discard(to)?;
         }
-        root.rename(DATA, MOVING_DIR)?;
+        root.rename(DATA_DIR_NAME, MOVING_DIR)?;
     }
     if root.dir_state(MOVING_DIR)? == DirectoryState::Missing {
         return Ok(());
