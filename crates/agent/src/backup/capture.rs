@@ -40,7 +40,7 @@ use std::{
 };
 
 /// The placeholder for the recovery key in commands for the user.
-const KEY_FILE: &str = "RECOVERY-KEY-FILE";
+const KEY_FILE_PLACEHOLDER: &str = "RECOVERY-KEY-FILE";
 /// The placeholder for the target directory in an engine's manual restore steps.
 const TARGET_DIR: &str = "DIR";
 
@@ -101,7 +101,9 @@ impl Agent {
         .await;
         tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: list the storages");
         if !copies.complete_from_stored_copy(&verb.label, &context.progress).await {
-            copies.skip_full_storages(&verb.expected, self.data_bytes(&verb).await?).await;
+            copies
+                .skip_full_storages(&verb.expected, self.data_bytes_for_estimate(&verb).await?)
+                .await;
             if copies.has_pending() {
                 self.read_source(&verb, &mut copies, context).await?;
             }
@@ -111,13 +113,13 @@ impl Agent {
         Ok(copies
             .results()
             .into_iter()
-            .map(|result| result.map_err(|e| public_error(e, &arguments)))
+            .map(|result| result.map_err(|e| log_and_sanitize(e, &arguments)))
             .collect())
     }
 
     /// Returns the size of the data if a storage has no earlier backup from which to estimate the
     /// needed space, and otherwise 0.
-    async fn data_bytes(&self, verb: &CaptureBackup) -> Result<u64> {
+    async fn data_bytes_for_estimate(&self, verb: &CaptureBackup) -> Result<u64> {
         if verb.expected.iter().flatten().count() == verb.repositories.len() {
             return Ok(0);
         }
@@ -214,8 +216,8 @@ impl Agent {
             self.locks.acquire(format!("backup/{}", verb.backup), &context.progress).await?;
         let _slot = self.storage_slots.acquire(1, &context.progress).await?;
         let from = self.open_repository(&verb.from).await?;
-        let to = with_storage_timeout(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true))
-            .await?;
+        let to =
+            with_storage_timeout(STORAGE_TIMEOUT, self.open_or_create_repository(&verb.to)).await?;
         with_stall_timeout(
             &context.progress,
             snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &context.progress),
@@ -250,11 +252,9 @@ impl Agent {
             let message = format!("{} is not running; start it to make a backup", verb.plan.name);
             return Err(Error::unavailable(ErrorCode::NodeNotRunning, message));
         }
-        match (
-            &verb.barrier,
-            base.clone().zip(self.engine(&verb.plan.engine)?.capabilities().incremental),
-        ) {
-            (Some(barrier), _) => self.member_source(&node, barrier, base, context).await,
+        let incremental = self.engine(&verb.plan.engine)?.capabilities().incremental;
+        match (&verb.barrier, base.clone().zip(incremental)) {
+            (Some(barrier), _) => self.capture_as_group_member(&node, barrier, base, context).await,
             (None, Some((base, incremental))) => {
                 incremental.capture_incremental(&node, base, None, &context.progress).await
             }
@@ -265,7 +265,7 @@ impl Agent {
     }
 
     /// Starts a capture that takes its point in time together with the other members of a group.
-    pub(crate) async fn member_source(
+    pub(crate) async fn capture_as_group_member(
         &self,
         node: &Node,
         barrier: &GroupBarrier,
@@ -274,7 +274,7 @@ impl Agent {
     ) -> Result<Box<dyn SnapshotSource>> {
         let engine = self.engine(&node.plan.engine)?;
         let base = base.and_then(|base| Some((engine.capabilities().incremental?, base)));
-        let writers = Arc::new(NodeWriters(engine.clone(), node.clone()));
+        let writers = Arc::new(NodeWriters { engine: engine.clone(), node: node.clone() });
         let member: Arc<dyn BarrierMember> = match self.first_host.get() {
             None => self.barriers.join(barrier, writers, &context.progress),
             Some(first_host) => {
@@ -328,7 +328,9 @@ impl Agent {
         verb: GetBackupMetadata,
         _: &CallContext,
     ) -> Result<BackupMetadata> {
-        Ok(self.open_repository(&verb.repository).await?.metadata(&verb.snapshot).await?.1)
+        let storage = self.open_repository(&verb.repository).await?;
+        let (_label, metadata) = storage.metadata(&verb.snapshot).await?;
+        Ok(metadata)
     }
 
     pub(crate) async fn list_snapshots(
@@ -345,12 +347,12 @@ impl Agent {
         _: &CallContext,
     ) -> Result<DeleteOutcome> {
         let result = async {
-            delete_and_prune(
-                &*self.open_repository(&verb.repository).await?,
-                &verb.snapshots,
-                verb.prune,
-            )
-            .await
+            let storage = self.open_repository(&verb.repository).await?;
+            if verb.prune {
+                delete_and_prune(&*storage, &verb.snapshots).await
+            } else {
+                storage.delete(&verb.snapshots).await
+            }
         };
         deletion_outcome(result.await)
     }
@@ -384,7 +386,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<String>> {
         let storage = self.open_repository(&verb.repository).await?;
-        let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET_DIR);
+        let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE_PLACEHOLDER, TARGET_DIR);
         if verb.is_sharded {
             lines.push(format!("# {TARGET_DIR} has a folder for each shard. Do the following for each, with that folder as {TARGET_DIR}."));
         }
@@ -392,11 +394,22 @@ impl Agent {
         Ok(lines)
     }
 
+    /// Opens a repository to write to it, and creates it if it does not exist.
+    pub(crate) async fn open_or_create_repository(
+        &self,
+        repository: &RepositoryRef,
+    ) -> Result<Arc<dyn Storage>> {
+        let create = true;
+        self.config.storages.open(repository, create).await
+    }
+
+    /// Opens a repository that exists.
     pub(crate) async fn open_repository(
         &self,
         repository: &RepositoryRef,
     ) -> Result<Arc<dyn Storage>> {
-        self.config.storages.open(repository, false).await
+        let create = false;
+        self.config.storages.open(repository, create).await
     }
 
     pub(crate) fn backups(&self, engine: &str) -> Result<&dyn Backups> {
@@ -410,16 +423,9 @@ impl Agent {
     }
 }
 
-/// Deletes snapshots, and with `prune` frees their space.
-pub(crate) async fn delete_and_prune(
-    storage: &dyn Storage,
-    snapshots: &[String],
-    prune: bool,
-) -> Result<()> {
+/// Deletes snapshots, and frees their space.
+pub(crate) async fn delete_and_prune(storage: &dyn Storage, snapshots: &[String]) -> Result<()> {
     storage.delete(snapshots).await?;
-    if !prune {
-        return Ok(());
-    }
     match storage.prune().await {
         // The snapshots are deleted, and the daily prune frees their space.
         Err(e) if e.code == ErrorCode::BackupRunning || e.kind == ErrorKind::Integrity => {
@@ -440,7 +446,7 @@ pub(crate) fn deletion_outcome(result: Result<()>) -> Result<DeleteOutcome> {
 
 /// Cleans the error of one copy for the reply. The error is logged here, as the call itself
 /// succeeds.
-fn public_error(e: Error, arguments: &str) -> Error {
+fn log_and_sanitize(e: Error, arguments: &str) -> Error {
     let e = text::sanitize_error(e, arguments);
     tracing::warn!(
         inside = e.internal_detail.as_deref().unwrap_or_default(),

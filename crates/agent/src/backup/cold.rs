@@ -134,13 +134,16 @@ impl Agent {
         for member in &cold.nodes {
             let plan = &member.plan;
             let (source, remote_error) = match &member.host {
-                None => (self.cold_source(plan, cold.is_copied).await?, RemoteError::default()),
+                None => {
+                    (self.capture_stopped_node(plan, cold.is_copied).await?, RemoteError::default())
+                }
                 Some(host) => {
                     let file_set = if cold.is_copied { COPY_FILE_SET } else { STOPPED_FILE_SET };
                     let verb = StreamNodeData {
                         node: plan.id.clone(),
                         password: plan.accounts.replication.clone(),
                         barrier: None,
+                        // `lent` names the set of files that the other host is to send.
                         lent: Some(file_set.into()),
                         compress: true,
                     };
@@ -162,7 +165,7 @@ impl Agent {
     }
 
     /// Returns the files of a node on this host: its copy, or its own data while it stays stopped.
-    pub(crate) async fn cold_source(
+    pub(crate) async fn capture_stopped_node(
         &self,
         plan: &NodePlan,
         is_copied: bool,
@@ -270,7 +273,7 @@ impl SnapshotSource for ClusterSource {
         }
         let per_node: Vec<BackupMetadata> =
             self.parts.iter_mut().map(|part| part.source.finish()).collect::<Result<_>>()?;
-        let names: Vec<&str> = per_node.iter().map(|facts| facts.node.as_str()).collect();
+        let names: Vec<&str> = per_node.iter().map(|metadata| metadata.node.as_str()).collect();
         let first = per_node.first().cloned().ok_or_else(incomplete)?;
         Ok(BackupMetadata {
             node: names.join(", "),

@@ -1,5 +1,8 @@
 //! Backs up Mainstay's own database. The control plane writes a consistent copy to a directory. The
 //! agent stores it like any other backup, together with the installation's identity and its CA.
+//!
+//! Each backup belongs to a history, its `Lineage`. Recovering the control plane from a backup
+//! begins a new history.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -20,7 +23,8 @@ use std::{
 
 /// The directory below the data directory that has a subdirectory for each copy.
 pub const SELF_BACKUP_DIR: &str = "control-plane";
-/// The files of the CA in a copy. This and the next constants are in the order of their paths.
+/// The key and the certificate of the CA. This and the next constants name the files of a copy, in
+/// the order of their paths.
 pub const CA_FILES: [&str; 2] = ["ca.key", "ca.pem"];
 pub const INSTALLATION_FILE: &str = "installation.json";
 pub const KEY_FILE: &str = "key";
@@ -45,7 +49,7 @@ impl Agent {
         }
         let _lock = self.locks.acquire(verb.label.backup.to_string(), &context.progress).await?;
         let source = self.control_plane_source(&verb)?;
-        let storage = self.config.storages.open(&verb.repository, true).await?;
+        let storage = self.open_or_create_repository(&verb.repository).await?;
         // A repository that is already open does not get a replaced key by being opened again.
         if let Some(keys) = storage.keys() {
             keys.add_keys(&verb.repository.keys).await?;
@@ -85,16 +89,16 @@ impl Agent {
         let expected_bytes = expected_bytes.map_err(|e| {
             Error::from(e).context("the copy of Mainstay's own database is not readable")
         })?;
-        let mut facts = BackupMetadata {
+        let mut metadata = BackupMetadata {
             engine: "mainstay".into(),
             engine_version: self.config.version.clone(),
             provenance: Some(Box::new(verb.provenance.clone())),
             ..BackupMetadata::default()
         };
-        facts.names.insert("storage".into(), verb.repository.storage.id.to_string());
+        metadata.names.insert("storage".into(), verb.repository.storage.id.to_string());
         Ok(ControlPlaneSource {
             files: files.into_iter(),
-            facts,
+            metadata,
             expected_bytes,
             created_at: verb.label.created_at,
         })
@@ -111,7 +115,9 @@ async fn delete_old_copies(
     older.retain(|snapshot| {
         snapshot.label.kind == CONTROL_PLANE_KIND && snapshot.label.backup != verb.label.backup
     });
-    older.truncate(older.len().saturating_sub(verb.keep.saturating_sub(1) as usize));
+    // The new copy is one of the `keep` copies that stay.
+    let older_to_keep = verb.keep.saturating_sub(1) as usize;
+    older.truncate(older.len().saturating_sub(older_to_keep));
     let own_lineage = &verb.provenance.lineage;
     let keeps_other_histories = own_lineage
         .live()
@@ -131,7 +137,7 @@ async fn delete_old_copies(
     if expired.is_empty() {
         return Ok(None);
     }
-    Ok(deletion_outcome(delete_and_prune(storage, &expired, true).await)?.refusal)
+    Ok(deletion_outcome(delete_and_prune(storage, &expired).await)?.refusal)
 }
 
 /// Returns the history that a copy belongs to, or `None` if the copy is damaged.
@@ -145,7 +151,7 @@ async fn lineage_of(storage: &dyn Storage, snapshot: &str) -> Result<Option<Line
 
 struct ControlPlaneSource {
     files: vec::IntoIter<(&'static str, PathBuf)>,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     expected_bytes: u64,
     created_at: Time,
 }
@@ -156,7 +162,7 @@ impl SnapshotSource for ControlPlaneSource {
         Some(file_entry(name, &path, self.created_at))
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
-        Ok(self.facts.clone())
+        Ok(self.metadata.clone())
     }
     fn expected_bytes(&self) -> Option<u64> {
         Some(self.expected_bytes)

@@ -3,6 +3,9 @@
 //! All copies are of the same point in time. So if an earlier call has already stored the backup in
 //! one storage, the other storages get a copy of that. The engine is not read again, as its data
 //! has changed since.
+//!
+//! A base is an earlier backup whose unchanged data the new one reuses. The field `facts` of a
+//! snapshot is its backup metadata.
 
 #[cfg(test)]
 mod tests;
@@ -311,7 +314,7 @@ impl Copies {
             match &mut common {
                 None => common = Some(loaded),
                 Some(base) if base.facts == loaded.facts && base.manifests == loaded.manifests => {
-                    intersect(base, &loaded)
+                    retain_common_files(base, &loaded)
                 }
                 Some(_) => target.base = None,
             }
@@ -389,7 +392,7 @@ impl Copies {
 }
 
 /// Removes from `base` what `other` does not have.
-fn intersect(base: &mut BaseSnapshot, other: &BaseSnapshot) {
+fn retain_common_files(base: &mut BaseSnapshot, other: &BaseSnapshot) {
     base.files.retain(|path, file| match other.files.get(path) {
         Some(other_file) if (other_file.size, other_file.mtime) == (file.size, file.mtime) => {
             file.chunk_size = file.chunk_size.filter(|size| other_file.chunk_size == Some(*size));
@@ -413,7 +416,7 @@ async fn put_single(
     let watched = Box::new(WatchedSource { source, base, watchdog: watchdog.clone() });
     tokio::select! {
         stored = with_stall_timeout(progress, storage.put(label, watched, progress)) => stored,
-        () = wait_for_stall(|| watchdog.idle(), storage, timeout) => {
+        () = wait_for_stall(|| watchdog.idle_time(), storage, timeout) => {
             watchdog.close();
             let check = ActionKind::CheckStorage.target(name).without_program();
             let message = format!(
@@ -481,10 +484,11 @@ async fn put_from_queue(
 ) -> Result<StoredSnapshot> {
     let result = tokio::select! {
         stored = with_stall_timeout(progress, storage.put(label, Box::new(source), progress)) => stored,
-        () = wait_for_stall(|| queue.idle(), storage, timeout) => {
+        () = wait_for_stall(|| queue.idle_time(), storage, timeout) => {
             // The message includes what the storage is waiting for, for example another process
             // that uses it.
-            let waiting_note = Some(progress.sample().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
+            let phase = progress.sample().sentence;
+            let waiting_note = if phase.starts_with("waiting") { format!(": it is {phase}") } else { String::new() };
             let message = format!("storage {name} accepted no data for {} s and was skipped{waiting_note}", timeout.as_secs());
             Err(Error::failed(ErrorCode::StorageStalled, message))
         }
@@ -499,13 +503,13 @@ async fn put_from_queue(
 /// Returns when the storage has taken no data for `timeout`. A storage that still transfers
 /// earlier data is slow, not broken.
 async fn wait_for_stall(
-    idle: impl Fn() -> Option<Duration>,
+    idle_time: impl Fn() -> Option<Duration>,
     storage: &dyn Storage,
     timeout: Duration,
 ) {
     let mut last_transferred = storage.transferred_bytes();
     let mut since = Instant::now();
-    while idle().is_none_or(|idle| idle.min(since.elapsed()) < timeout) {
+    while idle_time().is_none_or(|idle| idle.min(since.elapsed()) < timeout) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let transferred = storage.transferred_bytes();
         if transferred != last_transferred {

@@ -27,6 +27,8 @@ use std::{
 
 /// The size of a chunk of the stream.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// A tar archive pads each file to a multiple of this size.
+const TAR_BLOCK_BYTES: usize = 512;
 /// The fastest zstd level, as the network is slower.
 const ZSTD_LEVEL: i32 = 1;
 
@@ -50,7 +52,8 @@ impl Agent {
                 .await?;
             return sink.finish();
         }
-        let engine = Some(Arc::clone(self.engine(&verb.engine)?)).filter(|_| !verb.is_sharded);
+        let engine = self.engine(&verb.engine)?;
+        let engine = if verb.is_sharded { None } else { Some(Arc::clone(engine)) };
         let archive = Arc::new(TarSink::new(engine, writer)?);
         let result = storage
             .get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn SnapshotSink>, &context.progress)
@@ -186,7 +189,7 @@ impl SharedTar {
     }
 
     /// Takes the archive, runs `work` on it, and puts it back.
-    fn with(&self, work: impl FnOnce(&mut Tar) -> io::Result<()>) -> io::Result<()> {
+    fn with_archive(&self, work: impl FnOnce(&mut Tar) -> io::Result<()>) -> io::Result<()> {
         let mut tar = self.take()?;
         let result = work(&mut tar);
         self.put(if result.is_ok() { TarState::Free(tar) } else { TarState::Broken });
@@ -256,10 +259,10 @@ impl SnapshotSink for TarSink {
         self.restored_path(&entry.path).is_some()
     }
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        self.shared.with(|tar| self.write_header(tar, entry, tar::EntryType::Directory, 0))
+        self.shared.with_archive(|tar| self.write_header(tar, entry, tar::EntryType::Directory, 0))
     }
     fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
-        self.shared.with(|tar| self.write_header(tar, entry, tar::EntryType::Symlink, 0))
+        self.shared.with_archive(|tar| self.write_header(tar, entry, tar::EntryType::Symlink, 0))
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let SnapshotEntryKind::File { size } = entry.kind else {
@@ -300,9 +303,10 @@ impl FileSink for ArchivedFile {
         if self.remaining > 0 {
             return Err(io::Error::other("a file is shorter than expected"));
         }
-        let padding = (512 - self.size % 512) % 512;
+        let block = TAR_BLOCK_BYTES as u64;
+        let padding = (block - self.size % block) % block;
         if let Some(mut tar) = self.tar.take() {
-            let padded = tar.get_mut().write_all(&[0; 512][..padding as usize]);
+            let padded = tar.get_mut().write_all(&[0; TAR_BLOCK_BYTES][..padding as usize]);
             self.shared.put(if padded.is_ok() { TarState::Free(tar) } else { TarState::Broken });
             padded?;
         }

@@ -31,9 +31,9 @@ use std::{
 };
 
 /// How many bytes may be read before the slowest storage takes them.
-const AHEAD_BYTES: usize = 4 << 20;
+const MAX_READ_AHEAD_BYTES: usize = 4 << 20;
 /// How many entries may be read before the slowest storage takes them.
-const AHEAD_ENTRIES: usize = 256;
+const MAX_READ_AHEAD_ENTRIES: usize = 256;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const CLEANUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -71,7 +71,7 @@ impl FanOut {
             .map(|queue| QueueSource { queue: queue.clone(), expected_bytes })
             .collect();
         let failure = Arc::<Mutex<Option<Error>>>::default();
-        let budget = Budget::new(AHEAD_BYTES);
+        let budget = Budget::new(MAX_READ_AHEAD_BYTES);
         let progress = progress.clone();
         let reader = SourceReader {
             source,
@@ -141,8 +141,8 @@ impl StorageQueue {
     }
 
     /// Returns how long the storage has not taken data that was available.
-    pub fn idle(&self) -> Option<Duration> {
-        self.backlog.idle()
+    pub fn idle_time(&self) -> Option<Duration> {
+        self.backlog.idle_time()
     }
 
     /// Closes the queue when the storage is done or has failed. The remaining data is dropped.
@@ -207,7 +207,7 @@ impl StorageQueue {
     /// Waits a moment while too many entries are queued. Returns whether there is space now.
     fn wait_for_space(&self) -> bool {
         let is_full =
-            |state: &mut QueueState| !state.closed && state.entries.len() >= AHEAD_ENTRIES;
+            |state: &mut QueueState| !state.closed && state.entries.len() >= MAX_READ_AHEAD_ENTRIES;
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, is_full, CANCEL_POLL_INTERVAL);
         !is_full(&mut state)
@@ -294,10 +294,10 @@ impl SourceReader {
         while let Some(entry) = self.source.next() {
             self.forward_entry(entry?)?;
             while !self.queues.iter().all(|queue| queue.wait_for_space()) {
-                self.check_still_wanted()?;
+                self.require_still_wanted()?;
             }
         }
-        self.check_still_wanted()?;
+        self.require_still_wanted()?;
         self.source.finish()
     }
 
@@ -313,7 +313,7 @@ impl SourceReader {
         self.progress.is_cancelled() || self.queues.iter().all(|queue| queue.is_closed())
     }
 
-    fn check_still_wanted(&self) -> Result<()> {
+    fn require_still_wanted(&self) -> Result<()> {
         if self.is_abandoned() { Err(cancelled()) } else { Ok(()) }
     }
 
@@ -352,7 +352,7 @@ impl SourceReader {
                 let sent = self.forward_file(open, &branches);
                 let result = sent
                     .as_ref()
-                    .map_or_else(|e| self.check_read_error(&path, may_vanish, e), |()| Ok(()));
+                    .map_or_else(|e| self.ignore_if_vanished(&path, may_vanish, e), |()| Ok(()));
                 // The error is recorded before the storages see it, so that it does not count as
                 // theirs.
                 if let Err(e) = &result {
@@ -362,7 +362,7 @@ impl SourceReader {
                 return result;
             }
         }
-        self.check_still_wanted()
+        self.require_still_wanted()
     }
 
     /// Decides what this storage reuses from its earlier backup. If another storage needs all
@@ -396,8 +396,8 @@ impl SourceReader {
     }
 
     /// Ignores a file that was deleted before it was opened, if the source allows that.
-    fn check_read_error(&self, path: &Path, may_vanish: bool, e: &io::Error) -> Result<()> {
-        self.check_still_wanted()?;
+    fn ignore_if_vanished(&self, path: &Path, may_vanish: bool, e: &io::Error) -> Result<()> {
+        self.require_still_wanted()?;
         match may_vanish && e.kind() == io::ErrorKind::NotFound {
             true => Ok(()),
             false => Err(Error::failed(

@@ -38,16 +38,22 @@ pub(crate) trait Writers: Send + Sync {
 }
 
 /// The writers of a node on this host.
-pub(crate) struct NodeWriters(pub Arc<dyn Engine>, pub Node);
+pub(crate) struct NodeWriters {
+    pub engine: Arc<dyn Engine>,
+    pub node: Node,
+}
 
 #[async_trait]
 impl Writers for NodeWriters {
     fn waits_for_transactions(&self) -> bool {
-        self.0.capabilities().write_barrier.is_some_and(|barrier| barrier.waits_for_transactions())
+        self.engine
+            .capabilities()
+            .write_barrier
+            .is_some_and(|barrier| barrier.waits_for_transactions())
     }
 
     async fn hold(&self, max_duration: Duration) -> Result<Box<dyn WriteHold>> {
-        write_barrier(&*self.0)?.hold_writes(&self.1, max_duration).await
+        write_barrier(&*self.engine)?.hold_writes(&self.node, max_duration).await
     }
 }
 
@@ -185,9 +191,16 @@ impl Barrier {
         let mut failure = None;
         for hold_result in join_all(at_once.iter().map(|writers| writers.hold(max_duration))).await
         {
-            holds.extend(hold_result.map_err(|e| failure = Some(e)));
+            // The holds that succeeded are collected after a failure too, so that they are
+            // released.
+            match hold_result {
+                Ok(hold) => holds.push(hold),
+                Err(e) => failure = Some(e),
+            }
         }
-        failure.map_or(Ok(()), Err)?;
+        if let Some(e) = failure {
+            return Err(e);
+        }
         self.open()?;
         if tokio::time::timeout(max_duration, self.finished.notified()).await.is_err() {
             let message = format!(
@@ -339,9 +352,9 @@ impl SnapshotSource for MemberSource {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let facts = self.source.finish()?;
+        let metadata = self.source.finish()?;
         self.member.wait_for_all()?;
-        Ok(facts)
+        Ok(metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {

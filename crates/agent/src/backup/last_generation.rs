@@ -3,6 +3,9 @@
 //!
 //! The generation is not stored in a node's record, because writing that record needs the node's
 //! lock.
+//!
+//! A generation is a number that the control plane sends with each call, and that grows with each
+//! operation. It lets the agent recognize outdated calls.
 
 use crate::host::files::{blocking, read_json, write_json};
 use std::path::PathBuf;

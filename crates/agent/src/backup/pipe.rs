@@ -78,30 +78,36 @@ pub(crate) struct Chunk {
 }
 
 /// The number of items that wait for a storage, and the time at which it last took one.
-pub(crate) struct Backlog(Mutex<(usize, Instant)>);
+pub(crate) struct Backlog(Mutex<BacklogState>);
+
+#[derive(Clone, Copy)]
+struct BacklogState {
+    count: usize,
+    waiting_since: Instant,
+}
 
 impl Default for Backlog {
     fn default() -> Self {
-        Backlog(Mutex::new((0, Instant::now())))
+        Backlog(Mutex::new(BacklogState { count: 0, waiting_since: Instant::now() }))
     }
 }
 
 impl Backlog {
     pub fn add(&self) {
-        let (count, waiting_since) = &mut *self.0.lock();
+        let BacklogState { count, waiting_since } = &mut *self.0.lock();
         if *count == 0 {
             *waiting_since = Instant::now();
         }
         *count += 1;
     }
     pub fn remove(&self, taken: usize) {
-        let (count, waiting_since) = &mut *self.0.lock();
+        let BacklogState { count, waiting_since } = &mut *self.0.lock();
         *count = count.saturating_sub(taken);
         *waiting_since = Instant::now();
     }
     /// Returns how long data has been waiting without being taken.
-    pub fn idle(&self) -> Option<Duration> {
-        let (count, waiting_since) = *self.0.lock();
+    pub fn idle_time(&self) -> Option<Duration> {
+        let BacklogState { count, waiting_since } = *self.0.lock();
         (count > 0).then(|| waiting_since.elapsed())
     }
 }
@@ -182,11 +188,13 @@ impl Pipe {
         let reader = PipeReader { pipe: self, chunk: None };
         Box::new(move || {
             let opened = reader.pipe.wait(|state| state.open || state.end.is_some())?;
-            let error = opened.end.clone().and_then(Result::err).filter(|_| !opened.open);
+            let open_error =
+                if opened.open { None } else { opened.end.clone().and_then(Result::err) };
             drop(opened);
-            error.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, reason)| {
-                Err(io::Error::new(kind, reason))
-            })
+            match open_error {
+                Some((kind, reason)) => Err(io::Error::new(kind, reason)),
+                None => Ok(Box::new(reader) as Box<dyn Read + Send>),
+            }
         })
     }
 
@@ -201,7 +209,7 @@ impl Pipe {
         Ok(state)
     }
 
-    fn take(&self) -> io::Result<Option<Arc<Chunk>>> {
+    fn take_chunk(&self) -> io::Result<Option<Arc<Chunk>>> {
         let mut state = self.wait(|state| !state.chunks.is_empty() || state.end.is_some())?;
         if let Some(chunk) = state.chunks.pop_front() {
             self.backlog.remove(1);
@@ -217,6 +225,7 @@ impl Pipe {
 /// The reading end. Dropping it drops the rest of the file.
 struct PipeReader {
     pipe: Arc<Pipe>,
+    /// The chunk that is being read, and the offset of its next byte.
     chunk: Option<(Arc<Chunk>, usize)>,
 }
 
@@ -226,7 +235,7 @@ impl Read for PipeReader {
             return Ok(0);
         }
         if self.chunk.is_none() {
-            self.chunk = self.pipe.take()?.map(|chunk| (chunk, 0));
+            self.chunk = self.pipe.take_chunk()?.map(|chunk| (chunk, 0));
         }
         let Some((chunk, offset)) = &mut self.chunk else { return Ok(0) };
         let length = (chunk.bytes.len() - *offset).min(buf.len());
@@ -271,7 +280,7 @@ mod tests {
         let mut received = vec![];
         pipe.opener()().unwrap().read_to_end(&mut received).unwrap();
         writer.join().unwrap();
-        assert_eq!((received, backlog.idle(), *budget.used.lock()), (wanted, None, 0));
+        assert_eq!((received, backlog.idle_time(), *budget.used.lock()), (wanted, None, 0));
     }
 
     #[test]
@@ -282,11 +291,11 @@ mod tests {
         let pipe = Pipe::new(&backlog, &progress);
         let chunk = budget.chunk(&[0; 10], || false).unwrap();
         pipe.push(chunk);
-        assert!(backlog.idle().is_some());
+        assert!(backlog.idle_time().is_some());
         assert!(budget.chunk(&[0; 10], || true).is_none(), "full, and told to stop");
         drop(pipe.clone().opener());
         assert!(pipe.is_closed());
-        assert!(backlog.idle().is_none());
+        assert!(backlog.idle_time().is_none());
         pipe.push(budget.chunk(&[0; 10], || false).unwrap());
         assert_eq!(*budget.used.lock(), 0);
     }

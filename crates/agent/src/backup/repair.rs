@@ -57,7 +57,7 @@ impl Agent {
     ) -> Result<Done> {
         self.open_repository(&verb.repository).await?;
         // Opening the repository for writing replaces a damaged config.
-        let storage = self.config.storages.open(&verb.repository, true).await?;
+        let storage = self.open_or_create_repository(&verb.repository).await?;
         storage.repair(&context.progress).await?;
         Ok(Done {})
     }
@@ -90,8 +90,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<StoredSnapshot> {
         let from = self.open_repository(&verb.from).await?;
-        let to = with_storage_timeout(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true))
-            .await?;
+        let to =
+            with_storage_timeout(STORAGE_TIMEOUT, self.open_or_create_repository(&verb.to)).await?;
         let (label, metadata) = from.metadata(&verb.snapshot).await?;
         let label = SnapshotLabel { backup: verb.part, ..label };
         with_stall_timeout(

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::capture::{delete_and_prune, deletion_outcome},
+    backup::capture::deletion_outcome,
 };
 use mainstay_drivers::test_results::{TEST_RESULTS_KIND, TestResultsSource};
 use mainstay_model::{Error, Result};
@@ -43,7 +43,7 @@ impl Agent {
             storage.list().await?.into_iter().filter(is_older).map(|s| s.id).collect();
         if !old.is_empty() {
             // A storage may refuse the deletion. Otherwise the next prune frees the space.
-            deletion_outcome(delete_and_prune(storage.as_ref(), &old, false).await)?;
+            deletion_outcome(storage.delete(&old).await)?;
         }
         Ok(Done {})
     }

@@ -26,9 +26,9 @@ use std::{
 };
 
 /// How long the first shard waits for the last one to begin.
-const GATHER_MS: u64 = 60_000;
+const GATHER_TIMEOUT_MS: u64 = 60_000;
 /// How long writes may be paused.
-const HOLD_MS: u64 = 10_000;
+const MAX_WRITE_PAUSE_MS: u64 = 10_000;
 
 impl Agent {
     /// Joins the captures of all shards into one source. All captures begin at once, as each waits
@@ -41,8 +41,8 @@ impl Agent {
         let new_barrier = || GroupBarrier {
             id: format!("{}/{}", verb.label.backup, rand::random::<u64>()),
             members: verb.shards.len(),
-            gather_ms: GATHER_MS,
-            hold_ms: HOLD_MS,
+            gather_ms: GATHER_TIMEOUT_MS,
+            hold_ms: MAX_WRITE_PAUSE_MS,
         };
         let barrier = verb.barrier.clone().unwrap_or_else(new_barrier);
         let mut local_sources = vec![];
@@ -74,7 +74,7 @@ impl Agent {
                 }
                 None => {
                     let source = self
-                        .member_source(
+                        .capture_as_group_member(
                             &self.running_node(&shard.plan).await?,
                             &barrier,
                             None,
@@ -171,15 +171,22 @@ impl ShardedSource {
             )
         };
         let failures = self.parts.iter_mut().filter_map(failure);
-        failures.reduce(|joined, next| joined.with_hint(next)).map_or(Ok(()), Err)
+        match failures.reduce(|joined, next| joined.with_hint(next)) {
+            Some(e) => Err(e),
+            None => Ok(()),
+        }
     }
 
     fn next_entry(&mut self) -> Result<Option<SourceEntry>> {
-        self.mtime.take().map_or(Ok(()), |mtime| self.begin(mtime))?;
+        if let Some(mtime) = self.mtime.take() {
+            self.begin(mtime)?;
+        }
         while let Some(part) = self.parts.front_mut() {
-            if let Some(entry) =
-                part.prefetched.pop_front().map(Ok).or_else(|| part.source.next()).transpose()?
-            {
+            let next = match part.prefetched.pop_front() {
+                Some(entry) => Some(entry),
+                None => part.source.next().transpose()?,
+            };
+            if let Some(entry) = next {
                 let path = Path::new(&ShardMetadata::directory(part.number))
                     .components()
                     .chain(entry.path.components())
@@ -228,30 +235,26 @@ fn merge_metadata(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
         return Err(Error::unavailable(ErrorCode::ShardsMissing, message).with_action(show));
     };
     let BackupMetadata { engine, engine_version, tools, role, .. } = first.metadata.clone();
-    let mut facts =
+    let mut metadata =
         BackupMetadata { engine, engine_version, tools, role, ..BackupMetadata::default() };
     for shard in &shards {
-        shard
-            .metadata
-            .exact
-            .iter()
-            .for_each(|(name, count)| *facts.exact.entry(name.clone()).or_default() += count);
-        shard
-            .metadata
-            .estimates
-            .iter()
-            .for_each(|(name, count)| *facts.estimates.entry(name.clone()).or_default() += count);
+        for (name, count) in &shard.metadata.exact {
+            *metadata.exact.entry(name.clone()).or_default() += count;
+        }
+        for (name, count) in &shard.metadata.estimates {
+            *metadata.estimates.entry(name.clone()).or_default() += count;
+        }
     }
     // A total is exact only if no shard has just an estimate for it.
-    facts.exact.retain(|name, _| {
+    metadata.exact.retain(|name, _| {
         shards.iter().all(|shard| {
             shard.metadata.exact.contains_key(name) || !shard.metadata.estimates.contains_key(name)
         })
     });
-    facts.node =
+    metadata.node =
         shards.iter().map(|shard| shard.metadata.node.as_str()).collect::<Vec<_>>().join(", ");
-    facts.memory_bytes = shards.iter().map(|shard| shard.metadata.memory_bytes).sum();
-    facts.as_of = shards.iter().filter_map(|shard| shard.metadata.as_of).min();
+    metadata.memory_bytes = shards.iter().map(|shard| shard.metadata.memory_bytes).sum();
+    metadata.as_of = shards.iter().filter_map(|shard| shard.metadata.as_of).min();
     Ok(BackupMetadata { shards, ..facts })
 }
 

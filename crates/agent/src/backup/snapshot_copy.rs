@@ -40,7 +40,7 @@ pub(crate) async fn copy(
     backup: &BackupId,
     progress: &Progress,
 ) -> Result<StoredSnapshot> {
-    let (label, facts) = from.metadata(snapshot).await?;
+    let (label, metadata) = from.metadata(snapshot).await?;
     if &label.backup != backup {
         return Err(Error::integrity(format!(
             "snapshot {snapshot} belongs to backup {}, not to {backup}",
@@ -48,12 +48,12 @@ pub(crate) async fn copy(
         )));
     }
     if let Some(old) = to.list().await?.into_iter().find(|s| &s.label.backup == backup) {
-        if to.metadata(&old.id).await?.1 == facts {
+        if to.metadata(&old.id).await?.1 == metadata {
             return to.put(&label, Box::new(UnreadSource), progress).await;
         }
         to.delete(&[old.id]).await?;
     }
-    copy_as(from, snapshot, to, &label, facts, progress).await
+    copy_as(from, snapshot, to, &label, metadata, progress).await
 }
 
 /// Stores the files of `snapshot` with this label and this metadata.
@@ -62,7 +62,7 @@ pub(crate) async fn copy_as(
     snapshot: &str,
     to: &Arc<dyn Storage>,
     label: &SnapshotLabel,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     progress: &Progress,
 ) -> Result<StoredSnapshot> {
     let relay = Arc::new(Relay::new(progress));
@@ -72,11 +72,11 @@ pub(crate) async fn copy_as(
         .map(|e| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 })
         .sum();
     let source =
-        CopiedSnapshot { entries: entries.into_iter(), bytes, facts, relay: relay.clone() };
-    stream(from, snapshot, to, label, relay, source, progress).await
+        CopiedSnapshot { entries: entries.into_iter(), bytes, metadata, relay: relay.clone() };
+    transfer(from, snapshot, to, label, relay, source, progress).await
 }
 
-async fn stream(
+async fn transfer(
     from: &Arc<dyn Storage>,
     snapshot: &str,
     to: &Arc<dyn Storage>,
@@ -166,7 +166,7 @@ impl Relay {
                 return Ok(pipe);
             }
             if self.has_target_ended.load(Ordering::Acquire) || self.progress.is_cancelled() {
-                return Err(abandoned());
+                return Err(abandoned_error());
             }
             if files.delivered.len() < MAX_FILES_AHEAD {
                 let pipe = Pipe::new(&self.backlog, &self.progress);
@@ -207,7 +207,7 @@ impl Relay {
     }
 }
 
-fn abandoned() -> io::Error {
+fn abandoned_error() -> io::Error {
     io::Error::other("the copy is no longer wanted")
 }
 
@@ -266,7 +266,7 @@ impl Drop for PipeSink {
 struct CopiedSnapshot {
     entries: std::vec::IntoIter<SnapshotEntry>,
     bytes: u64,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     relay: Arc<Relay>,
 }
 
@@ -291,7 +291,7 @@ impl SnapshotSource for CopiedSnapshot {
         let mut result = self.relay.source_result.lock();
         loop {
             match &*result {
-                Some(read_result) => return read_result.clone().map(|()| self.facts.clone()),
+                Some(read_result) => return read_result.clone().map(|()| self.metadata.clone()),
                 None if self.relay.progress.is_cancelled() => {
                     return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled"));
                 }

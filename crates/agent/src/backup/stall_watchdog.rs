@@ -43,7 +43,7 @@ impl StallWatchdog {
     }
 
     /// Returns how long the storage has not taken data that was available.
-    pub fn idle(&self) -> Option<Duration> {
+    pub fn idle_time(&self) -> Option<Duration> {
         let state = self.0.lock();
         let is_waiting =
             state.ended || state.read_calls > 0 || state.open_files == 0 && state.next_calls > 0;
@@ -224,22 +224,25 @@ mod tests {
         let watchdog = Arc::<StallWatchdog>::default();
         let mut source =
             WatchedSource { source: Box::new(TwoFiles(0)), base: None, watchdog: watchdog.clone() };
-        assert_eq!(watchdog.idle(), None, "it has not begun");
+        assert_eq!(watchdog.idle_time(), None, "it has not begun");
         let first = file(source.next());
         sleep(PAUSE);
-        assert!(watchdog.idle().is_some_and(|idle| idle >= PAUSE), "a file is not opened");
+        assert!(watchdog.idle_time().is_some_and(|idle| idle >= PAUSE), "a file is not opened");
         let mut first = first().unwrap();
-        assert!(watchdog.idle().is_some_and(|idle| idle < PAUSE), "it was opened just now");
+        assert!(watchdog.idle_time().is_some_and(|idle| idle < PAUSE), "it was opened just now");
         let mut bytes = vec![];
         first.read_to_end(&mut bytes).unwrap();
         drop(first);
         sleep(PAUSE);
-        assert!(watchdog.idle().is_some_and(|idle| idle >= PAUSE), "the next is not asked for");
+        assert!(
+            watchdog.idle_time().is_some_and(|idle| idle >= PAUSE),
+            "the next is not asked for"
+        );
         let mut second = file(source.next())().unwrap();
         let idle = std::thread::scope(|scope| {
             let watch = scope.spawn(|| {
                 sleep(PAUSE * 2);
-                watchdog.idle()
+                watchdog.idle_time()
             });
             second.read_to_end(&mut bytes).unwrap();
             watch.join().unwrap()
@@ -249,7 +252,7 @@ mod tests {
         assert!(source.next().is_none());
         assert!(source.finish().is_ok());
         sleep(PAUSE);
-        assert_eq!(watchdog.idle(), None, "what it does now is its own");
+        assert_eq!(watchdog.idle_time(), None, "what it does now is its own");
     }
 
     #[test]

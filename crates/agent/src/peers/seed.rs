@@ -63,12 +63,14 @@ impl Agent {
         let work = async {
             let node = self.node(&plan).await?;
             let source = match (&verb.barrier, &verb.lent) {
-                (Some(barrier), _) => self.member_source(&node, barrier, None, context).await?,
+                (Some(barrier), _) => {
+                    self.capture_as_group_member(&node, barrier, None, context).await?
+                }
                 (None, Some(name)) if name == COPY_FILE_SET => {
-                    self.cold_source(&plan, true).await?
+                    self.capture_stopped_node(&plan, true).await?
                 }
                 (None, Some(name)) if name == STOPPED_FILE_SET => {
-                    self.cold_source(&plan, false).await?
+                    self.capture_stopped_node(&plan, false).await?
                 }
                 (None, Some(name)) => self.multi_primary(&node)?.serve_files(&node, name).await?,
                 (None, None) => {
@@ -113,8 +115,8 @@ impl Agent {
             owner,
             map_path,
         );
-        let facts = copy_from_peer(&peer, &verb, sink, progress).await?;
-        let checks = self.backups(&node.plan.engine)?.prepare_restore(node, &facts).await?;
+        let metadata = copy_from_peer(&peer, &verb, sink, progress).await?;
+        let checks = self.backups(&node.plan.engine)?.prepare_restore(node, &metadata).await?;
         if let Some(failed) = checks.iter().find(|check| check.failed()) {
             return Err(Error::integrity(format!(
                 "the copy of {} is damaged: {}",

@@ -77,19 +77,19 @@ impl Agent {
         &self,
         node: &Node,
         instance: &InstanceId,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         options: &RestoreTestOptions,
         progress: &Progress,
     ) -> Result<Vec<Check>> {
         progress.start_phase("checking the restored data with the tools of the database");
         let mut test_checks = vec![self.check_no_network(instance).await?];
-        test_checks.extend(self.backups(&node.plan.engine)?.run_test_checks(node, facts).await?);
+        test_checks.extend(self.backups(&node.plan.engine)?.run_test_checks(node, metadata).await?);
         let engine = self.engine(&node.plan.engine)?;
         let applies = |assertion: &Assertion| {
             engine
                 .capabilities()
                 .assertion_queries
-                .is_none_or(|queries| queries.applies_to(&assertion.query, facts))
+                .is_none_or(|queries| queries.applies_to(&assertion.query, metadata))
         };
         let (applicable, skipped): (Vec<_>, Vec<_>) =
             options.assertions.iter().cloned().partition(applies);
@@ -100,7 +100,7 @@ impl Agent {
                 .map(|assertion| assertion.name.to_string())
                 .collect::<Vec<_>>()
                 .join(", ");
-            let contents = facts.contents.as_deref().unwrap_or("only a part of the data");
+            let contents = metadata.contents.as_deref().unwrap_or("only a part of the data");
             test_checks.push(Check::skipped(
                 assertion::SKIPPED_CHECK,
                 format!("{names}: not run, because the backup has {contents}"),

@@ -9,7 +9,7 @@
 use crate::{
     agent::{Agent, CallContext},
     backup::{
-        capture::{delete_and_prune, deletion_outcome},
+        capture::deletion_outcome,
         copies::{STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
     },
     host::owner::Owner,
@@ -152,11 +152,9 @@ impl Agent {
                 &context.progress,
             )
             .await?;
-        let storage = with_storage_timeout(
-            STORAGE_TIMEOUT,
-            self.config.storages.open(&verb.repository, true),
-        )
-        .await?;
+        let storage =
+            with_storage_timeout(STORAGE_TIMEOUT, self.open_or_create_repository(&verb.repository))
+                .await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
         let has_chain = self.spools.get(cluster)?.is_some_and(|s| s.chain == verb.chain);
         let spool = spool.filter(|_| has_chain).ok_or_else(|| {
@@ -241,8 +239,7 @@ async fn delete_superseded_parts(
         return Some(DeleteOutcome::default());
     }
     match deletion_outcome(
-        with_storage_timeout(STORAGE_TIMEOUT, delete_and_prune(storage, &verb.garbage, false))
-            .await,
+        with_storage_timeout(STORAGE_TIMEOUT, storage.delete(&verb.garbage)).await,
     ) {
         Ok(outcome) => Some(outcome),
         Err(e) => {

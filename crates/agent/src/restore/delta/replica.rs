@@ -38,7 +38,7 @@ impl Agent {
         let backups = self.backups(&plan.engine)?;
         let root = self.stopped_root(plan).await?;
         let storage = self.open_repository(repository).await?;
-        let (_, facts) = storage.metadata(snapshot).await?;
+        let (_, metadata) = storage.metadata(snapshot).await?;
         let ahead = self.comparisons.take(plan, true).await?;
         self.failover.mark_data_replaced(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
@@ -58,8 +58,8 @@ impl Agent {
         let delta =
             self.watch_disk(&plan.id, Purpose::Overwrite, &context.progress, fetching).await?;
         let preparing = hooks.as_deref().map_or_else(
-            || backups.prepare_restore(&node, &facts),
-            |hooks| hooks.prepare_restore(&facts),
+            || backups.prepare_restore(&node, &metadata),
+            |hooks| hooks.prepare_restore(&metadata),
         );
         ensure_checks_passed(
             &with_heartbeat(&context.progress, "checking the files", preparing).await?,
