@@ -1,5 +1,9 @@
 //! Searches the package channel for builds that are in no catalogue, and saves the control plane's
 //! list of builds found this way.
+//!
+//! A build is a release of an engine or a library that Mainstay installs itself. The channel is the
+//! server that has their packages, and a catalogue is the list of builds that comes with a version
+//! of Mainstay.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -16,7 +20,7 @@ use std::collections::BTreeMap;
 
 /// Serializes work with the channel, as each search stores a copy of the channel's index on the
 /// disk.
-const LOCK: &str = "channel";
+const CHANNEL_LOCK_KEY: &str = "channel";
 /// How many builds that backups name are remembered without being installed.
 const MAX_BUILDS_FROM_BACKUPS: usize = 16;
 
@@ -27,7 +31,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Vec<BuildSearch>> {
         let builds = verb.ids.iter().map(|id| self.find_build(id)).collect::<Result<Vec<_>>>()?;
-        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(CHANNEL_LOCK_KEY, &context.progress).await?;
         let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         channel.search(&builds, verb.checks_packages).await
     }
@@ -37,7 +41,7 @@ impl Agent {
         verb: ResolveBuild,
         context: &CallContext,
     ) -> Result<Done> {
-        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(CHANNEL_LOCK_KEY, &context.progress).await?;
         if self.find_build(&verb.id).is_ok() {
             return Ok(Done {});
         }

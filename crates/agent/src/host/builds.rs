@@ -1,5 +1,9 @@
 //! Installs, verifies and removes builds of engines. The first host downloads their packages, and
 //! the other hosts get them from it.
+//!
+//! A build is a release of an engine or a library that Mainstay unpacks into its own directory,
+//! independently of the machine's package manager. The channel is the server that has the packages
+//! of builds, and the catalogue is the list of builds that comes with Mainstay.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -24,7 +28,27 @@ use mainstay_rpc::verbs::{
 use std::{io::Read, time::Duration};
 
 /// One lock for all builds, as they share packages.
-const LOCK: &str = "builds";
+const BUILDS_LOCK_KEY: &str = "builds";
+
+/// What to do with a build that is installed already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfInstalled {
+    Keep,
+    /// Installs the build again if its files have changed.
+    Repair,
+}
+
+/// Calls the first host for a build, and shows that call's progress as this one's.
+async fn request_build(
+    first_host: &mainstay_rpc::AgentClient,
+    request: &ProvideBuild,
+    progress: &Progress,
+) -> Result<Build> {
+    // The call belongs to no operation, and so has no generation.
+    let operation = "";
+    let generation = 0;
+    first_host.perform(operation, generation, request, |sample| progress.mirror(&sample)).await
+}
 
 impl Agent {
     /// Lists the builds for this architecture: the catalogue in its order, then those found in the
@@ -99,7 +123,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<String>> {
         let archive =
-            self.vendor_archive(&self.look_up_build(&verb.id, false, &Progress::default()).await?)?;
+            self.vendor_archive(&self.look_up_build(&verb.id, &Progress::default()).await?)?;
         Ok(archive
             .map_or(vec![], |archive| (archive.missing_builds)(&self.engine_dirs()))
             .into_iter()
@@ -115,7 +139,7 @@ impl Agent {
         let missing = self.missing_builds(&verb.version);
         for id in &missing {
             refuse_unsupported(
-                &self.look_up_build(id, false, &context.progress).await?,
+                &self.look_up_build(id, &context.progress).await?,
                 self.installs.dir(),
             )?;
         }
@@ -140,7 +164,7 @@ impl Agent {
     /// nothing about the node's data.
     pub(crate) async fn ensure_builds(&self, version: &str, progress: &Progress) -> Result<()> {
         for id in self.missing_builds(version) {
-            self.ensure_build(id, false, progress).await.map_err(|e| match e.code {
+            self.ensure_build(id, IfInstalled::Keep, progress).await.map_err(|e| match e.code {
                 ErrorCode::Cancelled | ErrorCode::NoSpace | ErrorCode::AgentUnreachable => e,
                 _ => Error::conflict(ErrorCode::EngineNotInstalled, e.message),
             })?;
@@ -153,20 +177,24 @@ impl Agent {
         verb: InstallBuild,
         context: &CallContext,
     ) -> Result<u64> {
-        self.ensure_build(&verb.id, true, &context.progress).await
+        self.ensure_build(&verb.id, IfInstalled::Repair, &context.progress).await
     }
 
-    /// Installs the build if it is missing, or with `repair` if its files have changed. Returns the
-    /// number of changed files.
-    async fn ensure_build(&self, id: &str, repair: bool, progress: &Progress) -> Result<u64> {
+    /// Installs the build if it is missing. Returns the number of changed files that were repaired.
+    async fn ensure_build(
+        &self,
+        id: &str,
+        if_installed: IfInstalled,
+        progress: &Progress,
+    ) -> Result<u64> {
         progress.start_phase("waiting for another install");
-        let _lock = self.locks.acquire(LOCK, progress).await?;
+        let _lock = self.locks.acquire(BUILDS_LOCK_KEY, progress).await?;
         progress.start_phase("checking the engine");
-        let build = self.look_up_build(id, false, progress).await?;
+        let build = self.look_up_build(id, progress).await?;
         let installs = self.installs.clone();
         let owned_build = build.clone();
         let is_installed = self.installs.has(&build);
-        let changed = if is_installed && repair {
+        let changed = if is_installed && if_installed == IfInstalled::Repair {
             blocking(move || installs.differences(&owned_build)).await?.len()
         } else {
             0
@@ -183,9 +211,8 @@ impl Agent {
                 && (e.kind == ErrorKind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
             let installs = self.installs.clone();
             blocking(move || {
-                installs
-                    .discard(&build)
-                    .and_then(|()| if is_unusable { installs.cache.forget(&build) } else { Ok(()) })
+                installs.discard(&build)?;
+                if is_unusable { installs.cache.forget(&build) } else { Ok(()) }
             })
             .await?;
         }
@@ -221,7 +248,7 @@ impl Agent {
             self.run_build_tool(build, prepare).await?;
         }
         progress.start_phase(&format!("checking {}", build.label()));
-        self.check_build(build).await?;
+        self.require_build_runs(build).await?;
         let installs = self.installs.clone();
         let owned_build = build.clone();
         blocking(move || installs.mark(&owned_build)).await
@@ -229,11 +256,12 @@ impl Agent {
 
     /// Runs the build's check program with the rights of an engine, and checks that the engine
     /// discovers the build.
-    async fn check_build(&self, build: &Build) -> Result<()> {
+    async fn require_build_runs(&self, build: &Build) -> Result<()> {
         if let [program, args @ ..] = build.check.as_slice() {
             let user = self.config.engine_user.clone().or(Some("nobody".into()));
-            crate::host::owner::Owner::for_user(user.as_deref())?
-                .map_or(Ok(()), |owner| owner.require_access(self.installs.dir()))?;
+            if let Some(owner) = crate::host::owner::Owner::for_user(user.as_deref())? {
+                owner.require_access(self.installs.dir())?;
+            }
             let command = ToolCommand::new(self.installs.home(build).join(program), args);
             let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
             self.run_build_tool(
@@ -290,19 +318,14 @@ impl Agent {
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, message).with_hint(hint))
     }
 
-    /// Finds a build, and asks the first host for one that is unknown here. With `install`, the
-    /// first host also installs it.
-    async fn look_up_build(&self, id: &str, install: bool, progress: &Progress) -> Result<Build> {
+    /// Finds a build, and asks the first host for one that is unknown here.
+    async fn look_up_build(&self, id: &str, progress: &Progress) -> Result<Build> {
         match (self.find_build(id), self.first_host.get()) {
-            (Ok(known), _) if !install => Ok(known),
-            (_, Some(first_host)) => {
-                first_host
-                    .perform("", 0, &ProvideBuild { id: id.into(), install }, |sample| {
-                        progress.mirror(&sample)
-                    })
-                    .await
+            (Err(_), Some(first_host)) => {
+                let request = ProvideBuild { id: id.into(), install: false };
+                request_build(first_host, &request, progress).await
             }
-            (known, None) => known,
+            (known, _) => known,
         }
     }
 
@@ -321,7 +344,8 @@ impl Agent {
         if cache.missing(build).is_empty() {
             return Ok(());
         }
-        self.look_up_build(&build.id, true, progress).await?;
+        let request = ProvideBuild { id: build.id.clone(), install: true };
+        request_build(first_host, &request, progress).await?;
         progress.start_phase(&format!("copying {} from the first host", build.label()));
         progress.set_total(cache.missing_bytes(build));
         for package in cache.missing(build) {
@@ -344,9 +368,9 @@ impl Agent {
     ) -> Result<Build> {
         let build = self.find_build(&verb.id)?;
         if verb.install {
-            self.ensure_build(&verb.id, false, &context.progress).await?;
+            self.ensure_build(&verb.id, IfInstalled::Keep, &context.progress).await?;
             // Packages may have been lost since the install.
-            let _lock = self.locks.acquire(LOCK, &context.progress).await?;
+            let _lock = self.locks.acquire(BUILDS_LOCK_KEY, &context.progress).await?;
             let cache = self.installs.cache.clone();
             let owned_build = build.clone();
             blocking(move || cache.drop_damaged(&owned_build)).await?;
@@ -389,7 +413,7 @@ impl Agent {
         verb: RemoveBuild,
         context: &CallContext,
     ) -> Result<Done> {
-        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(BUILDS_LOCK_KEY, &context.progress).await?;
         let Ok(build) = self.find_build(&verb.id) else { return Ok(Done {}) };
         let node = self
             .registry
@@ -435,7 +459,7 @@ impl Agent {
         if !file.exists() {
             return Err(Error::not_found("upload", &verb.upload));
         }
-        let _lock = self.locks.acquire(LOCK, &context.progress).await?;
+        let _lock = self.locks.acquire(BUILDS_LOCK_KEY, &context.progress).await?;
         let engines: Vec<EngineInfo> =
             self.config.engines.iter().map(|engine| engine.info()).collect();
         let builds = blocking(move || {

@@ -1,5 +1,8 @@
 //! Refuses calls from a control plane that was replaced, and cuts a replaced first host off from
 //! the other hosts.
+//!
+//! A claim is the rank of a control plane, which it sends with every call. A control plane that
+//! replaces another, after a recovery or a takeover, has a higher claim.
 
 use crate::{
     agent::{Agent, CallContext},

@@ -1,4 +1,7 @@
 //! Stores the highest claim that this host knows, and whether its own control plane was replaced.
+//!
+//! A claim is the rank of a control plane, which it sends with every call. A control plane that
+//! replaces another, after a recovery or a takeover, has a higher claim.
 
 use crate::host::files::read_json;
 use mainstay_rpc::SharedClaim;

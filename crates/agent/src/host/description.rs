@@ -9,8 +9,8 @@ use mainstay_drivers::{
     engine::{Capabilities, Engine, NodePlan, TargetCluster},
     install::Distribution,
 };
-use mainstay_model::{ActionKind, Message, 
-    ClusterName, Error, ErrorCode, Result, Secret,
+use mainstay_model::{
+    ActionKind, ClusterName, Error, ErrorCode, Message, Result, Secret,
     build::{EngineBuild, VersionRequirement},
     engine::EngineEntry,
     extra_endpoint::ExtraEndpointProperties,
@@ -73,7 +73,7 @@ impl Agent {
         Ok(AgentDescription {
             version: self.config.version.clone(),
             protocol: mainstay_rpc::PROTOCOL_VERSION,
-            old_gateway: self.old_gateway().await,
+            old_gateway: self.old_gateway_pid().await,
             host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             host: self.config.runtime.host_resources(&self.config.data_dir).await?,
             engines,

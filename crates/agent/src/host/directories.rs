@@ -9,7 +9,7 @@ use mainstay_rpc::verbs::{CheckStorageDirectory, Done};
 use std::path::{Path, PathBuf};
 
 /// The only directory in the data directory that may have storages.
-const STORAGES: &str = "storages";
+const STORAGES_DIR: &str = "storages";
 
 impl Agent {
     pub(crate) async fn check_storage_directory(
@@ -18,18 +18,18 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let data_dir = self.config.data_dir.clone();
-        blocking(move || check_path(&verb, &data_dir)).await?;
+        blocking(move || validate_storage_path(&verb, &data_dir)).await?;
         Ok(Done {})
     }
 }
 
-fn check_path(request: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
+fn validate_storage_path(request: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
     let path = resolve_links(&request.path);
     let shown = request.path.display();
     let refuse =
         |reason: String| Err(Error::invalid("path", reason).with_code(ErrorCode::PathNotAllowed));
     let own_dir = resolve_links(data_dir);
-    if overlaps(&path, &own_dir) && !is_below(&path, &own_dir.join(STORAGES)) {
+    if overlaps(&path, &own_dir) && !is_below(&path, &own_dir.join(STORAGES_DIR)) {
         return refuse(format!(
             "{shown} contains Mainstay's own files or is inside their directory; choose a separate folder for backups"
         ));
@@ -89,7 +89,7 @@ mod tests {
                 roots: roots.iter().map(|r| at(r)).collect(),
                 taken: taken.iter().map(|t| at(t)).collect(),
             };
-            check_path(&request, &at("data")).err().map(|e| e.code.to_string())
+            validate_storage_path(&request, &at("data")).err().map(|e| e.code.to_string())
         };
         // Without roots, as for an administrator, every directory except Mainstay's own is allowed.
         for good in ["elsewhere/new", "disk/link/x", "data/storages/second"] {

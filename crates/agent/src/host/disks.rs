@@ -31,7 +31,7 @@ const MAX_AUTOMATIC_RELEASE_BYTES: u64 = 16 << 20;
 /// The reserve is allocated only if more than this fraction of the disk stays free.
 const MIN_FREE_FRACTION: f64 = 0.3;
 
-/// The user of a directory on a disk.
+/// What a directory on a disk is used for.
 enum DiskOccupant {
     Node(NodeId),
     Storage(PathBuf),
@@ -52,6 +52,8 @@ impl Agent {
         let directories =
             nodes.chain([(self.config.data_dir.clone(), DiskOccupant::DataDir)]).collect();
         let mut mounts = blocking(move || Ok(mount_points(directories))).await?;
+        // The field `places` has the directories of backup storages, in the request and in the
+        // reply.
         mounts.extend(self.storage_mount_points(verb.places).await);
         let mut disks: Vec<DiskStatus> = vec![];
         for (mount, occupant) in mounts {
@@ -118,7 +120,7 @@ impl Agent {
         let has_room = host.disk_free_bytes.saturating_sub(wanted) as f64
             > host.disk_total_bytes as f64 * MIN_FREE_FRACTION;
         if has_room {
-            blocking(move || allocate(&file, wanted)).await?;
+            blocking(move || allocate_reserve_file(&file, wanted)).await?;
         }
         Ok(Done {})
     }
@@ -129,7 +131,10 @@ impl Agent {
         _: &CallContext,
     ) -> Result<ReleasedBytes> {
         let file = self.reserve_file();
-        blocking(move || release(&file, verb.bytes).map(|bytes| ReleasedBytes { bytes })).await
+        blocking(move || {
+            shrink_reserve_file(&file, verb.bytes).map(|bytes| ReleasedBytes { bytes })
+        })
+        .await
     }
 
     /// Releases a part of the reserve on a full disk, as deleting logs or replaced data needs some
@@ -143,7 +148,7 @@ impl Agent {
             || allocated_bytes(&file) + MAX_AUTOMATIC_RELEASE_BYTES
                 > reserve_size(space.total_bytes);
         if space.is_full() && may_release {
-            blocking(move || release(&file, Some(RELEASE_STEP_BYTES))).await?;
+            blocking(move || shrink_reserve_file(&file, Some(RELEASE_STEP_BYTES))).await?;
         }
         Ok(())
     }
@@ -176,7 +181,7 @@ fn allocated_bytes(file: &Path) -> u64 {
 }
 
 /// Allocates real blocks, as an empty file would free nothing.
-fn allocate(file: &Path, bytes: u64) -> Result<()> {
+fn allocate_reserve_file(file: &Path, bytes: u64) -> Result<()> {
     let reserve = OpenOptions::new()
         .write(true)
         .create(true)
@@ -193,7 +198,7 @@ fn allocate(file: &Path, bytes: u64) -> Result<()> {
 }
 
 /// Shortens the reserve by `bytes`, or deletes it for `None`. Returns the bytes that became free.
-fn release(file: &Path, bytes: Option<u64>) -> Result<u64> {
+fn shrink_reserve_file(file: &Path, bytes: Option<u64>) -> Result<u64> {
     let before = allocated_bytes(file);
     let length = match file.metadata() {
         Ok(metadata) => metadata.len(),
@@ -217,17 +222,17 @@ mod tests {
     fn what_is_kept_aside_is_real_and_given_back_in_parts_or_whole() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("reserve");
-        assert_eq!(release(&file, None).unwrap(), 0);
+        assert_eq!(shrink_reserve_file(&file, None).unwrap(), 0);
         for _ in 0..2 {
-            allocate(&file, 4 << 20).unwrap();
+            allocate_reserve_file(&file, 4 << 20).unwrap();
             assert_eq!(allocated_bytes(&file), 4 << 20);
         }
         assert_eq!(
-            (release(&file, Some(1 << 20)).unwrap(), allocated_bytes(&file)),
+            (shrink_reserve_file(&file, Some(1 << 20)).unwrap(), allocated_bytes(&file)),
             (1 << 20, 3 << 20)
         );
-        allocate(&file, 4 << 20).unwrap();
-        assert_eq!((release(&file, None).unwrap(), file.exists()), (4 << 20, false));
+        allocate_reserve_file(&file, 4 << 20).unwrap();
+        assert_eq!((shrink_reserve_file(&file, None).unwrap(), file.exists()), (4 << 20, false));
     }
 
     #[test]

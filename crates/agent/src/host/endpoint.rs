@@ -1,4 +1,7 @@
 //! Passes routes on to the gateway, a separate process that outlives the agent.
+//!
+//! A cluster's endpoint is the address that its clients connect to. The gateway is the proxy that
+//! listens there, and a route tells it to which nodes the clients go.
 
 use crate::{
     agent::{Agent, CallContext},

@@ -1,8 +1,9 @@
 //! Protects the nodes' own ports with a firewall.
 //!
 //! Clients connect through the endpoint, which checks the allow list. But every process on this
-//! machine can also reach the nodes directly. With root rights, `nft` rules apply the allow list
-//! there too, with one table for each cluster. Without root rights, only the login protects a node.
+//! machine can also reach the nodes directly. With root rights, `run_nft` rules apply the allow
+//! list there too, with one table for each cluster. Without root rights, only the login protects a
+//! node.
 //!
 //! Some ports between nodes require no login. The rules close those ports to other OS users, even
 //! without an allow list.
@@ -79,7 +80,7 @@ impl Agent {
 
     /// Restores the tables that are missing. Returns the clusters for which that failed, with the
     /// reason.
-    pub(crate) async fn check_firewall(&self) -> BTreeMap<ClusterId, String> {
+    pub(crate) async fn restore_missing_firewall_tables(&self) -> BTreeMap<ClusterId, String> {
         let mut problems = BTreeMap::new();
         let may_need_table = |(cluster, firewall): (&ClusterId, &ClusterFirewall)| {
             (firewall.table != TableState::NotNeeded).then(|| cluster.clone())
@@ -164,7 +165,7 @@ impl Agent {
         self.remove_table(cluster).await;
     }
 
-    /// Returns the `nft` script for a cluster's table, or `None` if the cluster needs no table.
+    /// Returns the `run_nft` script for a cluster's table, or `None` if the cluster needs no table.
     async fn script_for_cluster(
         &self,
         table: &str,
@@ -275,10 +276,11 @@ pub async fn free_all_ports(runtime: &dyn Runtime, data_dir: &Path) -> Result<()
     if script.is_empty() { Ok(()) } else { run_script(runtime, script).await }
 }
 
-/// Lists the tables in the kernel. Returns `None` if `nft` is missing or not permitted.
+/// Lists the tables in the kernel. Returns `None` if `run_nft` is missing or not permitted.
 async fn list_tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
     let Some(listed) =
-        nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new()).await?
+        run_nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new())
+            .await?
     else {
         return Ok(None);
     };
@@ -361,7 +363,7 @@ fn rules_script(
 }
 
 async fn run_script(runtime: &dyn Runtime, script: String) -> Result<()> {
-    match nft(runtime, vec!["-f".into(), "-".into()], script).await? {
+    match run_nft(runtime, vec!["-f".into(), "-".into()], script).await? {
         Some(output) if output.status != 0 => {
             Err(Error::failed(ErrorCode::Nft, format!("nft: {}", output.stderr.trim())))
         }
@@ -369,8 +371,8 @@ async fn run_script(runtime: &dyn Runtime, script: String) -> Result<()> {
     }
 }
 
-/// Runs `nft`. Returns `None` if it is missing or not permitted.
-async fn nft(
+/// Runs `run_nft`. Returns `None` if it is missing or not permitted.
+async fn run_nft(
     runtime: &dyn Runtime,
     args: Vec<String>,
     input: String,

@@ -1,5 +1,10 @@
 //! Sends the alert that the first host is unreachable, which that host cannot send itself. Two
 //! hosts watch it, and the second sends the alert only if the other does not.
+//!
+//! The first host is the one that runs the control plane. A watch is the configuration that it
+//! sends to a watching host: the names of the hosts, the notification channels, and the other
+//! watching host, called the partner. A claim identifies a control plane, so a changed claim means
+//! that another one has taken over.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -24,7 +29,7 @@ use tokio::{
 
 /// The alert is sent after this many seconds without a call. That is longer than a restart of
 /// Mainstay or the takeover by a standby.
-const SILENT_SECONDS: u32 = 20;
+const ALERT_AFTER_SILENT_SECONDS: u32 = 20;
 /// How much longer the second watching host waits.
 const SECOND_HOST_DELAY_SECONDS: u32 = 10;
 /// How long the message that resolves the alert waits, as a new control plane asks for the highest
@@ -50,7 +55,7 @@ impl Agent {
         verb: SetFirstHostWatch,
         _: &CallContext,
     ) -> Result<Done> {
-        let seal = |watch| {
+        let encrypt = |watch| {
             self.config.sealer.encrypt(
                 CIPHER_CONTEXT,
                 CIPHER_CONTEXT,
@@ -58,21 +63,22 @@ impl Agent {
             )
         };
         let file = self.watch_file();
-        let sealed = verb.watch.map(seal).transpose()?;
-        blocking(move || {
-            sealed.map_or_else(|| remove_file(&file), |sealed| write_json(&file, &sealed))
+        let encrypted = verb.watch.map(encrypt).transpose()?;
+        blocking(move || match encrypted {
+            Some(encrypted) => write_json(&file, &encrypted),
+            None => remove_file(&file),
         })
         .await?;
         Ok(Done {})
     }
 
     fn read_watch(&self) -> Result<Option<FirstHostWatch>> {
-        let Some(sealed) = read_json::<String>(&self.watch_file())? else { return Ok(None) };
+        let Some(encrypted) = read_json::<String>(&self.watch_file())? else { return Ok(None) };
         // The original error is dropped, as it could quote a secret.
         serde_json::from_slice(&self.config.sealer.decrypt(
             CIPHER_CONTEXT,
             CIPHER_CONTEXT,
-            &sealed,
+            &encrypted,
         )?)
         .map_err(|_| Error::integrity("it is not readable"))
     }
@@ -83,33 +89,37 @@ impl Agent {
         _: &CallContext,
     ) -> Result<bool> {
         let contact = self.last_contact.get();
-        Ok(contact.was_called && contact.silent_seconds < SILENT_SECONDS / 2 || contact.is_reported)
+        let hears_first_host =
+            contact.was_called && contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS / 2;
+        Ok(hears_first_host || contact.is_reported)
     }
 
     /// Raises and resolves the alert. It runs on every joined host, and never returns.
     pub async fn watch_first_host(&self, notifiers: Arc<dyn NotifierFactory>) -> Infallible {
         // Messages that still wait are dropped when newer ones replace them.
         let mut sending = JoinSet::new();
-        let mut is_open = self.alert_file().exists();
+        let mut is_alert_open = self.alert_file().exists();
         // These two keep the first host's name and the claim from when the alert was sent. A
         // recovery or a standby changes both before the alert is resolved.
         let mut reported_name = self.read_watch().ok().flatten().map(|watch| watch.first);
         let mut claim_before = self.claims.highest.get();
-        let mut seconds_back = 0;
+        let mut seconds_reachable = 0;
         loop {
             sleep(Duration::from_secs(1)).await;
             while let Some(sent) = sending.try_join_next() {
-                if is_open && sent.unwrap_or(false) {
+                if is_alert_open && sent.unwrap_or(false) {
                     self.last_contact.record_alert_sent();
                 }
             }
             let contact = self.last_contact.tick();
-            let is_back = contact.was_called && contact.silent_seconds < SILENT_SECONDS;
-            seconds_back = if is_open && is_back { seconds_back + 1 } else { 0 };
-            let is_unchanged = if is_open {
-                seconds_back < RESOLVE_DELAY_SECONDS
+            let is_reachable =
+                contact.was_called && contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS;
+            seconds_reachable =
+                if is_alert_open && is_reachable { seconds_reachable + 1 } else { 0 };
+            let is_unchanged = if is_alert_open {
+                seconds_reachable < RESOLVE_DELAY_SECONDS
             } else {
-                contact.silent_seconds < SILENT_SECONDS
+                contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS
             };
             if is_unchanged {
                 continue;
@@ -119,20 +129,19 @@ impl Agent {
                 .inspect_err(|e| tracing::warn!("no alert about the first host can be sent: {e}"))
                 .ok()
                 .flatten();
-            if !is_open && !self.should_alert(watch.as_ref(), contact).await {
+            if !is_alert_open && !self.should_alert(watch.as_ref(), contact).await {
                 continue;
             }
-            is_open = !is_open;
+            is_alert_open = !is_alert_open;
             let file = self.alert_file();
             let clock = self.config.clock;
             // On a full disk the alert is still sent.
-            let _ =
-                blocking(
-                    move || if is_open { write_json(&file, &clock()) } else { remove_file(&file) },
-                )
-                .await;
+            let _ = blocking(move || {
+                if is_alert_open { write_json(&file, &clock()) } else { remove_file(&file) }
+            })
+            .await;
             let claim = self.claims.highest.get();
-            if is_open {
+            if is_alert_open {
                 reported_name = watch.as_ref().map(|watch| watch.first.clone());
                 claim_before = claim.clone();
             }
@@ -141,18 +150,20 @@ impl Agent {
                 ..watch
             });
             let successor = (claim != claim_before).then_some(claim.machine.as_str());
-            let channels = watch
-                .iter()
-                .flat_map(|watch| watch.channels.iter().map(move |channel| (watch, channel)));
-            let channels = channels.filter(|(_, channel)| is_open || channel.wants_resolved);
-            let notifications = channels.map(|(watch, channel)| {
-                (channel.clone(), build_notification(watch, channel, is_open, successor, clock()))
-            });
-            sending = notifications
-                .map(|(channel, notification)| {
-                    send_with_retries(notifiers.clone(), channel, notification, clock)
-                })
-                .collect();
+            sending = JoinSet::new();
+            let Some(watch) = watch else { continue };
+            for channel in &watch.channels {
+                if is_alert_open || channel.wants_resolved {
+                    let notification =
+                        build_notification(&watch, channel, is_alert_open, successor, clock());
+                    sending.spawn(send_with_retries(
+                        notifiers.clone(),
+                        channel.clone(),
+                        notification,
+                        clock,
+                    ));
+                }
+            }
         }
     }
 
@@ -173,7 +184,7 @@ impl Agent {
         }
         let Some((partner, partner_sends_first)) = &watch.partner else { return true };
         if *partner_sends_first
-            && contact.silent_seconds < SILENT_SECONDS + SECOND_HOST_DELAY_SECONDS
+            && contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS + SECOND_HOST_DELAY_SECONDS
         {
             return false;
         }
@@ -190,16 +201,16 @@ impl Agent {
 fn build_notification(
     FirstHostWatch { first: first_host, own: this_host, .. }: &FirstHostWatch,
     channel: &WatchChannel,
-    is_open: bool,
+    is_alert_open: bool,
     successor: Option<&str>,
     at: Time,
 ) -> Notification {
-    let (kind, title, text) = match is_open {
+    let (kind, title, text) = match is_alert_open {
         true => (
             NotificationKind::AlertRaised,
             format!("{first_host}: first host unreachable"),
             format!(
-                "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {SILENT_SECONDS} seconds. If that host is down, there \
+                "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {ALERT_AFTER_SILENT_SECONDS} seconds. If that host is down, there \
                  are no backups, no WAL archiving and no other alerts until it is back. Clusters with automatic failover go on; `mainstay \
                  status` on host {this_host} shows their primaries. Start Mainstay on {first_host}, or if the machine is lost, run `mainstay recover \
                  --control-plane` on a new one"
@@ -229,7 +240,7 @@ fn build_notification(
         cluster: None,
         object_kind,
         object,
-        needs_no_action: !is_open,
+        needs_no_action: !is_alert_open,
         title,
         text,
         link: None,

@@ -2,6 +2,9 @@
 //!
 //! Nothing is stored about the roles: the control socket says which process serves. The runtime
 //! restarts no gateway, as it cannot tell a crash from the end of one that has drained.
+//!
+//! The gateway is the proxy between clients and nodes. A new gateway takes over the listening
+//! sockets, and the old one drains: it runs until its connections have ended.
 
 use crate::host::files::read_json;
 use mainstay_drivers::{
@@ -29,7 +32,7 @@ use tokio::{
 /// argument, as the package's scripts recognize a gateway by its command line.
 pub const REPLACES_GATEWAY: &str = "MAINSTAY_REPLACES_GATEWAY";
 
-const FIRST_ID: &str = "gateway";
+const FIRST_GATEWAY_ID: &str = "gateway";
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The delay before a crashed gateway is restarted. It doubles while the crashes continue.
 const FIRST_RESTART_DELAY: Duration = Duration::from_millis(50);
@@ -39,12 +42,13 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// The time limit of a replacement. It is longer than the new gateway's own limit.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(45);
 const REPLACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const CANNOT_HAND_OVER: &str = "it cannot hand its connections over, so replacing it closes them";
+const NO_HAND_OVER_REASON: &str =
+    "it cannot hand its connections over, so replacing it closes them";
 
 /// Whether the instance is a gateway. Several run while one drains: `gateway`, `gateway-2` and so
 /// on.
 pub fn is_gateway(id: &InstanceId) -> bool {
-    id.0.strip_prefix(FIRST_ID).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+    id.0.strip_prefix(FIRST_GATEWAY_ID).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
 pub struct GatewayProcesses {
@@ -78,7 +82,7 @@ impl GatewayProcesses {
             newest: Default::default(),
             failure: Default::default(),
         };
-        let first = InstanceId(FIRST_ID.into());
+        let first = InstanceId(FIRST_GATEWAY_ID.into());
         if processes.running_gateways().await?.contains_key(&first) {
             // Earlier versions let the runtime restart the gateway. This call changes the runtime's
             // record, and does not touch the process.
@@ -124,7 +128,10 @@ impl GatewayProcesses {
 
     pub(crate) async fn state(&self) -> Result<GatewayState> {
         let Some(serving) = self.client.describe().await? else {
-            return Ok(GatewayState { outdated: Some(CANNOT_HAND_OVER.into()), draining: vec![] });
+            return Ok(GatewayState {
+                outdated: Some(NO_HAND_OVER_REASON.into()),
+                draining: vec![],
+            });
         };
         let reason =
             self.failure.lock().clone().unwrap_or_else(|| "Mainstay is about to replace it".into());
@@ -185,7 +192,7 @@ impl GatewayProcesses {
         for id in running.keys() {
             self.runtime.stop(id, StopMode::Kill).await?;
         }
-        let first = newest.insert(InstanceId(FIRST_ID.into()));
+        let first = newest.insert(InstanceId(FIRST_GATEWAY_ID.into()));
         self.runtime.ensure_running(first, &self.spec()).await.map(drop)
     }
 
@@ -275,11 +282,11 @@ impl GatewayProcesses {
 }
 
 fn unused_id(running: &BTreeMap<InstanceId, i32>) -> InstanceId {
-    let mut id = InstanceId(FIRST_ID.into());
+    let mut id = InstanceId(FIRST_GATEWAY_ID.into());
     let mut number = 1;
     while running.contains_key(&id) {
         number += 1;
-        id = InstanceId(format!("{FIRST_ID}-{number}"));
+        id = InstanceId(format!("{FIRST_GATEWAY_ID}-{number}"));
     }
     id
 }

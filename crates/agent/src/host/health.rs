@@ -17,7 +17,7 @@ use tokio::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(30);
 const MAX_CONNECTIONS: usize = 64;
 
@@ -58,7 +58,7 @@ impl Agent {
     }
 
     /// Whether etcd has answered within the last lease period. `None` if there is no etcd.
-    pub(crate) fn etcd_answers(&self) -> Option<bool> {
+    pub(crate) fn is_etcd_answering(&self) -> Option<bool> {
         let coordination = self.failover.setup.lock().coordination.clone();
         coordination.has_etcd().then(|| {
             self.failover
@@ -69,12 +69,12 @@ impl Agent {
     }
 
     async fn check_health(&self) -> Health {
-        timeout(TIMEOUT, self.config.endpoint.is_outdated())
+        timeout(RESPONSE_TIMEOUT, self.config.endpoint.is_outdated())
             .await
             .ok()
             .and_then(Result::ok)
             .ok_or("the gateway does not answer")?;
-        if self.etcd_answers() != Some(false) {
+        if self.is_etcd_answering() != Some(false) {
             return Ok(());
         }
         // Without a majority of etcd, hosts that reach each other still serve. A peer that refuses
@@ -91,7 +91,7 @@ impl Agent {
             .map(is_reachable)
             .collect::<FuturesUnordered<_>>()
             .any(std::future::ready);
-        if timeout(TIMEOUT, reaches_any).await == Ok(true) {
+        if timeout(RESPONSE_TIMEOUT, reaches_any).await == Ok(true) {
             Ok(())
         } else {
             Err("this host reaches no other host")
@@ -108,9 +108,9 @@ async fn accept_connections(listener: TcpListener, health: watch::Receiver<Healt
         };
         let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
         let health = *health.borrow();
-        tokio::spawn(
-            async move { drop((timeout(TIMEOUT, respond(stream, health)).await, permit)) },
-        );
+        tokio::spawn(async move {
+            drop((timeout(RESPONSE_TIMEOUT, respond(stream, health)).await, permit))
+        });
     }
 }
 

@@ -13,7 +13,7 @@ impl Agent {
     /// result of the latest check.
     pub async fn keep_rules_and_limits(self: Arc<Self>) {
         loop {
-            let firewall_problems = self.check_firewall().await;
+            let firewall_problems = self.restore_missing_firewall_tables().await;
             let mut reports = BTreeMap::new();
             for record in self.registry.all() {
                 let limits = self

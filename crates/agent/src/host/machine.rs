@@ -36,7 +36,7 @@ impl Agent {
         needs
             .iter()
             .filter(is_affected)
-            .try_for_each(|need| check_need(need, &host, &verb.settings))
+            .try_for_each(|need| require_host_fits(need, &host, &verb.settings))
             .map(|()| Done {})
     }
 
@@ -146,7 +146,7 @@ fn resource_share(host: &HostResources, nodes: u32, plan: Option<&SizePlan>) -> 
 }
 
 /// Fails if the host is too small for what the settings need.
-fn check_need(
+fn require_host_fits(
     need: &ResourceNeed,
     host: &HostResources,
     settings: &BTreeMap<String, String>,
@@ -228,12 +228,13 @@ mod tests {
             resource,
             settings: vec!["cache"],
         };
-        let refused = check_need(&need(900, Resource::Memory), &host, &settings).unwrap_err();
+        let refused =
+            require_host_fits(&need(900, Resource::Memory), &host, &settings).unwrap_err();
         assert_eq!(refused.field.as_deref(), Some("settings.cache"));
         assert!(refused.message.contains("cache=900GB"), "{}", refused.message);
         assert!(refused.message.contains("20"), "{}", refused.message);
-        assert!(check_need(&need(18, Resource::Memory), &host, &settings).is_ok());
-        assert!(check_need(&need(19, Resource::Memory), &host, &settings).is_err());
-        assert!(check_need(&need(80, Resource::Disk), &host, &settings).is_ok());
+        assert!(require_host_fits(&need(18, Resource::Memory), &host, &settings).is_ok());
+        assert!(require_host_fits(&need(19, Resource::Memory), &host, &settings).is_err());
+        assert!(require_host_fits(&need(80, Resource::Disk), &host, &settings).is_ok());
     }
 }

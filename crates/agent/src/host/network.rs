@@ -95,8 +95,9 @@ impl Agent {
 
     pub(crate) async fn set_standby(&self, verb: SetStandby, _: &CallContext) -> Result<Done> {
         let file = self.config.data_dir.join(STANDBY_FILE);
-        blocking(move || {
-            verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))
+        blocking(move || match verb.standby {
+            Some(standby) => write_json(&file, &standby),
+            None => remove_file(&file),
         })
         .await?;
         Ok(Done {})
@@ -118,10 +119,11 @@ impl Agent {
             .set_tunnels(&expanded.tunnels)
             .await
             .map(|problems| expanded.problems_by_node(problems));
-        let needs_newer_gateway = result
-            .as_ref()
-            .map_or_else(|e| e.kind == ErrorKind::Malformed, |_| verb.tunnels.floating.is_some());
-        if needs_newer_gateway && self.old_gateway().await.is_some() {
+        let needs_newer_gateway = match &result {
+            Ok(_) => verb.tunnels.floating.is_some(),
+            Err(e) => e.kind == ErrorKind::Malformed,
+        };
+        if needs_newer_gateway && self.old_gateway_pid().await.is_some() {
             let replace = ActionKind::ReplaceGateway.action();
             let message = format!(
                 "the gateway was started by an older version of Mainstay and cannot connect hosts \
@@ -156,10 +158,12 @@ impl Agent {
 
     /// Returns the process ID of a gateway that an older version has started. Such a gateway is
     /// replaced only on request, as clients are connected through it.
-    pub(crate) async fn old_gateway(&self) -> Option<i32> {
+    pub(crate) async fn old_gateway_pid(&self) -> Option<i32> {
         let answer =
             tokio::time::timeout(GATEWAY_TIMEOUT, self.config.endpoint.is_outdated()).await;
-        answer.ok()?.ok().filter(|is_outdated| *is_outdated)?;
+        if !matches!(answer, Ok(Ok(true))) {
+            return None;
+        }
         self.config.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }
 }

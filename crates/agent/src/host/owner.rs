@@ -73,12 +73,12 @@ impl Owner {
 
     fn can_enter(&self, dir: &Path) -> bool {
         let Ok(metadata) = dir.metadata() else { return false };
-        let bit = match (metadata.uid() == self.uid, metadata.gid() == self.gid) {
+        let execute_bit = match (metadata.uid() == self.uid, metadata.gid() == self.gid) {
             (true, _) => 0o100,
             (_, true) => 0o010,
             _ => 0o001,
         };
-        self.uid == 0 || metadata.mode() & bit != 0
+        self.uid == 0 || metadata.mode() & execute_bit != 0
     }
 
     fn access_error(&self, dir: &Path) -> Error {

@@ -48,7 +48,7 @@ impl Agent {
         let missing_address = self.missing_address();
         Ok(HostReport {
             first_host_silent_seconds,
-            etcd_answers: self.etcd_answers(),
+            etcd_answers: self.is_etcd_answering(),
             nodes,
             primaries,
             missing_address,

@@ -6,14 +6,14 @@ use mainstay_model::Result;
 use mainstay_rpc::verbs::{ExamineHost, HostSetup};
 use std::{path::Path, time::Duration};
 
-const TIMEDATECTL: [&str; 2] = ["/usr/bin/timedatectl", "/bin/timedatectl"];
+const TIMEDATECTL_PATHS: [&str; 2] = ["/usr/bin/timedatectl", "/bin/timedatectl"];
 /// A directory that exists if systemd is the init system.
-const SYSTEMD_RUNS: &str = "/run/systemd/system";
+const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Agent {
     pub(crate) async fn examine_host(&self, _: ExamineHost, _: &CallContext) -> Result<HostSetup> {
-        if !Path::new(SYSTEMD_RUNS).is_dir() {
+        if !Path::new(SYSTEMD_RUNTIME_DIR).is_dir() {
             return Ok(HostSetup::default());
         }
         let cgroups = std::fs::read_to_string("/proc/self/cgroup").ok();
@@ -24,7 +24,7 @@ impl Agent {
     /// Asks systemd, which reads the state from the kernel. So the answer also holds for chrony and
     /// ntpd.
     async fn is_clock_synchronized(&self) -> Option<bool> {
-        let program = TIMEDATECTL.iter().map(Path::new).find(|path| path.exists())?;
+        let program = TIMEDATECTL_PATHS.iter().map(Path::new).find(|path| path.exists())?;
         let command = ToolCommand {
             timeout: CLOCK_TIMEOUT,
             ..ToolCommand::new(program.into(), ["show", "--property=NTPSynchronized", "--value"])

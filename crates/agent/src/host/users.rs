@@ -4,6 +4,8 @@
 //! Earlier versions ran every cluster as the user of its engine's package. A node whose directory
 //! belongs to that user keeps the user until `SwitchOsUser`. So do nodes that are added to its
 //! cluster on this host, as some tools read the files of other nodes.
+//!
+//! A companion is a second server that some engines run beside each node, such as a web interface.
 
 use crate::{
     agent::Agent,
@@ -206,10 +208,12 @@ impl Agent {
         });
         for owner in Vec::from_iter(unused.filter_map(|kind| self.cluster_user(cluster, *kind))) {
             let output = self.config.runtime.exec(user_tool("userdel", &[owner.name()])).await;
-            if let Some(reason) = output.map_or_else(
-                |e| Some(e.message),
-                |output| (output.status != 0).then_some(output.stderr),
-            ) {
+            let failure = match output {
+                Ok(output) if output.status == 0 => None,
+                Ok(output) => Some(output.stderr),
+                Err(e) => Some(e.message),
+            };
+            if let Some(reason) = failure {
                 tracing::warn!(
                     "the user {0} is no longer used; delete it with `userdel {0}`: {1}",
                     owner.name(),
