@@ -74,7 +74,12 @@ impl<'a> Search<'a> {
         let next = match self.format.map_or(unknown, |format| format.parse_line(line)) {
             LogLine::Ignored => return Ok(()),
             LogLine::Begins { at, severity, is_slow } => Some(PartialLogEntry {
-                entry: LogEntry { at, severity: severity.into(), slow: is_slow, text: String::new() },
+                entry: LogEntry {
+                    at,
+                    severity: severity.into(),
+                    slow: is_slow,
+                    text: String::new(),
+                },
                 ..PartialLogEntry::default()
             }),
             LogLine::Continues(at) => {
@@ -107,7 +112,7 @@ impl<'a> Search<'a> {
     }
 
     /// Passes an entry that is not from a file to `sink`, if it matches.
-    pub fn check_entry(&self, entry: LogEntry, sink: &mut Sink<'_>) -> io::Result<()> {
+    pub fn emit_entry_if_matching(&self, entry: LogEntry, sink: &mut Sink<'_>) -> io::Result<()> {
         self.emit_if_matching(PartialLogEntry { entry, ..PartialLogEntry::default() }, sink)
     }
 

@@ -31,7 +31,7 @@ const DOWNLOADED_ENTRY_BYTES: usize = 60 << 10;
 /// The most bytes of each log in one reply.
 const MAX_REPLY_BYTES: usize = 1 << 20;
 
-/// The places of a node's server log and slow log.
+/// The locations of a node's server log and slow log.
 struct NodeLogs {
     engine: Arc<dyn Engine>,
     server: PathBuf,
@@ -201,7 +201,9 @@ impl NodeLogs {
             .slow_in_memory
             .iter()
             .filter(|(number, _)| *number >= first_unseen || end < first_unseen);
-        unseen.try_for_each(|(_, entry)| search.check_entry(entry.clone(), sink)).map(|()| end)
+        unseen
+            .try_for_each(|(_, entry)| search.emit_entry_if_matching(entry.clone(), sink))
+            .map(|()| end)
     }
 }
 

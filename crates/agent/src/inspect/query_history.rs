@@ -14,6 +14,7 @@ use std::{
     path::PathBuf,
 };
 
+const MICROS_PER_DAY: i64 = 86_400_000_000;
 const RETENTION_DAYS: i64 = 7;
 /// How many top queries an interval and a reply have.
 const TOP_COUNT: usize = 50;
@@ -22,7 +23,13 @@ const MAX_POINTS: usize = 300;
 /// The calls, seconds and rows of each query, as the server had counted them at one moment.
 pub(super) struct Totals {
     pub at: Time,
-    by_query: HashMap<String, (u64, f64, u64)>,
+    by_query: HashMap<String, QueryTotals>,
+}
+
+struct QueryTotals {
+    calls: u64,
+    seconds: f64,
+    rows: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,7 +64,14 @@ impl Totals {
             by_query: stats
                 .iter()
                 .map(|query| {
-                    (query.id.clone(), (query.calls, query.total_seconds, query.rows.unwrap_or(0)))
+                    (
+                        query.id.clone(),
+                        QueryTotals {
+                            calls: query.calls,
+                            seconds: query.total_seconds,
+                            rows: query.rows.unwrap_or(0),
+                        },
+                    )
                 })
                 .collect(),
         }
@@ -66,8 +80,9 @@ impl Totals {
     /// Returns the interval from these totals to `stats`. If a total has fallen, the server has
     /// forgotten the query and counts from zero.
     ///
-    /// Besides its top queries, the interval has up to as many queries from `followed`. Otherwise
-    /// the trend of a query would end when the query becomes fast.
+    /// Besides its top queries, the interval has up to as many queries from
+    /// `query_ids_stored_today`. Otherwise the trend of a query would end when the query becomes
+    /// fast.
     pub fn interval_until(
         &self,
         stats: Vec<QueryStats>,
@@ -77,9 +92,9 @@ impl Totals {
         let subtract_totals = |query: QueryStats| match self
             .by_query
             .get(&query.id)
-            .filter(|(calls, ..)| *calls <= query.calls)
+            .filter(|before| before.calls <= query.calls)
         {
-            Some((calls, seconds, rows)) => QueryStats {
+            Some(QueryTotals { calls, seconds, rows }) => QueryStats {
                 calls: query.calls - calls,
                 total_seconds: (query.total_seconds - seconds).max(0.0),
                 rows: query.rows.map(|now| now.saturating_sub(*rows)),
@@ -103,11 +118,17 @@ impl Totals {
 pub(super) struct QueryHistoryFiles {
     dir: PathBuf,
     /// The current day, and the IDs of the queries whose text that day's file has.
-    written: Mutex<(i64, HashSet<String>)>,
+    written: Mutex<WrittenToday>,
 }
 
-fn day(at: Time) -> i64 {
-    at.micros().div_euclid(86_400_000_000)
+#[derive(Default)]
+struct WrittenToday {
+    day: i64,
+    query_ids: HashSet<String>,
+}
+
+fn day_number(at: Time) -> i64 {
+    at.micros().div_euclid(MICROS_PER_DAY)
 }
 
 impl QueryHistoryFiles {
@@ -120,8 +141,8 @@ impl QueryHistoryFiles {
     }
 
     /// Returns the IDs of the queries that were stored today.
-    pub fn followed(&self) -> HashSet<String> {
-        self.written.lock().1.clone()
+    pub fn query_ids_stored_today(&self) -> HashSet<String> {
+        self.written.lock().query_ids.clone()
     }
 
     fn day_files(&self) -> impl Iterator<Item = (i64, PathBuf)> {
@@ -130,19 +151,19 @@ impl QueryHistoryFiles {
     }
 
     pub fn append(&self, mut interval: Interval) -> Result<()> {
-        let today = day(interval.to);
+        let today = day_number(interval.to);
         let mut written = self.written.lock();
-        if written.0 != today {
+        if written.day != today {
             create_dir_with_mode(&self.dir, 0o700)?;
             self.day_files()
                 .filter(|(day, _)| *day < today - RETENTION_DAYS)
                 .try_for_each(|(_, file)| fs::remove_file(file))?;
-            *written = (today, HashSet::new());
+            *written = WrittenToday { day: today, query_ids: HashSet::new() };
         }
         interval
             .queries
             .iter_mut()
-            .filter(|query| written.1.contains(&query.id))
+            .filter(|query| written.query_ids.contains(&query.id))
             .for_each(|query| query.query = None);
         // The line starts with a line break, as a crash may have cut the line before.
         let line = format!("\n{}", serde_json::to_string(&interval).map_err(Error::internal)?);
@@ -153,7 +174,7 @@ impl QueryHistoryFiles {
             .open(&path)
             .and_then(|mut file| file.write_all(line.as_bytes()))
             .map_err(|e| error_at(&path, e))?;
-        written.1.extend(interval.queries.into_iter().map(|query| query.id));
+        written.query_ids.extend(interval.queries.into_iter().map(|query| query.id));
         Ok(())
     }
 
@@ -166,7 +187,9 @@ impl QueryHistoryFiles {
     ) -> impl Iterator<Item = Interval> {
         let files = self
             .day_files()
-            .filter(move |(file_day, _)| (day(since)..=day(until) + 1).contains(file_day))
+            .filter(move |(file_day, _)| {
+                (day_number(since)..=day_number(until) + 1).contains(file_day)
+            })
             .filter_map(|(_, file)| fs::File::open(file).ok());
         let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
         lines.filter_map(|line| serde_json::from_slice::<Interval>(&line).ok()).chain(latest)
@@ -311,7 +334,11 @@ mod tests {
         for (n, stats) in [(0, with(1)), (5, with(900)), (10, with(2)), (15, vec![query("b", 1)])] {
             let before = Totals::new(&[], minute(n));
             history
-                .append(before.interval_until(stats, minute(n + 5), &history.followed()))
+                .append(before.interval_until(
+                    stats,
+                    minute(n + 5),
+                    &history.query_ids_stored_today(),
+                ))
                 .unwrap();
         }
         let (sum, points) = history.trend("a", (minute(0), minute(20)), None).unwrap();

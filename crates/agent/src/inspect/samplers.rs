@@ -160,7 +160,10 @@ impl Sampler {
             StatementStats::Recorded { all: stats, uptime_seconds } => {
                 let before = stored_totals
                     .get_or_insert_with(|| self.first_totals(&stats, uptime_seconds, now));
-                (Some(before.interval_until(stats, now, &self.history.followed())), None)
+                (
+                    Some(before.interval_until(stats, now, &self.history.query_ids_stored_today())),
+                    None,
+                )
             }
         })
     }
@@ -233,7 +236,7 @@ impl Sampler {
             return Ok(());
         };
         let totals = Totals::new(&stats, now);
-        let interval = before.interval_until(stats, now, &self.history.followed());
+        let interval = before.interval_until(stats, now, &self.history.query_ids_stored_today());
         let history = self.history.clone();
         blocking(move || history.append(interval)).await?;
         *stored_totals = Some(totals);

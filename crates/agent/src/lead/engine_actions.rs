@@ -92,7 +92,9 @@ impl Agent {
             // Logins are slow, so the session stays.
             return observe_through(monitor.as_ref()).await;
         }
-        session.take_if(|_| probed.state != EngineState::Unknown);
+        if probed.state != EngineState::Unknown {
+            *session = None;
+        }
         let engine = match (probed.state, probed.role) {
             (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
             (EngineState::Starting, _) => Engine::Starting,
@@ -131,7 +133,7 @@ impl Agent {
 
     /// Checks whether an engine that did not answer a probe is alive, busy or neither.
     /// `cpu_seconds` is what the engine had used at the last call.
-    pub(crate) async fn sign_of_life(
+    pub(crate) async fn detect_sign_of_life(
         &self,
         id: &NodeId,
         probed_at: Instant,
@@ -152,7 +154,7 @@ impl Agent {
 
     /// Returns the final position of a replica, once it has noticed that it is cut off and its
     /// position no longer changes.
-    pub(crate) async fn sealed_position(&self, id: &NodeId) -> Result<WalPosition> {
+    pub(crate) async fn wait_for_final_position(&self, id: &NodeId) -> Result<WalPosition> {
         let record = self.registry.get(id)?;
         let engine = self.engine(&record.plan.engine)?;
         let position_if_cut_off = async || {

@@ -5,7 +5,7 @@
 use crate::{
     agent::Agent,
     host::files::blocking,
-    lead::{lease_thread::PRIORITY, state::Setup},
+    lead::{lease_thread::LEASE_NICE_VALUE, state::Setup},
     node::volumes::remove_tree,
 };
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-const INSTANCE: &str = "etcd";
+const ETCD_INSTANCE_ID: &str = "etcd";
 
 impl Agent {
     pub(crate) fn etcd_program(&self) -> Option<PathBuf> {
@@ -48,7 +48,7 @@ impl Agent {
     /// Starts etcd if this host is a member, and removes it otherwise.
     pub(crate) async fn reconcile_etcd(&self) -> Result<()> {
         let setup = self.failover.setup.lock().clone();
-        let id = InstanceId(INSTANCE.into());
+        let id = InstanceId(ETCD_INSTANCE_ID.into());
         if !setup.own.as_ref().is_some_and(|own_host| setup.coordination.etcd.contains(own_host)) {
             return self.remove_etcd().await;
         }
@@ -67,7 +67,7 @@ impl Agent {
                 .pid;
             if let Some(group) = pid.and_then(rustix::process::Pid::from_raw) {
                 // Without the right to raise it, etcd keeps the usual priority.
-                let _ = rustix::process::setpriority_pgrp(Some(group), PRIORITY);
+                let _ = rustix::process::setpriority_pgrp(Some(group), LEASE_NICE_VALUE);
             }
         }
         Ok(())
@@ -75,7 +75,7 @@ impl Agent {
 
     /// Stops etcd, which closes its connections. [`Agent::reconcile_etcd`] starts it again.
     pub(crate) async fn stop_etcd(&self) -> Result<()> {
-        self.config.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await
+        self.config.runtime.stop(&InstanceId(ETCD_INSTANCE_ID.into()), StopMode::Kill).await
     }
 
     /// Stops etcd, and deletes its data.

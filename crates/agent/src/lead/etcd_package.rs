@@ -15,15 +15,19 @@ const SYSTEMCTL: &str = "/usr/bin/systemctl";
 /// The arguments wait for the package lock, as a new machine may still be installing its updates.
 const INSTALL_ARGS: &str =
     "-q -y -o DPkg::Lock::Timeout=240 install --no-install-recommends --no-remove etcd-server";
-const TIMEOUT: Duration = Duration::from_secs(300);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 const UPDATE_ATTEMPTS: u64 = 4;
 
 impl Agent {
     pub(crate) async fn install_etcd(&self, _: InstallEtcd, context: &CallContext) -> Result<Done> {
         let _lock = self.locks.acquire("etcd-package".to_string(), &context.progress).await?;
         if let Some(program) = self.etcd_program() {
-            self.check_etcd_version(&program.to_string_lossy(), "--version", "etcd Version: ")
-                .await?;
+            self.require_supported_etcd_version(
+                &program.to_string_lossy(),
+                "--version",
+                "etcd Version: ",
+            )
+            .await?;
             return Ok(Done {});
         }
         if !is_root() || !Path::new(APT).exists() {
@@ -32,7 +36,7 @@ impl Agent {
                 "Mainstay installs it only as root, with apt",
             ));
         }
-        self.check_etcd_package().await?;
+        self.require_supported_etcd_package().await?;
         if Path::new("/run/systemd/system").exists() {
             // The package would start a server of its own, without a password.
             self.run_as_root(SYSTEMCTL, "mask etcd.service").await?;
@@ -44,20 +48,25 @@ impl Agent {
                 tokio::time::sleep(Duration::from_secs(5 * attempt)).await;
                 context.progress.start_phase("updating the lists of packages");
                 let _ = self.run_as_root(APT, "-q update").await;
-                self.check_etcd_package().await?;
+                self.require_supported_etcd_package().await?;
                 installed = self.run_as_root(APT, INSTALL_ARGS).await;
             }
         }
         installed.map(|_| Done {})
     }
 
-    async fn check_etcd_package(&self) -> Result<()> {
-        self.check_etcd_version(APT_CACHE, "policy etcd-server", "Candidate: ").await
+    async fn require_supported_etcd_package(&self) -> Result<()> {
+        self.require_supported_etcd_version(APT_CACHE, "policy etcd-server", "Candidate: ").await
     }
 
     /// Fails if the command prints, after `label`, a version that failover cannot rely on. A
     /// version that cannot be read here is checked when etcd runs.
-    async fn check_etcd_version(&self, program: &str, args: &str, label: &str) -> Result<()> {
+    async fn require_supported_etcd_version(
+        &self,
+        program: &str,
+        args: &str,
+        label: &str,
+    ) -> Result<()> {
         let output = self.run_as_root(program, args).await.unwrap_or_default();
         let version = output.lines().find_map(|line| line.trim().strip_prefix(label));
         match version
@@ -84,7 +93,7 @@ impl Agent {
             .runtime
             .exec(ToolCommand {
                 env,
-                timeout: TIMEOUT,
+                timeout: COMMAND_TIMEOUT,
                 ..ToolCommand::new(program.into(), args.split(' '))
             })
             .await?;

@@ -7,7 +7,7 @@ use tokio::{
 };
 
 /// The nice value of the lease thread, and of this host's member of etcd.
-pub(crate) const PRIORITY: i32 = -10;
+pub(crate) const LEASE_NICE_VALUE: i32 = -10;
 
 /// A runtime with one thread. Its tasks end when it is dropped.
 pub(crate) struct LeaseThread(Option<Runtime>);
@@ -15,7 +15,7 @@ pub(crate) struct LeaseThread(Option<Runtime>);
 impl LeaseThread {
     /// Starts the thread. If that fails, the caller's runtime is used in its place.
     pub fn start() -> LeaseThread {
-        let raise_priority = || _ = rustix::process::setpriority_process(None, PRIORITY);
+        let raise_priority = || _ = rustix::process::setpriority_process(None, LEASE_NICE_VALUE);
         let built = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("renewals")

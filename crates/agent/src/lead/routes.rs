@@ -1,5 +1,9 @@
 //! Applies the control plane's routes to this host's endpoints, with the primary taken from the
 //! cluster's leader key.
+//!
+//! A cluster's leader key is its record in etcd, which names the primary. Its epoch grows with each
+//! change of the primary. The latest value that this host has read is the field `seen`. A paused
+//! key leaves the roles to the control plane.
 
 use crate::{agent::Agent, lead::state::ClusterLeadership};
 use mainstay_gateway::boot_time;
@@ -67,9 +71,9 @@ impl Agent {
         cluster: &ClusterId,
         value: &VersionedRecord,
     ) -> Result<()> {
-        for local in self.failover.nodes_of(cluster) {
-            local.machine.lock().saw(value, boot_time());
-            local.wake.notify_one();
+        for failover_node in self.failover.nodes_of(cluster) {
+            failover_node.machine.lock().saw(value, boot_time());
+            failover_node.wake.notify_one();
         }
         let _lock = self.failover.cluster_lock.lock().await;
         let Some(mut leadership) = self.failover.leadership(cluster) else { return Ok(()) };

@@ -1,5 +1,14 @@
 //! Runs the failover state machine of one node: feeds it events, and performs the actions that it
 //! returns.
+//!
+//! A cluster's leader key is its record in etcd, which names the primary. Its epoch grows with each
+//! change of the primary. A gate is a rule in the gateway, the proxy in front of the nodes: it lets
+//! connections to a node pass only until the primary's lease ends. Before an election, a replica is
+//! sealed: it is cut off from the old primary, so that its position is final. A promise is a
+//! replica's word to the primary that it will not take over for a while.
+//!
+//! The machine's field `kept` is its durable state, in which `led` is set while the node counts as
+//! the primary.
 
 use crate::{
     agent::Agent,
@@ -28,6 +37,8 @@ const LONG_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Gates are sent again after this many milliseconds, as a gateway that was restarted has closed
 /// them.
 const GATE_RESEND_MS: u64 = 1000;
+/// The end of a lease that has always expired, which keeps a gate closed.
+const ALWAYS_EXPIRED: u64 = 0;
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl FailoverNode {
@@ -41,15 +52,15 @@ impl FailoverNode {
 impl Agent {
     /// Probes the node and runs its state machine, until the node is removed or is no longer a
     /// member.
-    pub(crate) async fn run_failover_machine(self: &Arc<Self>, local: &Arc<FailoverNode>) {
+    pub(crate) async fn run_failover_machine(self: &Arc<Self>, failover_node: &Arc<FailoverNode>) {
         let probing = async {
             let mut hang_detector = HangDetector::default();
             let mut session = None;
             let mut cpu_seconds = None;
-            while let Some(members) = self.current_members(local) {
+            while let Some(members) = self.current_members(failover_node) {
                 let epoch = || {
                     self.failover
-                        .leadership(&local.cluster)
+                        .leadership(&failover_node.cluster)
                         .and_then(|leadership| leadership.seen)
                         .map(|known| (known.record.epoch, known.record.phase))
                 };
@@ -57,26 +68,31 @@ impl Agent {
                 let probed_at = boot_time();
                 let started_at = Instant::now();
                 let observation = self
-                    .observe_for_failover(&local.id, &members, &mut session)
+                    .observe_for_failover(&failover_node.id, &members, &mut session)
                     .await
                     .unwrap_or_default();
                 let ended_at = boot_time();
                 let sign = if observation.engine == Engine::Unknown {
-                    self.sign_of_life(&local.id, started_at, &mut cpu_seconds).await
+                    self.detect_sign_of_life(&failover_node.id, started_at, &mut cpu_seconds).await
                 } else {
                     Sign::Alive
                 };
-                let observation =
-                    hang_detector.judge(observation, sign, self.timing(), (probed_at, ended_at));
+                let observation = hang_detector.judge(
+                    observation,
+                    sign,
+                    self.failover_timing(),
+                    (probed_at, ended_at),
+                );
                 let pause = if observation.engine == (Engine::Replica { is_connected: true }) {
                     LONG_PROBE_INTERVAL
                 } else {
                     SHORT_PROBE_INTERVAL
                 };
-                local.update(|machine, now| machine.looked(observation, now));
+                failover_node.update(|machine, now| machine.looked(observation, now));
+                // The pause ends early if the leader key changes or a probe is requested.
                 let _ = timeout(pause, async {
                     while epoch() == before
-                        && timeout(STEP_INTERVAL, local.probe_now.notified()).await.is_err()
+                        && timeout(STEP_INTERVAL, failover_node.probe_now.notified()).await.is_err()
                     {
                     }
                 })
@@ -85,7 +101,7 @@ impl Agent {
         };
         let mut stepping = JoinSet::new();
         stepping.spawn_on(
-            self.clone().run_steps(local.clone(), Handle::current()),
+            self.clone().run_steps(failover_node.clone(), Handle::current()),
             &self.failover.lease_runtime(),
         );
         tokio::select! { () = probing => {}, Some(ended) = stepping.join_next() => resume_panic(ended) }
@@ -94,26 +110,26 @@ impl Agent {
 
     /// Returns the members of the node's cluster, or `None` once the node takes no part in
     /// failover.
-    fn current_members(&self, local: &FailoverNode) -> Option<ClusterMembers> {
+    fn current_members(&self, failover_node: &FailoverNode) -> Option<ClusterMembers> {
         let takes_part = |members: &ClusterMembers| {
-            members.nodes.contains_key(&local.id) || local.machine.lock().kept.led.is_some()
+            members.nodes.contains_key(&failover_node.id)
+                || failover_node.machine.lock().kept.led.is_some()
         };
         self.failover
-            .leadership(&local.cluster)
+            .leadership(&failover_node.cluster)
             .map(|leadership| leadership.members)
-            .filter(|members| takes_part(members) && self.registry.get(&local.id).is_ok())
+            .filter(|members| takes_part(members) && self.registry.get(&failover_node.id).is_ok())
     }
 
     /// Steps the state machine, and performs its actions. Actions on the engine run on
     /// `main_runtime`, so that they delay no renewal and no process inherits this thread's
     /// priority.
-    async fn run_steps(self: Arc<Self>, local: Arc<FailoverNode>, main_runtime: Handle) {
-        while let Some(members) = self.current_members(&local) {
-            let actions = local.machine.lock().step(&members, boot_time());
-            let applied = self
-                .save_and_set_gates(&local)
-                .await
-                .inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
+    async fn run_steps(self: Arc<Self>, failover_node: Arc<FailoverNode>, main_runtime: Handle) {
+        while let Some(members) = self.current_members(&failover_node) {
+            let actions = failover_node.machine.lock().step(&members, boot_time());
+            let applied = self.save_and_set_gates(&failover_node).await.inspect_err(
+                |e| tracing::warn!(node = %failover_node.id, "failover is held up: {e}"),
+            );
             for action in actions {
                 let runtime = if matches!(action, Action::Write { .. } | Action::Promise { .. }) {
                     Handle::current()
@@ -121,30 +137,30 @@ impl Agent {
                     main_runtime.clone()
                 };
                 runtime.spawn(self.clone().perform_action(
-                    local.clone(),
+                    failover_node.clone(),
                     members.clone(),
                     action,
                     applied.is_ok(),
                 ));
             }
-            let _ = timeout(STEP_INTERVAL, local.wake.notified()).await;
+            let _ = timeout(STEP_INTERVAL, failover_node.wake.notified()).await;
         }
     }
 
     /// Saves the state machine's durable state, then sets the gates.
-    pub(crate) async fn save_and_set_gates(&self, local: &FailoverNode) -> Result<()> {
-        let mut applied = local.applied.lock().await;
+    pub(crate) async fn save_and_set_gates(&self, failover_node: &FailoverNode) -> Result<()> {
+        let mut applied = failover_node.applied.lock().await;
         let (durable, own_gate) = {
-            let machine = local.machine.lock();
+            let machine = failover_node.machine.lock();
             (machine.kept.clone(), machine.own_gate())
         };
         // A gate is closed even if the disk is full, but opened only after the state was saved.
         let saved = if durable == applied.durable {
             Ok(())
         } else {
-            self.failover.save(local.id.as_str(), Some(durable.clone())).await
+            self.failover.save(failover_node.id.as_str(), Some(durable.clone())).await
         };
-        let plan = self.registry.get(&local.id)?.plan;
+        let plan = self.registry.get(&failover_node.id)?.plan;
         let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients
             != mainstay_drivers::engine::ClientRouting::ByRole;
         let gates_of = |node: &NodeId, gate: LeaseGate| {
@@ -162,7 +178,11 @@ impl Agent {
                 .collect::<Vec<_>>()
         };
         let mut gates = match own_gate {
-            OwnGate::Unchanged => return saved.map(|()| applied.durable = durable),
+            OwnGate::Unchanged => {
+                saved?;
+                applied.durable = durable;
+                return Ok(());
+            }
             OwnGate::Open => vec![],
             OwnGate::Until(until) => gates_of(
                 &plan.id,
@@ -170,40 +190,51 @@ impl Agent {
             ),
         };
         let cut_off_nodes = durable.cut_off_from.iter().filter_map(|node| {
-            self.failover.leadership(&local.cluster)?.members.nodes.remove_entry(node)
+            self.failover.leadership(&failover_node.cluster)?.members.nodes.remove_entry(node)
         });
         gates.extend(cut_off_nodes.flat_map(|(id, node)| {
-            gates_of(&id, LeaseGate { address: node.address, until: 0, freezes: false })
+            gates_of(
+                &id,
+                LeaseGate { address: node.address, until: ALWAYS_EXPIRED, freezes: false },
+            )
         }));
-        let is_set = applied.gates.as_ref().is_some_and(|(set, set_at)| {
+        let are_gates_current = applied.gates.as_ref().is_some_and(|(set, set_at)| {
             *set == gates && (gates.is_empty() || boot_time() < set_at + GATE_RESEND_MS)
         });
-        if !is_set && (saved.is_ok() || own_gate != OwnGate::Open) {
+        if !are_gates_current && (saved.is_ok() || own_gate != OwnGate::Open) {
             applied.gates = None;
-            self.config.endpoint.set_gates(&local.id, &gates).await?;
+            self.config.endpoint.set_gates(&failover_node.id, &gates).await?;
             applied.gates = Some((gates, boot_time()));
         }
-        saved.map(|()| applied.durable = durable)
+        saved?;
+        applied.durable = durable;
+        Ok(())
     }
 
-    /// Performs one action, and reports its result to the state machine. Unless `is_applied`,
+    /// Performs one action, and reports its result to the state machine. Unless `is_state_applied`,
     /// actions that need the saved state and the gates to be up to date fail without being tried.
     async fn perform_action(
         self: Arc<Self>,
-        local: Arc<FailoverNode>,
+        failover_node: Arc<FailoverNode>,
         members: ClusterMembers,
         action: Action,
-        is_applied: bool,
+        is_state_applied: bool,
     ) {
-        let name = members.nodes.get(&local.id).map_or("a node", |node| &node.name);
+        let name = members.nodes.get(&failover_node.id).map_or("a node", |node| &node.name);
         match action {
             Action::Write { revision, key: record } => {
-                let written =
-                    if is_applied { self.write_key(&local, revision, &record).await } else { None };
-                local.update(|machine, now| machine.wrote(written, now));
+                let written = if is_state_applied {
+                    self.write_key(&failover_node, revision, &record).await
+                } else {
+                    None
+                };
+                failover_node.update(|machine, now| machine.wrote(written, now));
                 if let Some(revision) = written {
                     let _ = self
-                        .apply_leader_key(&local.cluster, &VersionedRecord { revision, record })
+                        .apply_leader_key(
+                            &failover_node.cluster,
+                            &VersionedRecord { revision, record },
+                        )
                         .await;
                 }
             }
@@ -213,21 +244,23 @@ impl Agent {
                         &members,
                         DeferTakeover { node: to.clone(), epoch },
                         &to,
-                        async |verb| self.promise_locally(verb),
+                        async |verb| self.promise_to_defer_takeover(verb),
                     )
                     .await
                     == Some(true)
                 {
-                    local.update(|machine, _| machine.promised(&to, round));
+                    failover_node.update(|machine, _| machine.promised(&to, round));
                 }
             }
             Action::Seal { to, epoch, primary } => {
                 let seal = SealReplica { node: to.clone(), epoch, primary };
                 if let Some(Some(answer)) = self
-                    .call_agent_of(&members, seal, &to, async |verb| self.seal_locally(verb).await)
+                    .call_agent_of(&members, seal, &to, async |verb| {
+                        self.seal_local_replica(verb).await
+                    })
                     .await
                 {
-                    local.update(|machine, _| machine.answered(to, epoch, answer));
+                    failover_node.update(|machine, _| machine.answered(to, epoch, answer));
                 }
             }
             Action::Kill { has_lost } => {
@@ -238,22 +271,22 @@ impl Agent {
                     }
                 };
                 tracing::warn!("{name} {detail}");
-                if self.is_running(&local.id).await.unwrap_or(true) {
+                if self.is_running(&failover_node.id).await.unwrap_or(true) {
                     let kill = Crash {
                         at: (self.config.clock)(),
                         detail: detail.into(),
                         is_noticed_late: false,
                     };
-                    self.failover.kills.lock().insert(local.id.clone(), kill);
+                    self.failover.kills.lock().insert(failover_node.id.clone(), kill);
                 }
                 let _ = self
-                    .kill_node(&local.id)
+                    .kill_node(&failover_node.id)
                     .await
                     .inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }
             Action::Work(engine_action) => {
-                let result = if is_applied {
-                    self.perform_engine_action(&local.id, &engine_action, &members).await
+                let result = if is_state_applied {
+                    self.perform_engine_action(&failover_node.id, &engine_action, &members).await
                 } else {
                     Err(Error::internal("not tried"))
                 };
@@ -261,7 +294,7 @@ impl Agent {
                     "failover: {name}: {engine_action:?}: {}",
                     result.as_ref().map_or_else(|e| &e.message[..], |_| "done")
                 );
-                local.update(|machine, now| machine.worked(result.ok(), now));
+                failover_node.update(|machine, now| machine.worked(result.ok(), now));
             }
         }
     }
@@ -269,7 +302,7 @@ impl Agent {
     /// Replaces the leader key at `revision`. Returns the new revision, or `None` if that failed.
     async fn write_key(
         &self,
-        local: &FailoverNode,
+        failover_node: &FailoverNode,
         revision: i64,
         key: &LeaderRecord,
     ) -> Option<i64> {
@@ -277,7 +310,7 @@ impl Agent {
         let written = match etcd {
             // An answer of an etcd that was replaced meanwhile says nothing about the new one.
             Some(etcd) => etcd
-                .replace(&local.cluster, revision, key)
+                .replace(&failover_node.cluster, revision, key)
                 .await
                 .ok()
                 .flatten()
@@ -305,25 +338,27 @@ impl Agent {
         }
     }
 
-    pub(crate) fn promise_locally(&self, verb: DeferTakeover) -> Result<bool> {
-        Ok(self
-            .failover
-            .node(&verb.node)
-            .is_some_and(|local| local.machine.lock().promise(verb.epoch, boot_time())))
+    pub(crate) fn promise_to_defer_takeover(&self, verb: DeferTakeover) -> Result<bool> {
+        Ok(self.failover.node(&verb.node).is_some_and(|failover_node| {
+            failover_node.machine.lock().promise(verb.epoch, boot_time())
+        }))
     }
 
-    pub(crate) async fn seal_locally(&self, verb: SealReplica) -> Result<Option<ElectionReply>> {
-        let Some(local) = self.failover.node(&verb.node) else { return Ok(None) };
-        if !local.machine.lock().seal(verb.epoch, &verb.primary, boot_time()) {
+    pub(crate) async fn seal_local_replica(
+        &self,
+        verb: SealReplica,
+    ) -> Result<Option<ElectionReply>> {
+        let Some(failover_node) = self.failover.node(&verb.node) else { return Ok(None) };
+        if !failover_node.machine.lock().seal(verb.epoch, &verb.primary, boot_time()) {
             return Ok(None);
         }
-        self.save_and_set_gates(&local).await?;
-        let as_primary = local.machine.lock().as_sealed_primary();
+        self.save_and_set_gates(&failover_node).await?;
+        let as_primary = failover_node.machine.lock().as_sealed_primary();
         if as_primary.is_some() {
             return Ok(as_primary);
         }
         // The request comes twice a second. On a busy host, concurrent probes would all time out.
-        let Ok(_sealing) = local.sealing.try_lock() else { return Ok(None) };
-        Ok(Some(ElectionReply::Replica(self.sealed_position(&verb.node).await?)))
+        let Ok(_sealing) = failover_node.sealing.try_lock() else { return Ok(None) };
+        Ok(Some(ElectionReply::Replica(self.wait_for_final_position(&verb.node).await?)))
     }
 }

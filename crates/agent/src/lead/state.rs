@@ -1,5 +1,11 @@
 //! Holds the agent's failover state, in memory and in `agent/lead/`: the other hosts, and each
 //! cluster's leader key.
+//!
+//! A cluster's leader key is its record in etcd, which names the primary. Its epoch grows with each
+//! change of the primary. A gate is a rule in the gateway, the proxy in front of the nodes: it lets
+//! connections to a node pass only until the primary's lease ends. Before an election, a replica is
+//! sealed: it is cut off from the old primary, so that its position is final. `boot_time` is the
+//! milliseconds since the boot of this host.
 
 use crate::host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json};
 use mainstay_coordination::{DurableState, Etcd, FailoverMachine};
@@ -124,9 +130,11 @@ impl HostFailoverState {
         let dir = self.dir.clone();
         let file = self.dir.join(format!("{name}.json"));
         blocking(move || {
-            create_dir_with_mode(&dir, 0o700).and_then(|()| {
-                value.map_or_else(|| remove_file(&file), |value| write_json(&file, &value))
-            })
+            create_dir_with_mode(&dir, 0o700)?;
+            match value {
+                Some(value) => write_json(&file, &value),
+                None => remove_file(&file),
+            }
         })
         .await
     }
@@ -138,7 +146,9 @@ impl HostFailoverState {
 
     /// Records that the node gets other data, whose settings may make the engine wait for replicas.
     pub fn mark_data_replaced(&self, node: &NodeId) {
-        self.node(node).into_iter().for_each(|local| local.machine.lock().kept.waits = true);
+        if let Some(failover_node) = self.node(node) {
+            failover_node.machine.lock().kept.waits = true;
+        }
     }
 
     pub fn leadership(&self, cluster: &ClusterId) -> Option<ClusterLeadership> {
@@ -150,14 +160,19 @@ impl HostFailoverState {
     }
 
     pub fn nodes_of(&self, cluster: &ClusterId) -> Vec<Arc<FailoverNode>> {
-        self.nodes.lock().values().filter(|local| local.cluster == *cluster).cloned().collect()
+        self.nodes
+            .lock()
+            .values()
+            .filter(|failover_node| failover_node.cluster == *cluster)
+            .cloned()
+            .collect()
     }
 
     /// Records that the node was fenced. It is started again only with other data, whatever the
     /// leader key says.
     pub async fn mark_fenced(&self, node: &NodeId, endpoint: &dyn GatewayControl) -> Result<()> {
-        if let Some(local) = self.node(node) {
-            local.machine.lock().fenced();
+        if let Some(failover_node) = self.node(node) {
+            failover_node.machine.lock().fenced();
         } else if self.saved_state(node)? != DurableState::default() {
             endpoint.set_gates(node, &[]).await?;
             self.save::<DurableState>(node.as_str(), None).await?;
@@ -168,7 +183,9 @@ impl HostFailoverState {
     /// Whether the node may be started. A primary that another node may have replaced must not.
     pub fn may_run(&self, node: &NodeId) -> bool {
         match self.node(node) {
-            Some(local) => local.machine.lock().may_run(mainstay_gateway::boot_time()),
+            Some(failover_node) => {
+                failover_node.machine.lock().may_run(mainstay_gateway::boot_time())
+            }
             None => self.saved_state(node).is_ok_and(|saved| saved.led.is_none()),
         }
     }

@@ -1,4 +1,12 @@
 //! The failover verbs that the control plane and other agents call.
+//!
+//! A cluster's leader key is its record in etcd, which names the primary. Its epoch grows with each
+//! change of the primary. The incarnation is a number that grows each time etcd is rebuilt. A gate
+//! is a rule in the gateway, the proxy in front of the nodes: it lets connections to a node pass
+//! only until the primary's lease ends.
+//!
+//! A state machine's field `kept` is its durable state, in which `led` is set while the node counts
+//! as the primary.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -20,8 +28,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How often a change of a leader key is tried, as the primary renews the key all the time.
-const ATTEMPTS: usize = 6;
-const MODE_TIMEOUT: Duration = Duration::from_secs(5);
+const KEY_CHANGE_ATTEMPTS: usize = 6;
+const REPLICATION_MODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Agent {
     /// Returns the other hosts of the installation that this host knows of.
@@ -80,23 +88,27 @@ impl Agent {
     /// continues if the control plane names it, and is fenced otherwise.
     async fn begin_incarnation(&self, primaries: &[NodeId]) -> Result<()> {
         let locals: Vec<_> = self.failover.nodes.lock().values().cloned().collect();
-        for local in locals {
-            let before = local.machine.lock().kept.clone();
+        for failover_node in locals {
+            let before = failover_node.machine.lock().kept.clone();
             if let Some(leadership) = self
                 .failover
-                .leadership(&local.cluster)
-                .filter(|_| before.led.is_some() && !primaries.contains(&local.id))
+                .leadership(&failover_node.cluster)
+                .filter(|_| before.led.is_some() && !primaries.contains(&failover_node.id))
             {
-                self.perform_engine_action(&local.id, &EngineAction::Fence, &leadership.members)
-                    .await?;
+                self.perform_engine_action(
+                    &failover_node.id,
+                    &EngineAction::Fence,
+                    &leadership.members,
+                )
+                .await?;
             }
-            *local.machine.lock() = FailoverMachine::new(
-                local.id.clone(),
+            *failover_node.machine.lock() = FailoverMachine::new(
+                failover_node.id.clone(),
                 DurableState { waits: before.waits, ..DurableState::default() },
-                self.timing(),
+                self.failover_timing(),
                 boot_time(),
             );
-            self.save_and_set_gates(&local).await?;
+            self.save_and_set_gates(&failover_node).await?;
         }
         let _lock = self.failover.cluster_lock.lock().await;
         let clusters: Vec<ClusterLeadership> =
@@ -142,13 +154,12 @@ impl Agent {
         primary: &NodeId,
         members: &ClusterMembers,
     ) -> Result<Done> {
-        let deadline = Instant::now() + MODE_TIMEOUT;
-        self.failover.node(primary).inspect(|local| local.probe_now.notify_one());
+        let deadline = Instant::now() + REPLICATION_MODE_TIMEOUT;
+        self.failover.node(primary).inspect(|failover_node| failover_node.probe_now.notify_one());
         while self.is_running(primary).await?
-            && !self
-                .failover
-                .node(primary)
-                .is_some_and(|local| local.machine.lock().keeps_mode(members, boot_time()))
+            && !self.failover.node(primary).is_some_and(|failover_node| {
+                failover_node.machine.lock().keeps_mode(members, boot_time())
+            })
         {
             match Instant::now() >= deadline {
                 true if members.replication == ReplicationMode::Strict => {
@@ -256,10 +267,11 @@ impl Agent {
                 .ok_or_else(|| Error::unavailable(ErrorCode::KeyChanged, "the primary is changing"))
         };
         let mut result = attempt().await;
-        for _ in 1..ATTEMPTS {
-            if result.is_err() {
-                result = attempt().await;
+        for _ in 1..KEY_CHANGE_ATTEMPTS {
+            if result.is_ok() {
+                break;
             }
+            result = attempt().await;
         }
         if let Ok(Some(value)) = &result {
             self.apply_leader_key(cluster, value).await?;
@@ -272,18 +284,18 @@ impl Agent {
         verb: EnableFailover,
         _: &CallContext,
     ) -> Result<Option<VersionedRecord>> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..KEY_CHANGE_ATTEMPTS {
             // The cluster's members may have just arrived, and the node's state machine starts a
             // moment later.
             if self.failover.node(&verb.node).is_none() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
-        let local = self
+        let failover_node = self
             .failover
             .node(&verb.node)
             .filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
-        let local = local.ok_or_else(|| {
+        let failover_node = failover_node.ok_or_else(|| {
             Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet")
         })?;
         let first_key = |before: Option<&LeaderRecord>| {
@@ -293,7 +305,7 @@ impl Agent {
                 verb.replication,
             )
         };
-        self.change_leader_key(&local.cluster, |before| {
+        self.change_leader_key(&failover_node.cluster, |before| {
             before.is_none_or(|key| key.paused).then(|| first_key(before))
         })
         .await
@@ -327,12 +339,12 @@ impl Agent {
             })
         };
         let value = self.change_leader_key(&verb.cluster, pause).await?;
-        if let Some(local) = self
+        if let Some(failover_node) = self
             .failover
             .node(&verb.node)
             .filter(|_| value.as_ref().is_some_and(|value| value.record.paused))
         {
-            self.save_and_set_gates(&local).await?;
+            self.save_and_set_gates(&failover_node).await?;
         }
         Ok(value)
     }
@@ -342,7 +354,7 @@ impl Agent {
         verb: DeferTakeover,
         _: &CallContext,
     ) -> Result<bool> {
-        self.promise_locally(verb)
+        self.promise_to_defer_takeover(verb)
     }
 
     pub(crate) async fn seal_replica(
@@ -350,6 +362,6 @@ impl Agent {
         verb: SealReplica,
         _: &CallContext,
     ) -> Result<Option<ElectionReply>> {
-        self.seal_locally(verb).await
+        self.seal_local_replica(verb).await
     }
 }

@@ -1,5 +1,9 @@
 //! The background loops of failover: poll etcd, keep this host's etcd member running, and run a
 //! state machine for each node.
+//!
+//! A cluster's leader key is its record in etcd, which names the primary. Its epoch grows with each
+//! change of the primary. A gate is a rule in the gateway, the proxy in front of the nodes: it lets
+//! connections to a node pass only until the primary's lease ends.
 
 use crate::{
     agent::Agent,
@@ -16,6 +20,8 @@ use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
+/// The revision of etcd from which all keys are read, and not only the changed ones.
+const READ_ALL_KEYS: i64 = 0;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Agent {
@@ -92,7 +98,7 @@ impl Agent {
     async fn poll_leader_keys(self: Arc<Self>) {
         // All keys are read again for another etcd, and for clusters and nodes that are new on this
         // host.
-        let mut revision = 0;
+        let mut revision = READ_ALL_KEYS;
         let mut last_scope = (0, vec![], vec![]);
         loop {
             sleep(POLL_INTERVAL).await;
@@ -103,10 +109,10 @@ impl Agent {
             let scope = (
                 incarnation,
                 self.failover.clusters.lock().keys().cloned().collect(),
-                local_nodes.iter().map(|local| local.id.clone()).collect(),
+                local_nodes.iter().map(|failover_node| failover_node.id.clone()).collect(),
             );
             let Ok((latest_revision, changed)) =
-                etcd.since(if scope == last_scope { revision } else { 0 }).await
+                etcd.since(if scope == last_scope { revision } else { READ_ALL_KEYS }).await
             else {
                 continue;
             };
@@ -115,7 +121,9 @@ impl Agent {
                 continue;
             }
             *self.failover.etcd_answered_at.lock() = Some(boot_time());
-            local_nodes.iter().for_each(|local| local.machine.lock().heard_etcd(boot_time()));
+            local_nodes
+                .iter()
+                .for_each(|failover_node| failover_node.machine.lock().heard_etcd(boot_time()));
             let mut are_all_applied = true;
             for (cluster, value) in changed {
                 are_all_applied &= self
@@ -147,7 +155,9 @@ impl Agent {
             {
                 if self.failover.node(node).is_none() && self.registry.get(node).is_ok() {
                     match self.add_failover_node(cluster, node) {
-                        Ok(local) => drop(running.spawn(self.clone().run_and_clean_up(local))),
+                        Ok(failover_node) => {
+                            drop(running.spawn(self.clone().run_and_clean_up(failover_node)))
+                        }
                         Err(e) => tracing::error!("{node} takes no part in failover: {e}"),
                     }
                 }
@@ -159,15 +169,20 @@ impl Agent {
         }
     }
 
-    pub(crate) fn timing(&self) -> Timing {
+    pub(crate) fn failover_timing(&self) -> Timing {
         Timing::with_lease(self.failover.setup.lock().coordination.lease_ms())
     }
 
     fn add_failover_node(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<FailoverNode>> {
         let durable = self.failover.saved_state(node)?;
-        let machine =
-            FailoverMachine::new(node.clone(), durable.clone(), self.timing(), boot_time()).into();
-        let local = Arc::new(FailoverNode {
+        let machine = FailoverMachine::new(
+            node.clone(),
+            durable.clone(),
+            self.failover_timing(),
+            boot_time(),
+        )
+        .into();
+        let failover_node = Arc::new(FailoverNode {
             id: node.clone(),
             cluster: cluster.clone(),
             machine,
@@ -176,23 +191,24 @@ impl Agent {
             probe_now: Default::default(),
             sealing: Default::default(),
         });
-        self.failover.nodes.lock().insert(node.clone(), local.clone());
-        Ok(local)
+        self.failover.nodes.lock().insert(node.clone(), failover_node.clone());
+        Ok(failover_node)
     }
 
     /// Runs the node's state machine, and then removes its gates and its saved state, as its
     /// address may be given to another node.
-    async fn run_and_clean_up(self: Arc<Self>, local: Arc<FailoverNode>) {
-        self.run_failover_machine(&local).await;
+    async fn run_and_clean_up(self: Arc<Self>, failover_node: Arc<FailoverNode>) {
+        self.run_failover_machine(&failover_node).await;
         // This has no deadline, as a gate that is left behind would close the next node's address.
         loop {
-            let gates_removed = self.config.endpoint.set_gates(&local.id, &[]).await;
-            let state_removed = self.failover.save::<DurableState>(local.id.as_str(), None).await;
+            let gates_removed = self.config.endpoint.set_gates(&failover_node.id, &[]).await;
+            let state_removed =
+                self.failover.save::<DurableState>(failover_node.id.as_str(), None).await;
             if gates_removed.is_ok() && state_removed.is_ok() {
                 break;
             }
             sleep(RETRY_INTERVAL).await;
         }
-        self.failover.nodes.lock().remove(&local.id);
+        self.failover.nodes.lock().remove(&failover_node.id);
     }
 }
