@@ -109,7 +109,11 @@ impl Agent {
         let companion_user = cluster_user(UserKind::Companion).or(user.clone());
         (
             user,
-            Isolation { sandbox, companion_user, companion_dir: self.volumes.companion(&plan.id) },
+            Isolation {
+                sandbox,
+                companion_user,
+                companion_dir: self.volumes.companion_dir(&plan.id),
+            },
         )
     }
 

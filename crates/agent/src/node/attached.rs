@@ -11,6 +11,7 @@ use mainstay_model::{ActionKind, Error, ErrorCode, Result, backup::RestoreStep};
 use mainstay_rpc::verbs::{CheckAttached, Done, GetRestoreSteps};
 
 impl Agent {
+    /// Whether the node stands for an attached cluster.
     pub(crate) fn is_external_cluster(&self, plan: &NodePlan) -> bool {
         self.attached_backups(&plan.engine).is_ok()
     }

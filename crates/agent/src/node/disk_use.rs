@@ -1,12 +1,27 @@
 //! Measures what nodes store besides their databases, such as WAL and temporary files, and keeps it
 //! within limits that depend on the disk's size.
+//!
+//! The request's `goal` decides how much is deleted:
+//!
+//! - `Routine` limits the WAL that no reader needs. On an almost full disk it may cancel a query
+//!   that writes temporary files.
+//! - `DeleteSpare` is a user's request. It deletes all WAL that no reader needs, and gets more
+//!   time.
+//! - `Emergency` acts only on an almost full disk. It also deletes WAL that a replica or the
+//!   archive still needs, one node after the other.
+//!
+//! The spool is the directory with a cluster's WAL that is not archived yet. Users know it as the
+//! buffer of point-in-time recovery, hence `DiskUseKind::WalBuffer`.
 
 use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
     host::tree::tree_bytes,
     node::registry::{Record, instance_id},
-    wal::{archive::trim_segments, spool},
+    wal::{
+        archive::{TrimLimits, WAL_END, WAL_START, trim_segments},
+        spool,
+    },
 };
 use mainstay_drivers::{
     disk_limits::{
@@ -28,9 +43,29 @@ use std::{
 const CONCURRENT_NODES: usize = 16;
 /// The time limit for one node, so that a server that hangs does not keep the others from freeing
 /// space.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit if a user has requested the cleanup, which may need a checkpoint.
 const USER_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// What a cleanup with this goal may do.
+#[derive(Clone, Copy)]
+struct CleanupPolicy {
+    goal: CleanupLevel,
+    may_cancel_queries: bool,
+    is_user_request: bool,
+    deletes_needed_wal: bool,
+}
+
+impl CleanupPolicy {
+    fn for_goal(goal: CleanupLevel) -> CleanupPolicy {
+        CleanupPolicy {
+            goal,
+            may_cancel_queries: goal == CleanupLevel::Routine,
+            is_user_request: goal == CleanupLevel::DeleteSpare,
+            deletes_needed_wal: goal == CleanupLevel::Emergency,
+        }
+    }
+}
 
 impl Agent {
     pub(crate) async fn measure_disk_use(
@@ -75,19 +110,17 @@ impl Agent {
         verb: LimitDiskUse,
         _: &CallContext,
     ) -> Result<DiskCleanupReport> {
-        self.make_room_to_delete(verb.goal == CleanupLevel::DeleteSpare).await?;
+        let policy = CleanupPolicy::for_goal(verb.goal);
+        self.make_room_to_delete(policy.is_user_request).await?;
         let mut nodes: Vec<(NodePlan, Vec<WalConsumer>)> = vec![];
         for NodeWalConsumers { node, readers } in verb.nodes {
-            nodes.extend(
-                self.registry
-                    .find(&node)?
-                    .filter(|record| record.initialised)
-                    .map(|record| (record.plan, readers)),
-            );
+            let Some(record) = self.registry.find(&node)? else { continue };
+            if record.initialised && !self.is_external_cluster(&record.plan) {
+                nodes.push((record.plan, readers));
+            }
         }
-        nodes.retain(|(plan, _)| !self.is_external_cluster(plan));
         let mut outcomes = vec![];
-        if verb.goal == CleanupLevel::Emergency {
+        if policy.deletes_needed_wal {
             // The nodes are cleaned one after the other and the largest first, so that no more is
             // lost than is necessary.
             nodes.sort_by_cached_key(|(plan, _)| {
@@ -95,13 +128,13 @@ impl Agent {
             });
             for (plan, readers) in &nodes {
                 outcomes.push(self.trim_spool(plan).await);
-                outcomes.push(self.limit_with_timeout(plan, readers, verb.goal).await);
+                outcomes.push(self.limit_with_timeout(plan, readers, policy).await);
             }
         } else {
             for batch in nodes.chunks(CONCURRENT_NODES) {
                 let limiting: Vec<_> = batch
                     .iter()
-                    .map(|(plan, readers)| self.limit_with_timeout(plan, readers, verb.goal))
+                    .map(|(plan, readers)| self.limit_with_timeout(plan, readers, policy))
                     .collect();
                 outcomes.extend(futures::future::join_all(limiting).await);
             }
@@ -131,10 +164,9 @@ impl Agent {
         &self,
         plan: &NodePlan,
         readers: &[WalConsumer],
-        goal: CleanupLevel,
+        policy: CleanupPolicy,
     ) -> Result<Option<ForcedCleanup>> {
-        let timeout =
-            if goal == CleanupLevel::DeleteSpare { USER_REQUEST_TIMEOUT } else { TIMEOUT };
+        let timeout = if policy.is_user_request { USER_REQUEST_TIMEOUT } else { NODE_TIMEOUT };
         let timed_out = || {
             Error::timed_out(format!(
                 "{} did not free disk space within {} s",
@@ -142,7 +174,7 @@ impl Agent {
                 timeout.as_secs()
             ))
         };
-        tokio::time::timeout(timeout, self.limit_server(plan, readers, goal))
+        tokio::time::timeout(timeout, self.limit_server(plan, readers, policy))
             .await
             .unwrap_or_else(|_| Err(timed_out()))
     }
@@ -151,18 +183,18 @@ impl Agent {
         &self,
         plan: &NodePlan,
         readers: &[WalConsumer],
-        goal: CleanupLevel,
+        policy: CleanupPolicy,
     ) -> Result<Option<ForcedCleanup>> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(None) };
         let space = self.disk_space(&plan.id).await?;
         let is_needless =
-            space.total_bytes == 0 || goal == CleanupLevel::Emergency && !space.is_almost_full();
+            space.total_bytes == 0 || policy.deletes_needed_wal && !space.is_almost_full();
         if is_needless || !self.is_running(&plan.id).await? {
             return Ok(None);
         }
         let node = self.node(plan).await?;
         let temporary_bytes = self.temporary_bytes(plan).await?;
-        let should_cancel = goal == CleanupLevel::Routine
+        let should_cancel = policy.may_cancel_queries
             && space.is_almost_full()
             && temporary_bytes > space.min_limit();
         if should_cancel && limits.cancel_spilling_query(&node).await? {
@@ -175,8 +207,13 @@ impl Agent {
             }));
         }
         let spool = self.spool_filled_by(plan)?;
-        let request =
-            LimitRequest { space, goal, readers, spool: spool.as_deref(), temporary_bytes };
+        let request = LimitRequest {
+            space,
+            goal: policy.goal,
+            readers,
+            spool: spool.as_deref(),
+            temporary_bytes,
+        };
         let loss = limits.apply_limits(&node, &request).await?;
         Ok(loss.map(|sentence| ForcedCleanup {
             node: plan.id.clone(),
@@ -194,22 +231,28 @@ impl Agent {
             return Ok(None);
         }
         let archiver = self.wal_archiver(&plan.engine)?;
-        let oldest = || {
+        let oldest_position = || {
             Ok::<_, Error>(
                 archiver
-                    .list_segments(&spool, 0, u64::MAX)?
+                    .list_segments(&spool, WAL_START, WAL_END)?
                     .into_iter()
                     .find_map(|segment| segment.range.map(|(from, _)| from)),
             )
         };
-        let before = oldest()?;
-        trim_segments(archiver, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
+        let before = oldest_position()?;
+        // What the storages have is unknown here, so only the size decides.
+        let limits = TrimLimits {
+            spool_end: WAL_END,
+            archived_until: WAL_START,
+            max_bytes: space.max_size(directory_bytes(&spool)),
+        };
+        trim_segments(archiver, &spool, limits)?;
         let sentence = format!(
             "the oldest WAL in the buffer of point-in-time recovery was deleted. A backup storage that had not received it has a gap; \
              see {}",
             ActionKind::ShowPitr.on(&plan.cluster_name)
         );
-        Ok((oldest()? != before).then(|| ForcedCleanup {
+        Ok((oldest_position()? != before).then(|| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::WalBuffer,
             sentence,
@@ -235,7 +278,7 @@ impl Agent {
     }
 
     fn spool_bytes(&self, plan: &NodePlan) -> u64 {
-        self.spool_filled_by(plan).ok().flatten().map_or(0, |spool| size_of_entries(&spool, ""))
+        self.spool_filled_by(plan).ok().flatten().map_or(0, |spool| directory_bytes(&spool))
     }
 
     fn wal_bytes(&self, plan: &NodePlan) -> u64 {
@@ -252,6 +295,11 @@ impl Agent {
         };
         blocking(move || Ok(named + deleted_open_bytes(pid, &paths.run))).await
     }
+}
+
+fn directory_bytes(dir: &Path) -> u64 {
+    let any_name = "";
+    size_of_entries(dir, any_name)
 }
 
 /// Returns the size of the files in `dir` that are deleted, but that the process still has open.

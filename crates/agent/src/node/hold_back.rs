@@ -50,7 +50,7 @@ impl RestartGuard for Agent {
             return Some(hold.reason);
         }
         // A voting node that starts empty could elect a node that lacks acknowledged writes.
-        if let Some(loss) = self.data_loss(&record).await {
+        if let Some(loss) = self.detect_data_loss(&record).await {
             return Some(loss.message);
         }
         // Some engines refuse writes only in memory, so they would return as a second primary.
@@ -65,7 +65,11 @@ impl RestartGuard for Agent {
 
 impl Agent {
     /// Fails if the node must be held back, and records the hold. The caller has the node's lock.
-    pub(crate) async fn check_hold_back(&self, id: &NodeId, context: &CallContext) -> Result<()> {
+    pub(crate) async fn require_not_held_back(
+        &self,
+        id: &NodeId,
+        context: &CallContext,
+    ) -> Result<()> {
         let record = self.registry.get(id)?;
         // An operation has given such a node other data on purpose.
         let has_new_data = record.wanted == DesiredRunState::Stopped
@@ -158,7 +162,7 @@ impl Agent {
                 replicas: ahead.iter().map(|replica| replica.node.clone()).collect(),
                 reason: format!("held back, as the replica {} has writes that its files lack", first.name),
             }),
-            None if has_silent_host && lacks_writes(record, &data) => StartVerdict::Hold(HeldBackPrimary {
+            None if has_silent_host && is_known_to_lack_writes(record, &data) => StartVerdict::Hold(HeldBackPrimary {
                 replicas: vec![],
                 reason: "held back, as its files lack recent writes that a replica on a host that does not answer may have".into(),
             }),
@@ -275,7 +279,7 @@ impl Agent {
 
 /// Whether the files of a primary are known to lack writes. Its replicas would delete theirs as
 /// soon as they follow it again.
-fn lacks_writes(record: &Record, data: &DataOnDisk) -> bool {
+fn is_known_to_lack_writes(record: &Record, data: &DataOnDisk) -> bool {
     match data {
         DataOnDisk::Nothing => true,
         DataOnDisk::Snapshot => !ended_cleanly(record),

@@ -1,5 +1,9 @@
 //! Creates, starts, stops, fences and deletes nodes. Each verb locks the node, refuses calls that
 //! are older than the last one, saves the call's generation and plan, and only then acts.
+//!
+//! A generation is a number that the control plane sends with each call, and that grows with each
+//! operation. A plan is the node's whole configuration. A fenced node is a former primary, which is
+//! never started again with its data.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -29,6 +33,8 @@ use mainstay_rpc::verbs::{
 };
 use std::{sync::Arc, time::Duration};
 
+/// The generation of a call that belongs to no operation.
+const NO_GENERATION: i64 = 0;
 /// How long a node may prepare for its stop while clients still work. The stop itself does the
 /// rest.
 const PREPARE_STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -570,7 +576,7 @@ impl Agent {
             );
             return Err(Error::unavailable(ErrorCode::NoLease, message));
         }
-        Box::pin(self.check_hold_back(&node.plan.id, context)).await?;
+        Box::pin(self.require_not_held_back(&node.plan.id, context)).await?;
         let mark_running = |record: &mut Record| {
             record.wanted = DesiredRunState::Running;
             record.stop = None;
@@ -646,7 +652,11 @@ fn is_primary(observation: &NodeObservation) -> bool {
 
 /// Refuses an outdated call that changes nothing. Such a call may also come without a generation.
 pub(crate) fn require_current_generation_if_given(record: &Record, generation: i64) -> Result<()> {
-    if generation == 0 { Ok(()) } else { require_current_generation(record, generation) }
+    if generation == NO_GENERATION {
+        Ok(())
+    } else {
+        require_current_generation(record, generation)
+    }
 }
 
 fn require_current_generation(record: &Record, generation: i64) -> Result<()> {

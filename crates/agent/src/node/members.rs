@@ -33,7 +33,7 @@ impl Agent {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
         if !self.is_running(&verb.plan.id).await? {
-            self.refuse_second_cluster(&verb.plan).await?;
+            self.require_no_running_peer(&verb.plan).await?;
         }
         self.start_as(&node, context, StartMode::Bootstrap, is_ready).await?;
         Ok(Done {})
@@ -41,7 +41,7 @@ impl Agent {
 
     /// Fails if another member runs, as two parts of a cluster that both accept writes could never
     /// be merged again.
-    async fn refuse_second_cluster(&self, plan: &NodePlan) -> Result<()> {
+    async fn require_no_running_peer(&self, plan: &NodePlan) -> Result<()> {
         for peer in plan.peers.iter().flatten() {
             if self.is_running(&peer.node).await? {
                 let message = format!(
@@ -90,7 +90,7 @@ impl Agent {
                 .map(|peer| &*peer.name)
                 .filter(|name| !observation.replicas.iter().any(|r| r == name))
                 .collect();
-            check_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
+            require_remaining_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
             let node = self.node(&verb.plan).await?;
             with_heartbeat(
                 &context.progress,
@@ -214,7 +214,12 @@ fn affects_quorum(node: &str, observation: &NodeObservation, purpose: StopReason
 /// Fails if the other nodes would have no majority. A cluster of one or two nodes may restart
 /// anyway, as it cannot do so without an interruption. For a removal, the control plane has counted
 /// the nodes that stay.
-fn check_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopReason) -> Result<()> {
+fn require_remaining_majority(
+    node: &str,
+    nodes: usize,
+    missing: &[&str],
+    purpose: StopReason,
+) -> Result<()> {
     let keeps_majority = (nodes - 1 - missing.len()) * 2 > nodes;
     let advice = match purpose {
         _ if keeps_majority => return Ok(()),
@@ -272,7 +277,7 @@ mod tests {
         ];
         for (nodes, missing, purpose, is_allowed) in rows {
             assert_eq!(
-                check_majority("a", nodes, missing, purpose).is_ok(),
+                require_remaining_majority("a", nodes, missing, purpose).is_ok(),
                 is_allowed,
                 "{nodes} {missing:?} {purpose:?}"
             );

@@ -117,7 +117,7 @@ impl Agent {
         let disk_full = async {
             loop {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                self.refuse_full_disk().await?;
+                self.require_free_space_for_copy().await?;
             }
         };
         tokio::select! {
@@ -126,7 +126,7 @@ impl Agent {
         }
     }
 
-    async fn refuse_full_disk(&self) -> Result<()> {
+    async fn require_free_space_for_copy(&self) -> Result<()> {
         match self.config.runtime.host_resources(&self.config.data_dir).await {
             Ok(host) if host.disk_free_bytes < MIN_FREE_BYTES_FOR_COPY => {
                 let data_dir = self.config.data_dir.display();
@@ -234,7 +234,7 @@ impl Agent {
 
     pub(crate) async fn get_source_lag(&self, verb: GetSourceLag, _: &CallContext) -> Result<u64> {
         let node = self.node(&verb.plan).await?;
-        self.refuse_full_disk().await?;
+        self.require_free_space_for_copy().await?;
         self.live_migration(&verb.plan.engine)?.lag(&node, &verb.source, &verb.name).await
     }
 

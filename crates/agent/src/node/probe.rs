@@ -7,6 +7,7 @@ use crate::{
         membership,
         ready::ENGINE_PROBE_TIMEOUT,
         registry::{Record, instance_id},
+        slow_probes::ProbeTimeout,
         volumes::DATA_DIR_NAME,
     },
     text::clean,
@@ -89,7 +90,7 @@ impl Agent {
         let loss = if instance.state == InstanceState::Running {
             None
         } else {
-            self.data_loss(&record).await
+            self.detect_data_loss(&record).await
         };
         let is_data_lost = loss.is_some();
         let is_unverified = self.has_unverified_data(plan).await?;
@@ -163,7 +164,7 @@ impl Agent {
 
     /// Returns why a stopped node must not start with what is left of its data. `None` if the data
     /// is there, or cannot be checked.
-    pub(crate) async fn data_loss(&self, record: &Record) -> Option<Error> {
+    pub(crate) async fn detect_data_loss(&self, record: &Record) -> Option<Error> {
         if !record.initialised || self.is_external_cluster(&record.plan) {
             return None;
         }
@@ -193,14 +194,14 @@ impl Agent {
             Ok(observation) => {
                 NodeObservation { detail: observation.detail.as_deref().map(clean), ..observation }
             }
-            Err(Some(took)) => NodeObservation {
+            Err(ProbeTimeout::Slow(took)) => NodeObservation {
                 slow: true,
                 ..NodeObservation::unknown(
                     now,
                     format!("responds slowly: a status check took {} s", took.as_secs()),
                 )
             },
-            Err(None) => NodeObservation::unknown(
+            Err(ProbeTimeout::Silent) => NodeObservation::unknown(
                 now,
                 format!("did not answer within {} s", ENGINE_PROBE_TIMEOUT.as_secs()),
             ),

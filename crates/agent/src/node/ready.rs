@@ -114,7 +114,7 @@ impl Agent {
             self.require_running(awaited).await?;
             let observation = self.probe_engine(engine.as_ref(), awaited.node).await;
             if is_done(&observation) {
-                self.refuse_foreign_listener(awaited).await?;
+                self.require_own_listener(awaited).await?;
                 return Ok(observation);
             }
             if awaited.progress.is_cancelled() {
@@ -191,7 +191,7 @@ impl Agent {
 
     /// Fails if another process listens at the node's address, as that process has then answered
     /// the probe.
-    async fn refuse_foreign_listener(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
+    async fn require_own_listener(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let plan = &awaited.node.plan;
         if awaited.instance != instance_id(&plan.id) {
             return Ok(());

@@ -3,6 +3,9 @@
 //! The files are changed in a directory of their own, which becomes `data` only when it is
 //! complete. The old directory is recorded as incomplete and fenced before the first change, so
 //! nothing starts it, and an interrupted rewind is followed by a full copy.
+//!
+//! In a request, `aside` names the directory with the old data, and `work` the directory in which
+//! it is changed. In a result, `kept_in` names the directory in which old data remains.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -95,7 +98,8 @@ impl Agent {
         progress: &Progress,
     ) -> Result<RebuildMethod> {
         let record = self.registry.get(&verb.plan.id)?;
-        if record.initialised || record.inactive_dirs.get(&verb.aside) != Some(&true) {
+        let is_old_data_complete = record.inactive_dirs.get(&verb.aside) == Some(&true);
+        if record.initialised || !is_old_data_complete {
             return Err(Error::conflict(
                 ErrorCode::NotInitialised,
                 "its old data is missing, or an earlier rewind was interrupted",

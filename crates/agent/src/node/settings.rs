@@ -21,6 +21,14 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{ConfigureNode, Done, LimitNode};
 
+/// Whether a start has other settings to fall back to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    /// The start tries new settings, so it fails as soon as the process ends.
+    Trial,
+    Final,
+}
+
 impl Agent {
     /// Applies the plan's settings. A stopped node gets them at its next start.
     pub(crate) async fn configure_node(
@@ -53,7 +61,7 @@ impl Agent {
     ) -> Result<ServiceSpec> {
         let record = self.registry.get(&node.plan.id)?;
         if self.is_running(&node.plan.id).await? {
-            return self.launch(engine, node, context, start, false).await;
+            return self.launch(engine, node, context, start, Attempt::Final).await;
         }
         // This is recorded first, because a start that is interrupted may leave the server running.
         let revision = engine.server()?.service_revision();
@@ -61,7 +69,8 @@ impl Agent {
         Box::pin(self.set_rules_and_limits(&node.plan)).await;
         let wanted = node.plan.tuning();
         let previous = record.runs_with.filter(|previous| *previous != wanted);
-        let failed = match self.launch(engine, node, context, start, previous.is_some()).await {
+        let attempt = if previous.is_some() { Attempt::Trial } else { Attempt::Final };
+        let first_error = match self.launch(engine, node, context, start, attempt).await {
             Ok(service) => {
                 self.record_settings(node, wanted).await?;
                 return Ok(service);
@@ -69,15 +78,17 @@ impl Agent {
             Err(e) if e.code == START_FAILED => e,
             Err(e) => return Err(e),
         };
-        let Some(previous) = previous else { return Err(failed) };
-        tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {failed}", wanted.describe_changes_from(&previous));
+        let Some(previous) = previous else { return Err(first_error) };
+        tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {first_error}", wanted.describe_changes_from(&previous));
         self.config.runtime.stop(&instance_id(&node.plan.id), StopMode::Kill).await?;
         let with_previous = Node { plan: node.plan.with_tuning(&previous), ..node.clone() };
         // If this fails too, the settings were not the cause, and the first error counts.
-        let Ok(service) = self.launch(engine, &with_previous, context, start, false).await else {
-            return Err(failed);
+        let Ok(service) = self.launch(engine, &with_previous, context, start, Attempt::Final).await
+        else {
+            return Err(first_error);
         };
-        let refused = RefusedSettings { refused: wanted, runs_with: previous, why: failed.message };
+        let refused =
+            RefusedSettings { refused: wanted, runs_with: previous, why: first_error.message };
         self.registry.change(&node.plan.id, |r| r.refused = Some(refused)).await?;
         Ok(service)
     }
@@ -88,7 +99,7 @@ impl Agent {
         node: &Node,
         context: &CallContext,
         start: StartMode,
-        is_trial: bool,
+        attempt: Attempt,
     ) -> Result<ServiceSpec> {
         let server = engine.server()?;
         let startable = server.prepare_start(node).await?;
@@ -97,14 +108,14 @@ impl Agent {
         } else {
             None
         };
-        let service = bootstrap.map_or_else(
-            || server.service(&startable),
-            |bootstrap| bootstrap.bootstrap_service(&startable),
-        );
+        let service = match bootstrap {
+            Some(bootstrap) => bootstrap.bootstrap_service(&startable),
+            None => server.service(&startable),
+        };
         self.ensure_instance(node, &instance_id(&node.plan.id), &service).await?;
         self.wait_until(
             &AwaitedInstance {
-                is_trial,
+                is_trial: attempt == Attempt::Trial,
                 ..AwaitedInstance::for_node(node, &service, &context.progress)
             },
             is_ready,

@@ -13,6 +13,15 @@ use tokio::time::{Instant, timeout};
 /// A late answer counts for this long, plus twice the time that it took.
 const LATE_ANSWER_LIFETIME: Duration = Duration::from_secs(10);
 
+/// Why a probe has no result within its time limit.
+#[derive(Debug, PartialEq)]
+pub(crate) enum ProbeTimeout {
+    /// The node has recently answered late, after this long.
+    Slow(Duration),
+    /// The node has not answered recently, so it may hang.
+    Silent,
+}
+
 #[derive(Default, Clone)]
 pub(crate) struct ResponseTracker(Arc<Mutex<HashMap<NodeId, ResponseTimes>>>);
 
@@ -49,14 +58,13 @@ impl ResponseTracker {
         })
     }
 
-    /// Returns the result of `probe` if it comes within `limit`. Otherwise the error says how long
-    /// the node takes to answer, if that is known.
+    /// Returns the result of `probe` if it comes within `limit`.
     pub async fn probe_within(
         &self,
         node: &NodeId,
         limit: Duration,
         probe: impl Future<Output = NodeObservation> + Send + 'static,
-    ) -> Result<NodeObservation, Option<Duration>> {
+    ) -> Result<NodeObservation, ProbeTimeout> {
         let started_at = Instant::now();
         let mut probe = Box::pin(probe);
         if let Ok(observation) = timeout(limit, &mut probe).await {
@@ -65,7 +73,8 @@ impl ResponseTracker {
             });
             return Ok(observation);
         }
-        if !self.change(node, |times| std::mem::replace(&mut times.is_awaited, true)) {
+        let was_awaited = self.change(node, |times| std::mem::replace(&mut times.is_awaited, true));
+        if !was_awaited {
             let tracker = self.clone();
             let node = node.clone();
             tokio::spawn(async move {
@@ -79,7 +88,10 @@ impl ResponseTracker {
                 });
             });
         }
-        Err(self.change(node, |times| times.recent_delay()))
+        match self.change(node, |times| times.recent_delay()) {
+            Some(took) => Err(ProbeTimeout::Slow(took)),
+            None => Err(ProbeTimeout::Silent),
+        }
     }
 }
 
@@ -99,14 +111,20 @@ mod tests {
         let tracker = ResponseTracker::default();
         let node = NodeId::new();
         let limit = Duration::from_millis(50);
-        assert_eq!(tracker.probe_within(&node, limit, answer_after(400)).await, Err(None));
+        assert_eq!(
+            tracker.probe_within(&node, limit, answer_after(400)).await,
+            Err(ProbeTimeout::Silent)
+        );
         assert!(!tracker.is_alive(&node, Instant::now()));
         mainstay_testkit::eventually("the late answer comes", async || {
             tracker.is_alive(&node, Instant::now())
         })
         .await;
         let took = tracker.probe_within(&node, limit, std::future::pending()).await.unwrap_err();
-        assert!(took >= Some(Duration::from_millis(400)), "{took:?}");
+        assert!(
+            matches!(took, ProbeTimeout::Slow(delay) if delay >= Duration::from_millis(400)),
+            "{took:?}"
+        );
 
         tracker.change(&node, |times| {
             times.late_answer =
@@ -114,7 +132,7 @@ mod tests {
         });
         assert_eq!(
             tracker.probe_within(&node, limit, std::future::pending()).await,
-            Err(None),
+            Err(ProbeTimeout::Silent),
             "it hangs"
         );
     }

@@ -9,12 +9,12 @@ use tokio::time::{Instant, timeout};
 
 /// The interval between checks. They repeat, as a replica's data changes when its primary is
 /// reindexed on a host with other collation rules.
-const INTERVAL: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval while a check fails or finds changed collations.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a probe waits for a check while no good result is known.
 const PROBE_WAIT: Duration = Duration::from_millis(500);
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TASK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The latest maintenance results of each node.
 #[derive(Default, Clone)]
@@ -79,9 +79,10 @@ impl MaintenanceResults {
     async fn check(self, engine: Arc<dyn Engine>, node: Node, mut state: MaintenanceState) {
         let Some(maintenance) = engine.capabilities().maintenance else { return };
         let name = &node.plan.name;
-        if state.is_repaired && state.maintained_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
+        if state.is_repaired && state.maintained_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL)
+        {
             state.maintained_at = Some(Instant::now());
-            match timeout(TIMEOUT, maintenance.maintain(&node)).await {
+            match timeout(TASK_TIMEOUT, maintenance.maintain(&node)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) if e.is_transient() => {
                     tracing::debug!("{name} is maintained later: {e}")
@@ -90,7 +91,7 @@ impl MaintenanceResults {
                 Err(_) => tracing::warn!("{name} could not be maintained in time"),
             }
         } else if !state.is_repaired {
-            match timeout(TIMEOUT, maintenance.repair(&node)).await {
+            match timeout(TASK_TIMEOUT, maintenance.repair(&node)).await {
                 Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is repaired later: {e}"),
                 Ok(Err(e)) => {
                     tracing::warn!("{name} could not be repaired: {e}");
@@ -99,14 +100,15 @@ impl MaintenanceResults {
                 result => state.is_repaired = result.is_ok(),
             }
         }
-        match timeout(TIMEOUT, maintenance.changed_collations(&node)).await {
+        match timeout(TASK_TIMEOUT, maintenance.changed_collations(&node)).await {
             Ok(Ok(changed)) => state.changed_collations = Some(changed),
             Ok(Err(e)) => tracing::debug!("the collations of {name} could not be checked: {e}"),
             Err(_) => tracing::warn!("the collations of {name} could not be checked in time"),
         }
         let is_good =
             state.is_repaired && state.changed_collations.as_ref().is_some_and(Vec::is_empty);
-        state.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
+        state.next_check =
+            Some(Instant::now() + if is_good { CHECK_INTERVAL } else { RETRY_INTERVAL });
         if let Some(stored) =
             self.0.lock().get_mut(&node.plan.id).filter(|stored| stored.pid == state.pid)
         {

@@ -33,13 +33,13 @@ use std::{
 
 pub(crate) const DATA_DIR_NAME: &str = "data";
 /// The directory for WAL that is to be archived, with a subdirectory for each cluster.
-const SPOOLS: &str = "logs";
+const SPOOLS_DIR: &str = "logs";
 const RESERVED_NAMES: [&str; 3] = [DATA_DIR_NAME, "run", "log"];
 const IDENTITY_FILE: &str = "identity.json";
 /// Paths of Unix sockets can have 107 bytes. The rest is for the engine's file name.
-const SOCKET_PATH_BYTES: usize = 90;
+const MAX_SOCKET_PATH_BYTES: usize = 90;
 /// The longest file name of an engine's socket: `.s.PGSQL.65535`.
-const SOCKET_NAME_BYTES: usize = 14;
+const MAX_SOCKET_NAME_BYTES: usize = 14;
 const PRIVATE_MODE: Mode = Mode::RWXU;
 const OPEN_DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
@@ -109,7 +109,7 @@ impl Volumes {
         for (dir, mode) in [
             (&data_dir, 0o711),
             (&data_dir.join("nodes"), 0o711),
-            (&data_dir.join(SPOOLS), 0o711),
+            (&data_dir.join(SPOOLS_DIR), 0o711),
             (&data_dir.join("tmp"), 0o700),
             (&sockets_root, 0o711),
         ] {
@@ -124,7 +124,7 @@ impl Volumes {
 
     /// Returns the directory of a node's companion server. That server has another user, who cannot
     /// enter the node's root.
-    pub fn companion(&self, node: &NodeId) -> PathBuf {
+    pub fn companion_dir(&self, node: &NodeId) -> PathBuf {
         self.data_dir.join("companions").join(node.as_str())
     }
 
@@ -135,7 +135,7 @@ impl Volumes {
             data: root.join(DATA_DIR_NAME),
             run: root.join("run"),
             log: root.join("log"),
-            sockets: self.sockets(node.as_str()),
+            sockets: self.sockets_dir(node.as_str()),
             root,
         }
     }
@@ -149,13 +149,13 @@ impl Volumes {
             data: live.root.join(label.as_str()),
             run: live.run.join(&subdirectory),
             log: live.log.join(&subdirectory),
-            sockets: self.sockets(&format!("{node}.{}", label.as_str())),
+            sockets: self.sockets_dir(&format!("{node}.{}", label.as_str())),
             root: live.root,
         }
     }
 
     /// Returns a short path for sockets, which is different for every data directory.
-    fn sockets(&self, name: &str) -> PathBuf {
+    fn sockets_dir(&self, name: &str) -> PathBuf {
         let mut hash = Sha256::new();
         hash.update(self.data_dir.as_os_str().as_encoded_bytes());
         hash.update([0]);
@@ -177,7 +177,7 @@ impl Volumes {
 
     /// Opens the directory of the WAL spools.
     pub fn spools(&self) -> Result<Root> {
-        let path = self.data_dir.join(SPOOLS);
+        let path = self.data_dir.join(SPOOLS_DIR);
         let fd = rustix::fs::open(&path, OPEN_DIRECTORY, Mode::empty())
             .map_err(|e| error_at(&path, e.into()))?;
         Ok(Root { fd, path, trash_dir: self.data_dir.join("tmp") })
@@ -192,7 +192,7 @@ impl Volumes {
             )
         };
         let root = self.root(&plan.id)?.ok_or_else(missing)?;
-        self.check_identity(&root, plan)?;
+        self.require_identity(&root, plan)?;
         Ok(root)
     }
 
@@ -212,7 +212,7 @@ impl Volumes {
         root.ensure_dir("run", owner)?;
         root.ensure_dir("log", owner)?;
         if initialised {
-            self.check_data_exists(&root, plan)?;
+            self.require_data_in_root(&root, plan)?;
         } else {
             root.ensure_dir(DATA_DIR_NAME, owner)?;
         }
@@ -281,7 +281,7 @@ impl Volumes {
     ) -> Result<Root> {
         if let Some(root) = self.root(&plan.id)? {
             match root.read_identity()? {
-                Some(_) => self.check_identity(&root, plan)?,
+                Some(_) => self.require_identity(&root, plan)?,
                 None if initialised => {
                     return Err(self.foreign_directory_error(
                         plan,
@@ -325,7 +325,7 @@ impl Volumes {
     }
 
     /// Fails unless the root belongs to this node. Only the version may differ, after an upgrade.
-    fn check_identity(&self, root: &Root, plan: &NodePlan) -> Result<()> {
+    fn require_identity(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         let wanted = self.identity(plan);
         match root.read_identity()? {
             Some(found)
@@ -362,11 +362,11 @@ impl Volumes {
             )
             .with_code(ErrorCode::DataMissing)
         };
-        self.check_data_exists(&self.root(&plan.id)?.ok_or_else(missing)?, plan)
+        self.require_data_in_root(&self.root(&plan.id)?.ok_or_else(missing)?, plan)
     }
 
     /// Fails if the data directory is missing or has no files.
-    pub fn check_data_exists(&self, root: &Root, plan: &NodePlan) -> Result<()> {
+    pub fn require_data_in_root(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         let path = root.path.join(DATA_DIR_NAME);
         if root.dir_state(DATA_DIR_NAME)? == DirectoryState::NonEmpty && !has_no_files(&path) {
             return Ok(());
@@ -390,10 +390,10 @@ impl Volumes {
     }
 
     fn prepare_sockets(&self, dir: &Path, owner: Option<&Owner>) -> Result<()> {
-        let bytes = dir.as_os_str().len() + 1 + SOCKET_NAME_BYTES;
-        if bytes > SOCKET_PATH_BYTES {
+        let bytes = dir.as_os_str().len() + 1 + MAX_SOCKET_NAME_BYTES;
+        if bytes > MAX_SOCKET_PATH_BYTES {
             let message = format!(
-                "sockets in {} would have paths of {bytes} bytes, but only {SOCKET_PATH_BYTES} are possible",
+                "sockets in {} would have paths of {bytes} bytes, but only {MAX_SOCKET_PATH_BYTES} are possible",
                 dir.display()
             );
             return Err(Error::failed(
@@ -411,8 +411,8 @@ impl Volumes {
 
     /// Deletes everything of a node. A directory with another identity is not deleted.
     pub fn remove(&self, node: &NodeId, plan: Option<&NodePlan>) -> Result<()> {
-        remove_tree(&self.sockets(node.as_str()))?;
-        remove_tree(&self.companion(node))?;
+        remove_tree(&self.sockets_dir(node.as_str()))?;
+        remove_tree(&self.companion_dir(node))?;
         let Some(root) = self.root(node)? else { return Ok(()) };
         let is_ours = match root.read_identity()? {
             Some(found) => found.node == *node && found.installation == self.installation,

@@ -5,6 +5,9 @@
 //! If a storage does not respond, the spool grows up to a limit, or until the disk is almost full.
 //! Then the oldest WAL is deleted, which leaves a gap in that storage's archive. The engine limits
 //! the WAL that the database itself keeps.
+//!
+//! A chain is a stretch of WAL without a gap. A part is one snapshot with some segments of a chain,
+//! and its metadata (`facts`) says which.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -35,6 +38,10 @@ use std::{
     io::{self, Read},
     path::{Path, PathBuf},
 };
+
+/// The lowest and the highest possible WAL position.
+pub(crate) const WAL_START: u64 = 0;
+pub(crate) const WAL_END: u64 = u64::MAX;
 
 /// Returns the ID of the instance that receives the WAL of a cluster.
 pub(crate) fn receiver_id(cluster: &ClusterId) -> InstanceId {
@@ -68,7 +75,12 @@ impl Agent {
         let archiver = self.wal_archiver(&verb.plan.engine)?;
         let spool = self.ensure_receiver(&verb, &node, archiver).await?;
         let end = archiver.spool_end(&node, &spool).await?;
-        trim_segments(archiver, &spool, end.position.bytes, verb.trim_before, verb.limit_bytes)?;
+        let limits = TrimLimits {
+            spool_end: end.position.bytes,
+            archived_until: verb.trim_before,
+            max_bytes: verb.limit_bytes,
+        };
+        trim_segments(archiver, &spool, limits)?;
         Ok(SpoolStatus {
             position: end.position,
             at: end.at,
@@ -180,7 +192,7 @@ impl Agent {
             storage.put(&verb.label, source, &context.progress),
         )
         .await?;
-        stored_part(stored, delete_superseded_parts(&*storage, &verb).await)
+        describe_stored_part(stored, delete_superseded_parts(&*storage, &verb).await)
     }
 
     pub(crate) async fn release_wal(
@@ -253,25 +265,34 @@ async fn delete_superseded_parts(
     }
 }
 
+/// The bounds that decide which segments [`trim_segments`] deletes.
+#[derive(Clone, Copy)]
+pub(crate) struct TrimLimits {
+    /// Segments after this WAL position are ignored.
+    pub spool_end: u64,
+    /// The WAL position up to which all storages have the WAL.
+    pub archived_until: u64,
+    /// The size that the spool may have.
+    pub max_bytes: u64,
+}
+
 /// Deletes the segments that all storages have, which end at or before `archived_until`. Then it
 /// deletes the oldest ones while the spool is too large. The newest segment stays, as the receiver
 /// continues from it.
 pub(crate) fn trim_segments(
     archiver: &dyn WalArchiver,
     spool: &Path,
-    spool_end: u64,
-    archived_until: u64,
-    limit_bytes: u64,
+    TrimLimits { spool_end, archived_until, max_bytes }: TrimLimits,
 ) -> Result<()> {
     let segments: Vec<WalSegment> = archiver
-        .list_segments(spool, 0, spool_end)?
+        .list_segments(spool, WAL_START, spool_end)?
         .into_iter()
         .filter(|segment| segment.range.is_some())
         .collect();
     let mut total: u64 = segments.iter().map(|segment| segment.size).sum();
     for segment in segments.iter().take(segments.len().saturating_sub(1)) {
         let (_, end) = segment.range.unwrap_or_default();
-        if end > archived_until && total <= limit_bytes {
+        if end > archived_until && total <= max_bytes {
             break;
         }
         files::remove_file(&segment.path)?;
@@ -290,7 +311,7 @@ fn spool_size(spool: &Path) -> Result<u64> {
 
 /// Builds the reply from the snapshot's metadata, as an earlier call whose reply was lost may have
 /// stored the part.
-fn stored_part(
+fn describe_stored_part(
     stored: mainstay_drivers::storage::StoredSnapshot,
     superseded_deletion: Option<DeleteOutcome>,
 ) -> Result<StoredWalPart> {
@@ -317,7 +338,7 @@ fn stored_part(
 struct SpoolSource {
     /// The first entry, `None`, stands for the directory of the segments.
     entries: std::vec::IntoIter<Option<WalSegment>>,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     bytes: u64,
     mtime: Time,
 }
@@ -342,7 +363,7 @@ impl SpoolSource {
             (KEY_LAST_SEGMENT, name(with_wal.last())),
             (KEY_CHAIN, verb.chain.clone()),
         ];
-        let facts = BackupMetadata {
+        let metadata = BackupMetadata {
             engine: verb.plan.engine.clone(),
             engine_version: verb.plan.version.clone(),
             history: verb.to.history.clone(),
@@ -358,7 +379,7 @@ impl SpoolSource {
         segments.sort_by(|a, b| a.name.cmp(&b.name));
         let entries: Vec<_> = std::iter::once(None).chain(segments.into_iter().map(Some)).collect();
         debug_assert_eq!(verb.label.kind, WAL_KIND);
-        SpoolSource { entries: entries.into_iter(), facts, bytes, mtime: verb.label.created_at }
+        SpoolSource { entries: entries.into_iter(), metadata, bytes, mtime: verb.label.created_at }
     }
 }
 
@@ -371,7 +392,7 @@ impl SnapshotSource for SpoolSource {
         Some(Ok(SourceEntry { path, mode: 0o700, mtime: self.mtime, kind }))
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
-        Ok(self.facts.clone())
+        Ok(self.metadata.clone())
     }
     fn expected_bytes(&self) -> Option<u64> {
         Some(self.bytes)

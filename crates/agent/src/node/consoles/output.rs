@@ -12,7 +12,7 @@ use mainstay_rpc::CallStreams;
 /// How many bytes of notices a statement may send: a loop can make any number of them.
 const MAX_NOTICE_BYTES: usize = 64 << 10;
 /// Raw output is sent in parts of about this size.
-const DATA_BYTES: usize = 64 << 10;
+const RAW_CHUNK_BYTES: usize = 64 << 10;
 
 pub(super) async fn send(streams: &CallStreams, output: &ConsoleOutput) -> Result<()> {
     streams.send_chunk(serde_json::to_vec(output).map_err(Error::internal)?).await
@@ -112,7 +112,7 @@ impl ConsoleSink for Output {
             return self.send(ConsoleOutput::text(bytes)).await;
         }
         self.data.extend_from_slice(bytes);
-        if self.data.len() >= DATA_BYTES { self.send_data().await } else { Ok(()) }
+        if self.data.len() >= RAW_CHUNK_BYTES { self.send_data().await } else { Ok(()) }
     }
 
     async fn send(&mut self, output: ConsoleOutput) -> Result<()> {

@@ -84,7 +84,7 @@ impl Session<'_> {
     pub(crate) async fn serve(&mut self) -> ConsoleEnded {
         loop {
             if self.send(ConsoleOutput::Prompt(self.connection.prompt())).await.is_err() {
-                return closed();
+                return ended_normally();
             }
             let ended = match self.next_line().await {
                 Ok(Some(line)) => self.run_line(&line).await,
@@ -106,7 +106,7 @@ impl Session<'_> {
         loop {
             match self.next_event(self.limits.idle.saturating_sub(since.elapsed())).await {
                 Event::Line(Some(line)) => return Ok(Some(line)),
-                Event::Line(None) | Event::ClientGone => return Err(closed()),
+                Event::Line(None) | Event::ClientGone => return Err(ended_normally()),
                 Event::Interrupted => return Ok(None),
                 Event::Idle => {
                     return Err(ConsoleEnded::new(
@@ -141,7 +141,7 @@ impl Session<'_> {
         let prompt =
             ConsolePrompt { text, confirm: Some(cluster.clone()), ..self.connection.prompt() };
         for output in [warning, ConsoleOutput::Prompt(prompt)] {
-            self.send(output).await.map_err(|_| closed())?;
+            self.send(output).await.map_err(|_| ended_normally())?;
         }
         Ok(self.next_line().await?.is_some_and(|typed| typed.trim() == cluster))
     }
@@ -164,7 +164,11 @@ impl Session<'_> {
             Ok(statements) => statements,
             Err(e) => {
                 self.connection.clear_input();
-                return self.send(ConsoleOutput::refused(e.message)).await.err().map(|_| closed());
+                return self
+                    .send(ConsoleOutput::refused(e.message))
+                    .await
+                    .err()
+                    .map(|_| ended_normally());
             }
         };
         let interrupts = self.interrupts.count.load(Ordering::Acquire);
@@ -183,7 +187,11 @@ impl Session<'_> {
                         "{rest} more of this line {} not run",
                         if rest == 1 { "was" } else { "were" }
                     );
-                    return self.send(ConsoleOutput::notice(text)).await.err().map(|_| closed());
+                    return self
+                        .send(ConsoleOutput::notice(text))
+                        .await
+                        .err()
+                        .map(|_| ended_normally());
                 }
                 Ok(_) => {}
             }
@@ -202,19 +210,19 @@ impl Session<'_> {
                 .send(ConsoleOutput::refused(reason))
                 .await
                 .map(|()| false)
-                .map_err(|_| closed());
+                .map_err(|_| ended_normally());
         }
         let mut output = Output::new(self.streams.clone(), self.wants_full_output);
         let (result, cancelled) = self.run_with_timeout(statement, &mut output).await;
         match (result, cancelled) {
-            (_, Some(Cancelled::ClientGone)) => Err(closed()),
+            (_, Some(Cancelled::ClientGone)) => Err(ended_normally()),
             (Err(e), _) => Err(self.connection_ended(&e)),
             (Ok(()), Some(Cancelled::TooLong)) => {
                 let text = format!(
                     "statements are cancelled after {} min",
                     STATEMENT_TIMEOUT_SECONDS / 60
                 );
-                self.send(ConsoleOutput::notice(text)).await.map_err(|_| closed())?;
+                self.send(ConsoleOutput::notice(text)).await.map_err(|_| ended_normally())?;
                 Ok(false)
             }
             (Ok(()), None) => Ok(output.succeeded),
@@ -250,7 +258,7 @@ impl Session<'_> {
 
     fn connection_ended(&self, e: &Error) -> ConsoleEnded {
         match e.code {
-            ErrorCode::ReaderGone | ErrorCode::ConsoleQuit => closed(),
+            ErrorCode::ReaderGone | ErrorCode::ConsoleQuit => ended_normally(),
             _ => ConsoleEnded::new(
                 ErrorCode::NodeGone,
                 format!("{} is no longer reachable: {}", self.node, clean(&e.message)),
@@ -259,7 +267,7 @@ impl Session<'_> {
     }
 }
 
-fn closed() -> ConsoleEnded {
+fn ended_normally() -> ConsoleEnded {
     ConsoleEnded::new(ErrorCode::Closed, "ended")
 }
 
