@@ -37,18 +37,21 @@ enum BarrierCommand {
     Release,
     /// The result of what the member waits for: first the opening of the barrier, then the whole
     /// group.
-    Go(Result<()>),
+    #[serde(rename = "Go")]
+    WaitEnded(Result<()>),
 }
 
 /// A message from a member to the barrier.
 #[derive(Serialize, Deserialize)]
 enum MemberReport {
     /// The member has arrived at the barrier.
-    Came,
+    #[serde(rename = "Came")]
+    Arrived,
     /// The member has fixed its point in time.
     Passed,
     /// The result of `Hold` or `Confirm`.
-    Did(Result<()>),
+    #[serde(rename = "Did")]
+    CommandResult(Result<()>),
 }
 
 fn encode(message: &impl Serialize) -> Vec<u8> {
@@ -118,19 +121,19 @@ impl Agent {
             let commands = proxy.commands.clone();
             tokio::spawn(async move {
                 commands
-                    .send(BarrierCommand::Go(blocking(move || wait_for(&*member)).await))
+                    .send(BarrierCommand::WaitEnded(blocking(move || wait_for(&*member)).await))
                     .is_ok()
             });
         };
         let receive_reports = async {
             while let Some(report) = next_report(&context.streams).await {
                 match report {
-                    MemberReport::Came => spawn_wait(|member| member.wait_until_open()),
+                    MemberReport::Arrived => spawn_wait(|member| member.wait_until_open()),
                     MemberReport::Passed => {
                         member.report_point_fixed();
                         spawn_wait(|member| member.wait_for_all());
                     }
-                    MemberReport::Did(result) => drop(answer_sender.send(result)),
+                    MemberReport::CommandResult(result) => drop(answer_sender.send(result)),
                 }
             }
         };
@@ -195,9 +198,9 @@ async fn follow_commands(
 ) {
     let mut write_hold: Option<Box<dyn WriteHold>> = None;
     let report_result = |result| {
-        reports
-            .upgrade()
-            .is_some_and(|reports| reports.try_send(encode(&MemberReport::Did(result))).is_ok())
+        reports.upgrade().is_some_and(|reports| {
+            reports.try_send(encode(&MemberReport::CommandResult(result))).is_ok()
+        })
     };
     while let Some(command) =
         commands.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok())
@@ -211,7 +214,7 @@ async fn follow_commands(
             (BarrierCommand::Confirm, Some(hold)) => drop(report_result(hold.confirm().await)),
             (BarrierCommand::Confirm, None) => drop(report_result(Err(connection_lost()))),
             (BarrierCommand::Release, _) => release(write_hold.take()).await,
-            (BarrierCommand::Go(outcome), _) => drop(outcome_sender.send(outcome)),
+            (BarrierCommand::WaitEnded(outcome), _) => drop(outcome_sender.send(outcome)),
         }
     }
     release(write_hold).await;
@@ -227,7 +230,7 @@ async fn release(write_hold: Option<Box<dyn WriteHold>>) {
 
 impl CaptureGate for RemoteMember {
     fn wait_until_open(&self) -> Result<()> {
-        self.reports.try_send(encode(&MemberReport::Came)).map_err(|_| connection_lost())?;
+        self.reports.try_send(encode(&MemberReport::Arrived)).map_err(|_| connection_lost())?;
         self.wait()
     }
 

@@ -33,11 +33,13 @@ const TAG_BYTES: u8 = 0;
 /// The first byte of a frame of bytes that is compressed with zstd.
 const TAG_COMPRESSED: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
+/// The file number in a stream that sends one file after the other.
+pub(crate) const ONLY_FILE: u32 = 0;
 /// The length of the longest frame of bytes: the tag, four bytes of file number, and a chunk.
-const MAX_FRAME: usize = 5 + CHUNK_BYTES;
+const MAX_FRAME_BYTES: usize = 5 + CHUNK_BYTES;
 
 /// One message. Files are numbered, as a storage writes several at once. A source sends one file
-/// after the other, all with the number 0.
+/// after the other, all with the number [`ONLY_FILE`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Frame {
     /// An entry of a source. For a file, `Opened` or `Unreadable` follows.
@@ -50,16 +52,19 @@ pub(crate) enum Frame {
     /// The end of a source, with its metadata or its error.
     Finished(Box<Result<BackupMetadata>>),
     /// An entry that a storage restores, with its number.
-    Stored(u32, SnapshotEntry),
+    #[serde(rename = "Stored")]
+    RestoredEntry(u32, SnapshotEntry),
     /// The bytes that the storage has transferred so far, as a sign of life.
-    Moved(u64),
+    #[serde(rename = "Moved")]
+    TransferredBytes(u64),
     /// A part of a file. It is not sent as JSON, but as a zero, the number, and the bytes.
     #[serde(skip)]
     Bytes(u32, Vec<u8>),
     /// The end of a file.
     End(u32),
     /// The end of the snapshot.
-    Whole,
+    #[serde(rename = "Whole")]
+    SnapshotEnd,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,7 +93,7 @@ impl Frame {
     pub fn read(message: &[u8]) -> io::Result<Frame> {
         let plain = message
             .strip_prefix(&[TAG_COMPRESSED])
-            .map(|compressed| zstd::bulk::decompress(compressed, MAX_FRAME))
+            .map(|compressed| zstd::bulk::decompress(compressed, MAX_FRAME_BYTES))
             .transpose()?;
         match *plain.as_deref().unwrap_or(message) {
             [TAG_BYTES, a, b, c, d, ref bytes @ ..] => {
@@ -166,9 +171,9 @@ fn send_file(open: FileOpener, send: &Sender) -> io::Result<Frame> {
     };
     send(Frame::Opened.write()?)?;
     loop {
-        let mut message = bytes_frame(0, &[]);
+        let mut message = bytes_frame(ONLY_FILE, &[]);
         match reader.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut message) {
-            Ok(0) => return Ok(Frame::End(0)),
+            Ok(0) => return Ok(Frame::End(ONLY_FILE)),
             Ok(_) => send(message)?,
             Err(e) => return Ok(unreadable(e)),
         }
@@ -303,7 +308,7 @@ impl RelaySink {
 
     fn send_entry(&self, entry: &SnapshotEntry) -> io::Result<u32> {
         let number = self.file_count.fetch_add(1, Ordering::Relaxed);
-        (self.send)(Frame::Stored(number, entry.clone()).write()?).map(|()| number)
+        (self.send)(Frame::RestoredEntry(number, entry.clone()).write()?).map(|()| number)
     }
 }
 
@@ -336,7 +341,7 @@ impl FileSink for SendingFile {
     }
 }
 
-/// Writes what [`RelaySink`] sent, up to [`Frame::Whole`].
+/// Writes what [`RelaySink`] sent, up to [`Frame::SnapshotEnd`].
 pub(crate) fn write_all(
     mut next_message: impl FnMut() -> Result<Option<Vec<u8>>>,
     sink: &dyn SnapshotSink,
@@ -345,7 +350,7 @@ pub(crate) fn write_all(
     let mut files: HashMap<u32, Option<Box<dyn FileSink>>> = HashMap::new();
     loop {
         match Frame::read(&next_message()?.ok_or_else(host_lost)?)? {
-            Frame::Stored(number, entry) => match &entry.kind {
+            Frame::RestoredEntry(number, entry) => match &entry.kind {
                 SnapshotEntryKind::File { .. } => {
                     let file = sink.wants(&entry).then(|| sink.create_file(&entry)).transpose()?;
                     files.insert(number, file);
@@ -362,7 +367,7 @@ pub(crate) fn write_all(
             Frame::End(number) => {
                 files.remove(&number).ok_or_else(host_lost)?.map_or(Ok(()), FileSink::finish)?
             }
-            Frame::Whole if files.is_empty() => return Ok(()),
+            Frame::SnapshotEnd if files.is_empty() => return Ok(()),
             _ => return Err(host_lost()),
         }
     }

@@ -7,7 +7,7 @@ use crate::{
     host::files::blocking,
     node::locks::cancelled,
     peers::{
-        dedup::{send::send_new_chunks, wire::WANTED},
+        dedup::{send::send_new_chunks, wire::WANTED_FRAME},
         relay::{self, Frame, Sender},
     },
 };
@@ -129,8 +129,10 @@ impl RemoteStorage {
         let mut json = vec![];
         while let Some(message) = next_chunk(&mut chunks, progress).await? {
             match Frame::read(&message)? {
-                Frame::Moved(bytes) => self.storage_bytes.store(bytes, Ordering::Relaxed),
-                Frame::Bytes(WANTED, wanted) => on_wanted(wanted),
+                Frame::TransferredBytes(bytes) => {
+                    self.storage_bytes.store(bytes, Ordering::Relaxed)
+                }
+                Frame::Bytes(WANTED_FRAME, wanted) => on_wanted(wanted),
                 Frame::Bytes(_, bytes) => json.extend(bytes),
                 other => return Err(Error::internal(format!("the first host answered {other:?}"))),
             }

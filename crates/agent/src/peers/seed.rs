@@ -1,6 +1,9 @@
 //! Streams a node's data from one host to another: the first data of a replica, for engines whose
 //! tools copy only on one machine; the capture of a shard or a stopped node; and files that an
 //! engine serves to its peers.
+//!
+//! A request's field `lent` names the set of files that is wanted. Without it, the node's whole
+//! data is sent, as in a backup.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -66,11 +69,9 @@ impl Agent {
                 (Some(barrier), _) => {
                     self.capture_as_group_member(&node, barrier, None, context).await?
                 }
-                (None, Some(name)) if name == COPY_FILE_SET => {
-                    self.capture_stopped_node(&plan, true).await?
-                }
-                (None, Some(name)) if name == STOPPED_FILE_SET => {
-                    self.capture_stopped_node(&plan, false).await?
+                (None, Some(name)) if name == COPY_FILE_SET || name == STOPPED_FILE_SET => {
+                    let is_copied = name == COPY_FILE_SET;
+                    self.capture_stopped_node(&plan, is_copied).await?
                 }
                 (None, Some(name)) => self.multi_primary(&node)?.serve_files(&node, name).await?,
                 (None, None) => {
@@ -224,7 +225,9 @@ fn write_source(
         };
         match kind {
             SourceEntryKind::Dir => {
-                entry(SnapshotEntryKind::Dir).map_or(Ok(()), |entry| sink.create_dir(&entry))?
+                if let Some(entry) = entry(SnapshotEntryKind::Dir) {
+                    sink.create_dir(&entry)?;
+                }
             }
             SourceEntryKind::Symlink { .. } => {
                 return Err(Error::failed(
@@ -238,10 +241,14 @@ fn write_source(
                     .transpose()?;
                 let mut reader = open()?;
                 while let read @ 1.. = reader.read(&mut buffer)? {
-                    file.iter_mut().try_for_each(|file| file.write(&buffer[..read]))?;
+                    if let Some(file) = &mut file {
+                        file.write(&buffer[..read])?;
+                    }
                     progress.add(read as u64);
                 }
-                file.map_or(Ok(()), |file| file.finish())?;
+                if let Some(file) = file {
+                    file.finish()?;
+                }
             }
         }
     }

@@ -10,7 +10,9 @@ use crate::{
     },
     peers::{
         dedup::receive::ReceivedChunks,
-        relay::{self, Frame, RelaySink, RelayedSource, Sender, bytes_frame, compressing},
+        relay::{
+            self, Frame, ONLY_FILE, RelaySink, RelayedSource, Sender, bytes_frame, compressing,
+        },
     },
 };
 use mainstay_drivers::storage::{SnapshotLabel, SnapshotSource, Storage, StoredSnapshot};
@@ -34,7 +36,8 @@ impl Agent {
         verb: UseRepository,
         context: &CallContext,
     ) -> Result<Done> {
-        let RepositoryTicket { repository, rights, .. } = self.open_ticket(host, &verb.ticket)?;
+        let RepositoryTicket { repository, rights, .. } =
+            self.decrypt_ticket(host, &verb.ticket)?;
         let create = rights.store.is_some()
             && matches!(
                 verb.work,
@@ -84,7 +87,7 @@ impl Agent {
                         RelaySink::new(compressing(blocking_sender(&context.streams), compress))
                             .except(skipped);
                     storage.get(&snapshot, Arc::new(sink), &context.progress).await?;
-                    context.streams.send_chunk(Frame::Whole.write()?).await
+                    context.streams.send_chunk(Frame::SnapshotEnd.write()?).await
                 }
                 RepositoryCall::GetSelection { snapshot } => {
                     get_selection(&*storage, &snapshot, context).await
@@ -119,7 +122,7 @@ impl Agent {
         result.map(|()| Done {})
     }
 
-    fn open_ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
+    fn decrypt_ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
         let decrypted = self
             .config
             .sealer
@@ -164,7 +167,7 @@ impl Replies<'_> {
     /// Sends a value in parts, since the list of a snapshot's files may be longer than one message.
     async fn send(&self, value: &(impl Serialize + Sync)) -> Result<()> {
         for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK_BYTES) {
-            let frame = bytes_frame(0, part);
+            let frame = bytes_frame(ONLY_FILE, part);
             self.streams
                 .send_chunk(if self.compress { relay::compress(frame)? } else { frame })
                 .await?;
@@ -207,7 +210,7 @@ async fn get_selection(storage: &dyn Storage, snapshot: &str, context: &CallCont
     let selection = serde_json::from_slice(&json).map_err(Error::internal)?;
     let sink = RelaySink::new(compressing(blocking_sender(&context.streams), true));
     storage.get_selection(snapshot, selection, Arc::new(sink), &context.progress).await?;
-    context.streams.send_chunk(Frame::Whole.write()?).await
+    context.streams.send_chunk(Frame::SnapshotEnd.write()?).await
 }
 
 /// Stores the source, and meanwhile tells the other host how many bytes the storage has taken.
@@ -223,7 +226,7 @@ async fn put_with_heartbeat(
         tokio::select! {
             stored = &mut put => return stored,
             () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {
-                let heartbeat = Frame::Moved(storage.transferred_bytes()).write()?;
+                let heartbeat = Frame::TransferredBytes(storage.transferred_bytes()).write()?;
                 let _ = context.streams.send_chunk(heartbeat).await;
             }
         }

@@ -38,7 +38,7 @@ impl Agent {
         self.config.runtime.stop(&receiver_id(&verb.cluster), StopMode::Graceful).await?;
         let sink = RelaySink::new(blocking_sender(&context.streams));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
-        context.streams.send_chunk(Frame::Whole.write()?).await?;
+        context.streams.send_chunk(Frame::SnapshotEnd.write()?).await?;
         Ok(Done {})
     }
 

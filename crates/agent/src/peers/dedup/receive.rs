@@ -1,8 +1,8 @@
 //! Receives a deduplicated source on the first host. It answers offers from the index of the
 //! running backup, and passes the chunks on to the storage.
 
-use super::wire::{NEXT_CHUNK, OFFER, RECORDS, WANTED, read_record};
-use crate::peers::relay::{Frame, RelayedSource, Sender, bytes_frame};
+use super::wire::{NEXT_CHUNK, OFFER_FRAME, RECORDS_FRAME, WANTED_FRAME, read_record};
+use crate::peers::relay::{Frame, ONLY_FILE, RelayedSource, Sender, bytes_frame};
 use mainstay_drivers::{
     chunks::{ChunkHeader, ChunkId, ChunkIndex},
     progress::Progress,
@@ -106,7 +106,7 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
         }
         let header =
             self.offered.pop_front().ok_or_else(|| io::Error::other("a chunk was not offered"))?;
-        Ok(bytes_frame(0, &header.to_bytes()))
+        Ok(bytes_frame(ONLY_FILE, &header.to_bytes()))
     }
 
     fn answer_offer(&mut self, mut offer: &[u8]) -> io::Result<()> {
@@ -123,7 +123,7 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
         if self.offered.len() > MAX_OFFERED {
             return Err(io::Error::other("too many chunks were offered"));
         }
-        (self.answer)(bytes_frame(WANTED, &answer))
+        (self.answer)(bytes_frame(WANTED_FRAME, &answer))
     }
 }
 
@@ -133,8 +133,8 @@ impl<F: FnMut() -> Option<Vec<u8>>> Read for Records<F> {
             let message =
                 (self.next_message)().ok_or_else(|| io::Error::other("the connection was lost"))?;
             match Frame::read(&message)? {
-                Frame::Bytes(OFFER, offer) => self.answer_offer(&offer)?,
-                Frame::Bytes(RECORDS, part) => self.unread = part.into(),
+                Frame::Bytes(OFFER_FRAME, offer) => self.answer_offer(&offer)?,
+                Frame::Bytes(RECORDS_FRAME, part) => self.unread = part.into(),
                 _ => return Err(io::Error::other("a message is neither an offer nor records")),
             }
         }

@@ -1,10 +1,10 @@
 //! Sends a deduplicated source from the node's host. One thread reads the source, one cuts and
 //! offers its chunks, and one sends the chunks that are wanted.
 
-use super::wire::{NEXT_CHUNK, OFFER, RECORDS, write_record};
+use super::wire::{NEXT_CHUNK, OFFER_FRAME, RECORDS_FRAME, write_record};
 use crate::{
     backup::pipe::CHUNK_BYTES,
-    peers::relay::{Frame, Sender, bytes_frame, send_source},
+    peers::relay::{Frame, ONLY_FILE, Sender, bytes_frame, send_source},
 };
 use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::chunker::Chunker;
@@ -50,7 +50,8 @@ pub(crate) fn send_new_chunks(
 ) -> io::Result<()> {
     exclude_one_cpu();
     let (frame_sender, frames) = sync_channel(FRAMES_AHEAD);
-    let frame_sender: Sender = Arc::new(move |frame| frame_sender.send(frame).map_err(|_| ended()));
+    let frame_sender: Sender =
+        Arc::new(move |frame| frame_sender.send(frame).map_err(|_| ended_error()));
     thread::Builder::new()
         .name("backup source".into())
         .spawn(move || send_source(source, &frame_sender))?;
@@ -65,16 +66,19 @@ pub(crate) fn send_new_chunks(
     };
     thread::Builder::new().name("backup chunks".into()).spawn(move || cutter.run(&frames))?;
     for batch in batches {
-        let wanted =
-            if batch.offer.is_empty() { vec![] } else { answers.recv().map_err(|_| ended())? };
+        let wanted = if batch.offer.is_empty() {
+            vec![]
+        } else {
+            answers.recv().map_err(|_| ended_error())?
+        };
         encode_records(batch, wanted)?
             .chunks(CHUNK_BYTES)
-            .try_for_each(|part| send(bytes_frame(RECORDS, part)))?;
+            .try_for_each(|part| send(bytes_frame(RECORDS_FRAME, part)))?;
     }
     Ok(())
 }
 
-fn ended() -> io::Error {
+fn ended_error() -> io::Error {
     io::Error::other("the backup has ended")
 }
 
@@ -86,14 +90,14 @@ fn encode_records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
             OutgoingItem::Frame(frame) => write_record(&mut records, &frame),
             OutgoingItem::Chunk(content) => {
                 write_record(&mut records, NEXT_CHUNK);
-                if wanted
+                let answer = wanted
                     .next()
-                    .ok_or_else(|| io::Error::other("the answer to an offer is too short"))?
-                    != 0
-                {
+                    .ok_or_else(|| io::Error::other("the answer to an offer is too short"))?;
+                let is_wanted = answer != 0;
+                if is_wanted {
                     content
                         .chunks(CHUNK_BYTES)
-                        .for_each(|part| write_record(&mut records, &bytes_frame(0, part)));
+                        .for_each(|part| write_record(&mut records, &bytes_frame(ONLY_FILE, part)));
                 }
             }
         }
@@ -169,9 +173,9 @@ impl Cutter {
     fn offer(&mut self) -> io::Result<()> {
         let batch = std::mem::take(&mut self.batch);
         if !batch.offer.is_empty() {
-            (self.send)(bytes_frame(OFFER, &batch.offer))?;
+            (self.send)(bytes_frame(OFFER_FRAME, &batch.offer))?;
         }
-        self.offered.send(batch).map_err(|_| ended())?;
+        self.offered.send(batch).map_err(|_| ended_error())?;
         self.batch_started_at = Instant::now();
         Ok(())
     }

@@ -3,7 +3,7 @@
 use super::{
     receive::ReceivedChunks,
     send::send_new_chunks,
-    wire::{OFFER, RECORDS, WANTED},
+    wire::{OFFER_FRAME, RECORDS_FRAME, WANTED_FRAME},
 };
 use crate::peers::relay::{Frame, Sender, bytes_frame, compressing};
 use mainstay_checksums::chunker::Chunker;
@@ -90,7 +90,7 @@ impl Repository {
         );
         let (answered, answers) = mpsc::channel();
         let answer: Sender = Arc::new(move |message| {
-            let Frame::Bytes(WANTED, wanted) = Frame::read(&message)? else {
+            let Frame::Bytes(WANTED_FRAME, wanted) = Frame::read(&message)? else {
                 panic!("this is no answer")
             };
             answered.send(wanted).map_err(io::Error::other)
@@ -198,10 +198,10 @@ fn malformed_messages_are_refused() {
     let good = Repository::default().back_up(vec![vec![]], fixed_chunker());
     let header = ChunkHeader { id: [1; 32], size: 1, has_content: false }.to_bytes();
     let cases = [
-        ("half a head", bytes_frame(OFFER, &header[..20])),
-        ("too many offers", bytes_frame(OFFER, &header.repeat(70_000))),
-        ("a chunk without an offer", bytes_frame(RECORDS, &[0; 4])),
-        ("a record of 4 GB", bytes_frame(RECORDS, &[0xff; 4])),
+        ("half a head", bytes_frame(OFFER_FRAME, &header[..20])),
+        ("too many offers", bytes_frame(OFFER_FRAME, &header.repeat(70_000))),
+        ("a chunk without an offer", bytes_frame(RECORDS_FRAME, &[0; 4])),
+        ("a record of 4 GB", bytes_frame(RECORDS_FRAME, &[0xff; 4])),
         ("plain bytes", bytes_frame(0, &[1])),
     ];
     for (name, bad) in cases {

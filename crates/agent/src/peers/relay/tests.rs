@@ -116,7 +116,7 @@ fn what_is_written_arrives_whole_or_fails() {
         let mut file = RelaySink::new(send.clone()).create_file(&entry).unwrap();
         file.write(&content()).unwrap();
         file.finish().unwrap();
-        send(Frame::Whole.write().unwrap()).unwrap();
+        send(Frame::SnapshotEnd.write().unwrap()).unwrap();
     });
     for cut in 0..=messages.len() {
         let mut prefix = messages[..cut].iter().cloned();
