@@ -5,11 +5,11 @@ use mainstay_model::Error;
 use serde_json::Value;
 
 /// Longer lines are truncated.
-const LINE_CHARS: usize = 2_000;
+const MAX_LINE_BYTES: usize = 2_000;
 
 /// Removes terminal commands, control characters and characters that change the direction of text.
 pub(crate) fn clean(line: &str) -> String {
-    clean_up_to(line, LINE_CHARS)
+    clean_up_to(line, MAX_LINE_BYTES)
 }
 
 /// Cleans each line like [`clean`], but keeps the line breaks and truncates nothing.
@@ -52,6 +52,7 @@ fn is_direction_mark(c: char) -> bool {
     matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
+const MIN_SECRET_BYTES: usize = 6;
 /// Fields of a verb's arguments that contain secrets.
 const SECRET_FIELDS: [&str; 7] =
     ["password", "admin", "replication", "own", "recovery", "secret", "key"];
@@ -76,7 +77,7 @@ fn collect_secrets<'a>(value: &'a Value, is_secret: bool, secrets: &mut Vec<&'a 
     match value {
         // A shorter string is not a generated password, and redacting it would make the text
         // unreadable.
-        Value::String(text) if is_secret && text.len() >= 6 => secrets.push(text),
+        Value::String(text) if is_secret && text.len() >= MIN_SECRET_BYTES => secrets.push(text),
         Value::Array(items) => {
             items.iter().for_each(|inner| collect_secrets(inner, is_secret, secrets))
         }
@@ -100,7 +101,7 @@ mod tests {
     fn terminal_commands_and_control_bytes_are_gone() {
         assert_eq!(clean("a\x1b[31mred\x1b[0m\tb\x07\x00\u{202e}c\r"), "ared bc");
         assert_eq!(clean("\x1b]52;c;aGk=\x07after"), "after");
-        assert!(clean(&"x".repeat(1_000_000)).len() < LINE_CHARS + 10);
+        assert!(clean(&"x".repeat(1_000_000)).len() < MAX_LINE_BYTES + 10);
     }
 
     #[test]

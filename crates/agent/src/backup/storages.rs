@@ -41,8 +41,12 @@ impl Agent {
             }
             let description = storage.describe(&snapshot.id).await;
             if snapshot.label.kind != WAL_KIND {
-                let backup =
-                    recovery::backup(snapshot, description, cluster, (self.config.clock)());
+                let backup = recovery::describe_backup(
+                    snapshot,
+                    description,
+                    cluster,
+                    (self.config.clock)(),
+                );
                 backups.push(DiscoveredBackup {
                     tested: test_verdicts.remove(&backup.backup),
                     ..backup

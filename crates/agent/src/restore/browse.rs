@@ -1,5 +1,9 @@
 //! Keeps a restored backup open for a while, as an isolated instance. Users read and copy from it,
 //! and never write to it.
+//!
+//! Restored data is staged: it is written to a directory next to the node's data, which a label
+//! names. A marker file records how far the restore has come. An isolated instance is a temporary
+//! server on that directory, which clients cannot reach.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -12,7 +16,8 @@ use crate::{
         volumes::Label,
     },
     restore::{
-        disk_watch::Purpose, markers::Stage, partial::is_partial, stage_restore::isolated_id,
+        disk_watch::RestorePurpose, markers::Stage, partial::is_partial,
+        stage_restore::isolated_instance_id,
     },
 };
 use mainstay_drivers::{
@@ -44,9 +49,12 @@ impl Agent {
             "the backup is open",
             self.keep_open(&verb.plan, &label, wait, context),
         ));
-        let result =
-            self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
-        let ended = self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await;
+        let result = self
+            .watch_disk(&verb.plan.id, RestorePurpose::Additional, &context.progress, work)
+            .await;
+        let ended = self
+            .remove_isolated_instance(&isolated_instance_id(&verb.plan.id, &label), StopMode::Kill)
+            .await;
         result?;
         ended.map(|()| Done {})
     }
@@ -75,7 +83,7 @@ impl Agent {
         // The instance also runs while the restore is checked, so the marker has to be ready too.
         let is_restored = self.markers.get(&plan.id, label)?.is_some_and(|m| m.is_ready());
         if !is_restored
-            || self.config.runtime.inspect(&isolated_id(&plan.id, label)).await?.state
+            || self.config.runtime.inspect(&isolated_instance_id(&plan.id, label)).await?.state
                 != InstanceState::Running
         {
             return Err(Error::conflict(

@@ -24,7 +24,7 @@ use std::time::Duration;
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many lines of the log are searched.
-const LOG_LINES: usize = 10_000;
+const MAX_SEARCHED_LOG_LINES: usize = 10_000;
 
 /// Returns the time limit of a restore test: one hour, plus the time to read the data several times
 /// from a slow disk.
@@ -173,7 +173,7 @@ impl Agent {
     pub(crate) async fn check_log(&self, engine: &str, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "log";
         let backups = self.backups(engine)?;
-        let lines = self.config.runtime.logs(instance, LOG_LINES).await?;
+        let lines = self.config.runtime.logs(instance, MAX_SEARCHED_LOG_LINES).await?;
         let damage_reports: Vec<String> = lines
             .iter()
             .filter(|line| backups.is_damage_report(line))

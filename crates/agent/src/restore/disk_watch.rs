@@ -22,7 +22,7 @@ const TEMPORARY_NODE_PORT: u16 = 1;
 
 /// The purpose of the restored data, which decides how much of the disk it may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum RestorePurpose {
     /// A restore test or a rehearsal. The agent of a rehearsal does not know the nodes that share
     /// its disk, so the margin is always kept.
     Test,
@@ -34,18 +34,18 @@ pub(super) enum Purpose {
     Overwrite,
 }
 
-impl Purpose {
-    pub(super) fn of_restore(verb: &StageRestore) -> Purpose {
+impl RestorePurpose {
+    pub(super) fn of_restore(verb: &StageRestore) -> RestorePurpose {
         if verb.restore_test.is_some() {
-            Purpose::Test
+            RestorePurpose::Test
         } else if verb.label == OVERWRITE_LABEL {
-            Purpose::Overwrite
+            RestorePurpose::Overwrite
         } else if verb.repository.cluster == verb.plan.cluster
             && verb.plan.port != TEMPORARY_NODE_PORT
         {
-            Purpose::Replacement
+            RestorePurpose::Replacement
         } else {
-            Purpose::Additional
+            RestorePurpose::Additional
         }
     }
 
@@ -57,9 +57,11 @@ impl Purpose {
         // A disk that is almost full already must not rule out a recovery.
         let quarter_of_free = space.free_bytes / 4;
         match self {
-            Purpose::Test => above_margin,
-            Purpose::Additional if has_running_nodes => above_margin,
-            Purpose::Replacement if has_running_nodes => quarter_of_free.min(space.margin() / 2),
+            RestorePurpose::Test => above_margin,
+            RestorePurpose::Additional if has_running_nodes => above_margin,
+            RestorePurpose::Replacement if has_running_nodes => {
+                quarter_of_free.min(space.margin() / 2)
+            }
             _ => quarter_of_free.min(MIN_FREE_BYTES),
         }
     }
@@ -67,7 +69,7 @@ impl Purpose {
 
 /// The limit for one piece of work.
 struct DiskLimit {
-    purpose: Purpose,
+    purpose: RestorePurpose,
     dir: PathBuf,
     min_free_bytes: u64,
 }
@@ -75,7 +77,9 @@ struct DiskLimit {
 impl DiskLimit {
     fn error(&self, free: u64) -> Error {
         let result = match self.purpose {
-            Purpose::Test => "the data could not be checked, as there is no space for the test",
+            RestorePurpose::Test => {
+                "the data could not be checked, as there is no space for the test"
+            }
             _ => "the work was stopped, as there is no space for it",
         };
         let message = format!(
@@ -97,7 +101,8 @@ impl Agent {
         bytes: u64,
         wal_bytes: u64,
     ) -> Result<()> {
-        let (limit, free) = self.disk_limit(&verb.plan.id, Purpose::of_restore(verb)).await?;
+        let (limit, free) =
+            self.disk_limit(&verb.plan.id, RestorePurpose::of_restore(verb)).await?;
         let spare = limit.min_free_bytes.max(bytes / 10);
         let needed = bytes.saturating_add(wal_bytes).saturating_add(spare);
         if free >= needed {
@@ -119,7 +124,7 @@ impl Agent {
     pub(super) async fn watch_disk<T>(
         &self,
         node: &NodeId,
-        purpose: Purpose,
+        purpose: RestorePurpose,
         progress: &Progress,
         mut work: impl Future<Output = Result<T>> + Unpin,
     ) -> Result<T> {
@@ -141,7 +146,7 @@ impl Agent {
     }
 
     /// Returns the limit, and the bytes that are free now.
-    async fn disk_limit(&self, node: &NodeId, purpose: Purpose) -> Result<(DiskLimit, u64)> {
+    async fn disk_limit(&self, node: &NodeId, purpose: RestorePurpose) -> Result<(DiskLimit, u64)> {
         let root = self.volumes.root_path(node);
         let dir = if files::is_dir(&root) { root } else { self.config.data_dir.clone() };
         let space = DiskSpace::from(&self.config.runtime.host_resources(&dir).await?);
@@ -195,15 +200,15 @@ mod tests {
     fn only_a_recovery_or_an_idle_host_may_use_the_margin() {
         // The margin of this disk is 2048 MiB.
         for (purpose, has_running_nodes, free, kept) in [
-            (Purpose::Test, false, 9000, 2560),
-            (Purpose::Test, true, 10, 2560),
-            (Purpose::Additional, true, 9000, 2560),
-            (Purpose::Additional, false, 9000, 32),
-            (Purpose::Replacement, true, 9000, 1024),
-            (Purpose::Replacement, true, 100, 25),
-            (Purpose::Replacement, false, 9000, 32),
-            (Purpose::Overwrite, true, 9000, 32),
-            (Purpose::Overwrite, true, 0, 0),
+            (RestorePurpose::Test, false, 9000, 2560),
+            (RestorePurpose::Test, true, 10, 2560),
+            (RestorePurpose::Additional, true, 9000, 2560),
+            (RestorePurpose::Additional, false, 9000, 32),
+            (RestorePurpose::Replacement, true, 9000, 1024),
+            (RestorePurpose::Replacement, true, 100, 25),
+            (RestorePurpose::Replacement, false, 9000, 32),
+            (RestorePurpose::Overwrite, true, 9000, 32),
+            (RestorePurpose::Overwrite, true, 0, 0),
         ] {
             let space = DiskSpace { total_bytes: 100 << 30, free_bytes: free << 20 };
             assert_eq!(

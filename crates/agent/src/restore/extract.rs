@@ -4,6 +4,10 @@
 //! The target is a live node that other operations may change in between, for example its settings.
 //! So these calls are not refused for being older than the last one: they touch only what belongs
 //! to their own copy.
+//!
+//! Restored data is staged: it is written to a directory next to the node's data, which a label
+//! names. A marker file records how far the restore has come. An isolated instance is a temporary
+//! server on that directory, which clients cannot reach.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -14,7 +18,7 @@ use crate::{
         ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
-    restore::{disk_watch::Purpose, stage_restore::isolated_id},
+    restore::{disk_watch::RestorePurpose, stage_restore::isolated_instance_id},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
@@ -63,10 +67,13 @@ impl Agent {
         }
         let target = self.running_node(&verb.target).await?;
         let work = Box::pin(self.copy_out(&verb, &label, &target, context));
-        let copied =
-            self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
+        let copied = self
+            .watch_disk(&verb.plan.id, RestorePurpose::Additional, &context.progress, work)
+            .await;
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await;
+        let ended = self
+            .remove_isolated_instance(&isolated_instance_id(&verb.plan.id, &label), StopMode::Kill)
+            .await;
         let copied = copied?;
         ended.map(|()| copied)
     }
@@ -100,7 +107,7 @@ impl Agent {
         let engine = self.engine(&plan.engine)?;
         let mut service = engine.service_for(&node).await?;
         service.spec.restarts = 0;
-        let instance = isolated_id(&plan.id, label);
+        let instance = isolated_instance_id(&plan.id, label);
         self.ensure_instance(&node, &instance, &service).await?;
         let awaited = AwaitedInstance {
             node: &node,

@@ -23,7 +23,9 @@ impl Agent {
         let engine = self.engine(&plan.engine)?;
         let old = minor_series(&plan.version);
         let new = minor_series(to);
-        let is_minor = old.0 == new.0 && old.1 < new.1;
+        let (old_major, old_minor) = &old;
+        let (new_major, new_minor) = &new;
+        let is_minor = old_major == new_major && old_minor < new_minor;
         let Some(upgrades) = engine.capabilities().minor_upgrades.filter(|_| is_minor) else {
             return Ok(None);
         };

@@ -1,6 +1,10 @@
 //! Restores only the files that one table or database needs, on a temporary node. If the result
 //! cannot be shown to be right, it is deleted, and the reply says why. The caller then restores the
 //! whole backup.
+//!
+//! Restored data is staged: it is written to a directory next to the node's data, which a label
+//! names. A marker file records how far the restore has come. An isolated instance is a temporary
+//! server on that directory, which clients cannot reach.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -12,11 +16,11 @@ use crate::{
         volumes::Label,
     },
     restore::{
-        disk_watch::Purpose,
+        disk_watch::RestorePurpose,
         markers::Stage,
         shard_parts::ShardParts,
         sinks::DirectorySink,
-        stage_restore::{RestoreChecks, StagedRestore, require_passed},
+        stage_restore::{RestoreChecks, StagedRestore, require_passed_except_counts},
     },
 };
 use mainstay_drivers::{
@@ -39,14 +43,14 @@ use std::{
 };
 
 /// The name of a check that only a partial restore has.
-const NEEDED_FILES: &str = "needed_files";
+const NEEDED_FILES_CHECK: &str = "needed_files";
 /// The second attempt adds the files that the server missed in the first.
-const ATTEMPTS: usize = 2;
+const MAX_ATTEMPTS: usize = 2;
 /// How many paths are sent as skipped. This many fit well into one request to another host.
-const MAX_SKIPPED: usize = 20_000;
+const MAX_SKIPPED_PATHS: usize = 20_000;
 
 pub(super) fn is_partial(restored: &StagedData) -> bool {
-    restored.checks.iter().any(|check| check.name == NEEDED_FILES)
+    restored.checks.iter().any(|check| check.name == NEEDED_FILES_CHECK)
 }
 
 /// The inputs that all attempts share.
@@ -54,7 +58,7 @@ struct PartialRestore<'a> {
     engine: &'a dyn PartialRestores,
     subset: &'a RestoreSubset,
     storage: Arc<dyn Storage>,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     /// All files of the backup.
     files: OmittedFiles,
     /// The paths of all files in the snapshot, the largest file first.
@@ -87,12 +91,15 @@ impl Agent {
             None => self.clear_unfinished(plan, &label).await?,
         }
         let work = Box::pin(self.restore_subset(&verb, &label, context));
-        let outcome = self.watch_disk(&plan.id, Purpose::Additional, &context.progress, work).await;
+        let outcome =
+            self.watch_disk(&plan.id, RestorePurpose::Additional, &context.progress, work).await;
         if matches!(outcome, Ok(RestoredFiles::Partial { .. })) {
             return outcome;
         }
         let cleared = self.remove_staged_data(plan, &label).await;
-        outcome.and_then(|outcome| cleared.map(|()| outcome))
+        let outcome = outcome?;
+        cleared?;
+        Ok(outcome)
     }
 
     async fn restore_subset(
@@ -106,8 +113,8 @@ impl Agent {
             return Ok(RestoredFiles::full("this engine needs all files of a backup"));
         };
         let storage = self.open_repository(&restore.repository).await?;
-        let (_, facts) = storage.metadata(&restore.snapshot).await?;
-        if facts.engine != restore.plan.engine {
+        let (_, metadata) = storage.metadata(&restore.snapshot).await?;
+        if metadata.engine != restore.plan.engine {
             return Ok(RestoredFiles::full("another engine made the backup"));
         }
         let backups = self.backups(&restore.plan.engine)?;
@@ -120,9 +127,9 @@ impl Agent {
             }
         }
         let snapshot_paths = by_size.into_iter().rev().map(|(_, path)| path).collect();
-        let partial = PartialRestore { engine, subset, storage, facts, files, snapshot_paths };
+        let partial = PartialRestore { engine, subset, storage, metadata, files, snapshot_paths };
         let mut missed = BTreeSet::new();
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let staged = self.begin_staging(restore, label, context).await?;
             match self.attempt_partial(&partial, &staged, missed).await? {
                 PartialAttempt::Ended(outcome) => return Ok(outcome),
@@ -142,14 +149,14 @@ impl Agent {
     ) -> Result<PartialAttempt> {
         let started_at = Instant::now();
         let plan = &staged.verb.plan;
-        self.mark_stage(staged, Stage::Fetching).await?;
+        self.save_stage_marker(staged, Stage::Fetching).await?;
         let root = self.volumes.verified_root(plan)?;
         root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
         // Only a descriptor that was opened before the first write reports every write that failed.
         let directory = root.open(staged.label.as_str())?;
         let omitted = self.fetch_subset(partial, staged, missed).await?;
         let recovered = self.recover_partial(partial, staged, &omitted).await;
-        self.end_isolated(&staged.instance, StopMode::Kill).await?;
+        self.remove_isolated_instance(&staged.instance, StopMode::Kill).await?;
         let RestoreChecks { mut checks, test_checks, answers, start_seconds } = match recovered {
             _ if staged.context.progress.is_cancelled() => return Err(cancelled()),
             Ok((outcome, missing)) if missing.is_empty() => outcome,
@@ -161,7 +168,7 @@ impl Agent {
         blocking(move || Ok(rustix::fs::syncfs(directory).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&plan.id, staged.label).await?;
         checks.push(Check::new(
-            NEEDED_FILES,
+            NEEDED_FILES_CHECK,
             true,
             "the server needs none of the files that were omitted",
         ));
@@ -169,7 +176,7 @@ impl Agent {
         let seconds = started_at.elapsed().as_secs_f64();
         let reply = StagedData {
             checks,
-            facts: partial.facts.clone(),
+            facts: partial.metadata.clone(),
             bytes,
             seconds,
             start_seconds,
@@ -177,7 +184,7 @@ impl Agent {
             answers,
             delta: None,
         };
-        self.mark_stage(staged, Stage::Ready { reply: Box::new(reply) }).await?;
+        self.save_stage_marker(staged, Stage::Ready { reply: Box::new(reply) }).await?;
         Ok(PartialAttempt::Ended(RestoredFiles::Partial { bytes }))
     }
 
@@ -192,8 +199,12 @@ impl Agent {
         let wal_bytes = staged.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
         let mut omitted = partial.files.clone();
         loop {
-            let choosing =
-                partial.engine.choose_files(&staged.node, &partial.facts, partial.subset, &omitted);
+            let choosing = partial.engine.choose_files(
+                &staged.node,
+                &partial.metadata,
+                partial.subset,
+                &omitted,
+            );
             wanted.extend(with_heartbeat(progress, "reading the catalogues", choosing).await?);
             if wanted.is_empty() {
                 return Ok(omitted);
@@ -229,7 +240,7 @@ impl Agent {
             .snapshot_paths
             .iter()
             .filter(|path| map_path(path).is_none())
-            .take(MAX_SKIPPED)
+            .take(MAX_SKIPPED_PATHS)
             .cloned()
             .collect();
         let directory =
@@ -242,9 +253,12 @@ impl Agent {
             .storage
             .get_except(&staged.verb.snapshot, largest, sink.clone(), &staged.context.progress)
             .await;
-        sink.refusal().map_or(result, |entry| {
-            Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive))
-        })
+        match sink.refusal() {
+            Some(entry) => {
+                Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive))
+            }
+            None => result,
+        }
     }
 
     /// Recovers with the checks of every restore. Then it starts the server again, without
@@ -261,10 +275,10 @@ impl Agent {
         context.progress.start_phase("checking the files");
         partial.engine.remove_from_manifest(node, omitted).await?;
         let preparing = hooks.map_or_else(
-            || backups.prepare_restore(node, &partial.facts),
-            |hooks| hooks.prepare_restore(&partial.facts),
+            || backups.prepare_restore(node, &partial.metadata),
+            |hooks| hooks.prepare_restore(&partial.metadata),
         );
-        let prepared = require_passed(
+        let prepared = require_passed_except_counts(
             with_heartbeat(&context.progress, "checking the files", preparing).await?,
         )?;
         partial.engine.add_placeholders(node, omitted).await?;
@@ -272,8 +286,8 @@ impl Agent {
             self.fetch_wal(staged, replay).await?;
         }
         let mut outcome =
-            self.check_in_isolation(staged, &ShardParts::select(&partial.facts, None)?).await?;
-        self.end_isolated(&staged.instance, StopMode::Kill).await?;
+            self.check_in_isolation(staged, &ShardParts::select(&partial.metadata, None)?).await?;
+        self.remove_isolated_instance(&staged.instance, StopMode::Kill).await?;
         outcome.checks.extend(prepared);
         ensure_checks_passed(&outcome.checks)?;
         partial.engine.remove_placeholders(node, omitted).await?;

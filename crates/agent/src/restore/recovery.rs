@@ -3,6 +3,18 @@
 //! Others may have write access to the storage, and may have had a key. So a backup is offered only
 //! if its label matches its location and contains only what Mainstay would write. Any other backup
 //! is listed with the reason.
+//!
+//! The results have these fields:
+//!
+//! - `edition`: the repository's number among those of its cluster. A new master key begins a new
+//!   repository.
+//! - `opens`: the recovery key opens the repository.
+//! - `unchecked`: reading failed for another reason than damage or a wrong key, so the repository
+//!   or backup may be good.
+//! - `takes_keys`: this installation's keys could be added, which a full or read-only storage
+//!   prevents.
+//! - `holds`: whether the backups are of a cluster or of the control plane.
+//! - `facts`: the metadata of a backup.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -34,7 +46,7 @@ const CONCURRENT_LISTINGS: usize = 3;
 const MAX_DESCRIPTION_CHARS: usize = 500;
 
 /// Lists everything that `key` can open.
-pub async fn survey(
+pub async fn discover_repositories(
     storages: &dyn Storages,
     spec: &StorageSpec,
     key: &Secret,
@@ -43,8 +55,11 @@ pub async fn survey(
     let mut listings = vec![];
     for (project, cluster, edition) in storages.discover(spec).await? {
         let spec = StorageSpec { edition, ..spec.clone() };
-        let repository = reference(&spec, &project, &cluster, key);
-        listings.push(async move { list_repository(storages, &repository, false, now).await });
+        let repository = recovery_key_ref(&spec, &project, &cluster, key);
+        listings.push(async move {
+            let is_thorough = false;
+            list_repository(storages, &repository, is_thorough, now).await
+        });
     }
     let mut repositories: Vec<_> =
         stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS).collect().await;
@@ -54,7 +69,7 @@ pub async fn survey(
 }
 
 /// Returns a reference that opens the repository with nothing but a recovery key.
-pub fn reference(
+pub fn recovery_key_ref(
     spec: &StorageSpec,
     project: &ProjectId,
     cluster: &ClusterId,
@@ -96,7 +111,8 @@ pub async fn list_repository(
         wal_parts: vec![],
         error: None,
     };
-    match storages.open(repository, false).await {
+    let create = false;
+    match storages.open(repository, create).await {
         Ok(storage) => {
             discovered.opens = true;
             if let Err(e) = add_backups(&mut discovered, storage.as_ref(), is_thorough, now).await {
@@ -131,6 +147,7 @@ async fn add_backups(
         .map(|(_, backup)| backup.snapshot.clone())
         .collect();
     let progress = Progress::default();
+    // A scrub of no snapshots reports only the damage that is known already.
     let needs_scrub = is_thorough
         || !storage.scrub(&[], ScrubDepth::Structure, &progress).await?.damaged_files.is_empty();
     let scrubbed = if needs_scrub {
@@ -182,7 +199,7 @@ async fn describe_backups(
         .filter(|snapshot| !matches!(snapshot.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND))
     {
         let described = storage.describe(&snapshot.id).await;
-        let name = printable(&snapshot.label.cluster_name);
+        let name = sanitize_label(&snapshot.label.cluster_name);
         let tested = test_verdicts.remove(&snapshot.label.backup).map(|verdict| match verdict {
             TestVerdict::Passed => verdict,
             TestVerdict::Damaged(reason) => TestVerdict::Damaged(clean(&reason)),
@@ -190,7 +207,7 @@ async fn describe_backups(
         });
         backups.push((
             name,
-            DiscoveredBackup { tested, ..backup(&snapshot, described, cluster, now) },
+            DiscoveredBackup { tested, ..describe_backup(&snapshot, described, cluster, now) },
         ));
     }
     Ok(backups)
@@ -198,7 +215,7 @@ async fn describe_backups(
 
 /// Describes one snapshot as a backup, with an error if its description is not plausible or could
 /// not be read.
-pub fn backup(
+pub fn describe_backup(
     snapshot: &Snapshot,
     described: Result<SnapshotDescription>,
     cluster: &ClusterId,
@@ -208,7 +225,7 @@ pub fn backup(
     let mut discovered = DiscoveredBackup {
         snapshot: snapshot.id.clone(),
         backup: label.backup.clone(),
-        kind: printable(&label.kind),
+        kind: sanitize_label(&label.kind),
         description: clean(&label.description).chars().take(MAX_DESCRIPTION_CHARS).collect(),
         created_at: label.created_at,
         data_bytes: 0,
@@ -217,7 +234,9 @@ pub fn backup(
         unchecked: false,
         tested: None,
     };
-    match described.and_then(|description| check_plausible(snapshot, description, cluster, now)) {
+    match described
+        .and_then(|description| validate_description(snapshot, description, cluster, now))
+    {
         Ok(described) => {
             discovered.data_bytes = described.data_bytes;
             discovered.facts = described.facts;
@@ -230,12 +249,12 @@ pub fn backup(
     discovered
 }
 
-fn printable(text: &str) -> String {
+fn sanitize_label(text: &str) -> String {
     clean(&mainstay_model::error::sanitize(text))
 }
 
 /// Fails if Mainstay would not have written this description.
-fn check_plausible(
+fn validate_description(
     snapshot: &Snapshot,
     description: SnapshotDescription,
     cluster: &ClusterId,
@@ -273,8 +292,13 @@ impl Agent {
         verb: DiscoverStorage,
         _: &CallContext,
     ) -> Result<Vec<DiscoveredRepository>> {
-        survey(self.config.storages.as_ref(), &verb.storage, &verb.recovery, (self.config.clock)())
-            .await
+        discover_repositories(
+            self.config.storages.as_ref(),
+            &verb.storage,
+            &verb.recovery,
+            (self.config.clock)(),
+        )
+        .await
     }
 
     /// Adds this installation's key. No key is removed, as the other installation may still exist.
@@ -284,18 +308,18 @@ impl Agent {
         _: &CallContext,
     ) -> Result<DiscoveredRepository> {
         let repository = &verb.repository;
-        let with_recovery_key = reference(
+        let with_recovery_key = recovery_key_ref(
             &repository.storage,
             &repository.project,
             &repository.cluster,
             &verb.recovery,
         );
-        let storage = self.config.storages.open(&with_recovery_key, false).await?;
+        let storage = self.open_repository(&with_recovery_key).await?;
         let added = match storage.keys() {
             Some(keys) => keys.add_keys(&repository.keys).await,
             None => Ok(()),
         };
-        let takes_keys = match added {
+        let has_added_keys = match added {
             // A storage that cannot be written to is read with the recovery key.
             Err(e) if matches!(e.kind, ErrorKind::NoSpace | ErrorKind::Forbidden) => {
                 tracing::warn!(
@@ -303,16 +327,18 @@ impl Agent {
                 );
                 false
             }
-            result => result.map(|()| true)?,
+            Err(e) => return Err(e),
+            Ok(()) => true,
         };
+        let is_thorough = true;
         let mut discovered = list_repository(
             self.config.storages.as_ref(),
-            if takes_keys { repository } else { &with_recovery_key },
-            true,
+            if has_added_keys { repository } else { &with_recovery_key },
+            is_thorough,
             (self.config.clock)(),
         )
         .await;
-        discovered.takes_keys = takes_keys;
+        discovered.takes_keys = has_added_keys;
         discovered.wal_parts =
             wal_archive::list_wal_parts(storage.as_ref(), &repository.cluster).await?;
         Ok(discovered)
@@ -369,7 +395,7 @@ mod tests {
     fn what_mainstay_would_not_have_written_is_shown_with_the_reason() {
         let cluster = ClusterId::new();
         let good = snapshot(&cluster);
-        let discovered = backup(&good, Ok(described(&good.label)), &cluster, Time(0));
+        let discovered = describe_backup(&good, Ok(described(&good.label)), &cluster, Time(0));
         assert_eq!(
             (discovered.error, discovered.data_bytes, discovered.description.as_str()),
             (None, 7, "ab")
@@ -379,7 +405,8 @@ mod tests {
             let mut description = described(&snapshot.label);
             change(&mut snapshot, &mut description.facts);
             description.label = snapshot.label.clone();
-            let reason = backup(&snapshot, Ok(description), &cluster, Time(0)).error.expect(part);
+            let reason =
+                describe_backup(&snapshot, Ok(description), &cluster, Time(0)).error.expect(part);
             assert!(reason.contains(part), "{reason}");
         };
         assert_refused(
@@ -397,9 +424,12 @@ mod tests {
         let mut lying = described(&good.label);
         lying.label.cluster_name = "other".into();
         assert!(
-            backup(&good, Ok(lying), &cluster, Time(0)).error.unwrap().contains("do not match")
+            describe_backup(&good, Ok(lying), &cluster, Time(0))
+                .error
+                .unwrap()
+                .contains("do not match")
         );
-        let gone = backup(&good, Err(Error::integrity("torn")), &cluster, Time(0));
+        let gone = describe_backup(&good, Err(Error::integrity("torn")), &cluster, Time(0));
         assert_eq!(gone.error.as_deref(), Some("torn"));
     }
 
@@ -408,7 +438,7 @@ mod tests {
         let cluster = ClusterId::new();
         for kind in ErrorKind::ALL {
             let failure = Error::new(kind, ErrorCode::StorageIo, "no");
-            let discovered = backup(&snapshot(&cluster), Err(failure), &cluster, Time(0));
+            let discovered = describe_backup(&snapshot(&cluster), Err(failure), &cluster, Time(0));
             let is_damaged = [ErrorKind::Integrity, ErrorKind::NotFound].contains(&kind);
             assert_eq!(discovered.unchecked, !is_damaged, "{kind:?}");
             assert_eq!(discovered.error.as_deref(), Some("no"));

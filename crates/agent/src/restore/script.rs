@@ -1,6 +1,9 @@
 //! Runs a user's script on restored data, in an isolated instance, before that data can replace a
 //! node's. The marker of the directory records that the script has run to its end, and a masked
 //! copy takes no data of another cluster without that record.
+//!
+//! A masked copy is a cluster that holds the data of another one only after its script has removed
+//! the sensitive values.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -11,9 +14,9 @@ use crate::{
         volumes::Label,
     },
     restore::{
-        disk_watch::Purpose,
+        disk_watch::RestorePurpose,
         markers::{Marker, Stage},
-        stage_restore::isolated_id,
+        stage_restore::isolated_instance_id,
     },
 };
 use mainstay_drivers::{
@@ -29,7 +32,7 @@ use mainstay_rpc::verbs::MaskStagedData;
 const SCRIPT_CHECK: &str = "script";
 /// How many statements the result lists. It is stored with its operation, so further statements are
 /// only summed up.
-const MAX_LISTED: usize = 200;
+const MAX_LISTED_STATEMENTS: usize = 200;
 
 impl Agent {
     pub(crate) async fn mask_staged_data(
@@ -60,7 +63,7 @@ impl Agent {
         let owner = self.owner_of(&verb.plan).await?;
         let paths = self.volumes.prepare_staging(&verb.plan, &label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..self.node(&verb.plan).await? };
-        let instance = isolated_id(&verb.plan.id, &label);
+        let instance = isolated_instance_id(&verb.plan.id, &label);
         let masking = Masking {
             script: verb.script.clone(),
             keep_databases: verb.keep_databases.clone(),
@@ -76,10 +79,11 @@ impl Agent {
         };
         self.markers.put(&verb.plan.id, &label, unfinished.clone()).await?;
         let work = Box::pin(self.run_script(&node, &instance, &masking, context));
-        let result =
-            self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
+        let result = self
+            .watch_disk(&verb.plan.id, RestorePurpose::Additional, &context.progress, work)
+            .await;
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&instance, StopMode::Kill).await;
+        let ended = self.remove_isolated_instance(&instance, StopMode::Kill).await;
         self.clear_isolated_files(&verb.plan.id, &label).await?;
         let report = result?;
         ended?;
@@ -167,7 +171,7 @@ fn require_changes(changes: &[RowChange]) -> Result<()> {
 
 /// Returns one sentence for each statement.
 fn describe_changes(changes: &[RowChange]) -> Vec<String> {
-    let (listed, others) = changes.split_at(changes.len().min(MAX_LISTED));
+    let (listed, others) = changes.split_at(changes.len().min(MAX_LISTED_STATEMENTS));
     let describe_change = |RowChange { line, keyword, rows }: &RowChange| match rows {
         Some(rows) => {
             format!("line {line} of the script ({keyword}) changed {}", pluralize(*rows, "row"))

@@ -16,21 +16,32 @@ use std::{
 /// The directory and the metadata of each needed part. The first part becomes the data directory,
 /// and the others are restored inside it under their own names.
 #[derive(Clone)]
-pub(super) struct ShardParts(Vec<(PathBuf, BackupMetadata)>);
+pub(super) struct ShardParts(Vec<ShardPart>);
+
+#[derive(Clone)]
+struct ShardPart {
+    /// The directory in the snapshot. It is empty if the backup is not sharded.
+    directory: PathBuf,
+    metadata: BackupMetadata,
+}
 
 impl ShardParts {
     /// Selects the parts that have keys of `slots`, or all parts without `slots`.
-    pub fn select(facts: &BackupMetadata, slots: Option<&HashSlots>) -> Result<ShardParts> {
-        if facts.shards.is_empty() {
-            return Ok(ShardParts(vec![(PathBuf::new(), facts.clone())]));
+    pub fn select(metadata: &BackupMetadata, slots: Option<&HashSlots>) -> Result<ShardParts> {
+        if metadata.shards.is_empty() {
+            return Ok(ShardParts(vec![ShardPart {
+                directory: PathBuf::new(),
+                metadata: metadata.clone(),
+            }]));
         }
         let is_needed = |shard: &&ShardMetadata| {
             slots.is_none_or(|slots| !shard.slots().intersection(slots).is_empty())
         };
-        let part = |shard: &ShardMetadata| {
-            (ShardMetadata::directory(shard.number).into(), shard.metadata.clone())
+        let part = |shard: &ShardMetadata| ShardPart {
+            directory: ShardMetadata::directory(shard.number).into(),
+            metadata: shard.metadata.clone(),
         };
-        let parts: Vec<_> = facts.shards.iter().filter(is_needed).map(part).collect();
+        let parts: Vec<_> = metadata.shards.iter().filter(is_needed).map(part).collect();
         if parts.is_empty() {
             Err(Error::internal("the backup has none of the slots"))
         } else {
@@ -39,7 +50,7 @@ impl ShardParts {
     }
 
     pub fn first(&self) -> &BackupMetadata {
-        &self.0[0].1
+        &self.0[0].metadata
     }
 
     /// Maps a path in the snapshot to its restored path. `map_within_part` does that for a path
@@ -49,24 +60,24 @@ impl ShardParts {
         snapshot_path: &Path,
         map_within_part: impl Fn(&Path) -> Option<PathBuf>,
     ) -> Option<PathBuf> {
-        let (index, (directory, _)) = self
+        let (index, ShardPart { directory, .. }) = self
             .0
             .iter()
             .enumerate()
-            .find(|(_, (directory, _))| snapshot_path.starts_with(directory))?;
+            .find(|(_, ShardPart { directory, .. })| snapshot_path.starts_with(directory))?;
         let inside = map_within_part(snapshot_path.strip_prefix(directory).ok()?)?;
         Some(if index == 0 { inside } else { directory.join(inside) })
     }
 
     pub fn contains(&self, snapshot_path: &Path) -> bool {
-        self.0.iter().any(|(directory, _)| snapshot_path.starts_with(directory))
+        self.0.iter().any(|ShardPart { directory, .. }| snapshot_path.starts_with(directory))
     }
 
     pub fn restored_in(&self, data: &Path) -> Vec<RestoredShard> {
         let part =
-            |(index, (directory, facts)): (usize, &(PathBuf, BackupMetadata))| RestoredShard {
+            |(index, ShardPart { directory, metadata }): (usize, &ShardPart)| RestoredShard {
                 directory: if index == 0 { data.into() } else { data.join(directory) },
-                facts: facts.clone(),
+                facts: metadata.clone(),
             };
         self.0.iter().enumerate().map(part).collect()
     }

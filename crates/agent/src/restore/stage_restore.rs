@@ -1,6 +1,9 @@
 //! Restores a backup next to a node's current data, and checks it: first the files against their
 //! list, then the running engine, in an instance without network access. The current data is not
 //! touched; a later call swaps the two. The isolated instance always ends with the call.
+//!
+//! A label is the name of the directory that the backup is restored to, and a marker is the file
+//! that records how far the restore has come. A reply's field `facts` is the backup's metadata.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -14,7 +17,7 @@ use crate::{
     restore::{
         checks::restore_test_timeout,
         delta::comparison::Comparison,
-        disk_watch::Purpose,
+        disk_watch::RestorePurpose,
         markers::{Marker, Stage},
         shard_parts::ShardParts,
         sinks::DirectorySink,
@@ -80,7 +83,7 @@ pub(super) struct StagedRestore<'a> {
 }
 
 /// Returns the ID of the instance that runs next to a node's data. IDs of nodes have no dot.
-pub(super) fn isolated_id(node: &NodeId, label: &Label) -> InstanceId {
+pub(super) fn isolated_instance_id(node: &NodeId, label: &Label) -> InstanceId {
     InstanceId(format!("{node}.{}", label.as_str()))
 }
 
@@ -170,7 +173,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<StagedData> {
         let work = Box::pin(self.fetch_and_check(verb, label, start, context));
-        self.watch_disk(&verb.plan.id, Purpose::of_restore(verb), &context.progress, work).await
+        self.watch_disk(&verb.plan.id, RestorePurpose::of_restore(verb), &context.progress, work)
+            .await
     }
 
     async fn fetch_and_check(
@@ -186,12 +190,16 @@ impl Agent {
             staged.hooks.clone_from(&ahead.hooks);
         }
         let storage = self.open_repository(&verb.repository).await?;
-        let (_, facts) = storage.metadata(&verb.snapshot).await?;
-        if !self.engine(&verb.plan.engine)?.info().reads_backups_of.contains(&facts.engine.as_str())
+        let (_, metadata) = storage.metadata(&verb.snapshot).await?;
+        if !self
+            .engine(&verb.plan.engine)?
+            .info()
+            .reads_backups_of
+            .contains(&metadata.engine.as_str())
         {
-            refuse_other_engine(&verb.plan, &facts)?;
+            require_same_engine(&verb.plan, &metadata)?;
         }
-        let parts = ShardParts::select(&facts, verb.slots.as_ref())?;
+        let parts = ShardParts::select(&metadata, verb.slots.as_ref())?;
         let FetchedFiles { sink, bytes, delta } = match self
             .fetch_delta(&staged, storage.as_ref(), start)
             .await?
@@ -210,16 +218,16 @@ impl Agent {
         let backups = self.backups(&verb.plan.engine)?;
         context.progress.start_phase("checking the files");
         let hooks = staged.hooks.as_deref();
-        let preparing = hooks.map_or_else(
-            || backups.prepare_restore(&staged.node, parts.first()),
-            |hooks| hooks.prepare_restore(parts.first()),
-        );
+        let preparing = match hooks {
+            Some(hooks) => hooks.prepare_restore(parts.first()),
+            None => backups.prepare_restore(&staged.node, parts.first()),
+        };
         let prepared = with_heartbeat(&context.progress, "checking the files", preparing).await?;
-        let mut checks = require_passed(prepared)?;
+        let mut checks = require_passed_except_counts(prepared)?;
         if let Some(replay) = &verb.replay {
             self.fetch_wal(&staged, replay).await?;
         }
-        self.mark_stage(&staged, Stage::Prepared).await?;
+        self.save_stage_marker(&staged, Stage::Prepared).await?;
         let result = match self.check_with_timeout(&staged, &parts, bytes).await {
             Err(e) if e.kind != ErrorKind::Integrity => {
                 Err(self.explain_failure(&verb.plan.engine, &staged.instance, e).await)
@@ -227,13 +235,15 @@ impl Agent {
             outcome => outcome,
         };
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&staged.instance, StopMode::Kill).await;
+        let ended = self.remove_isolated_instance(&staged.instance, StopMode::Kill).await;
         let outcome = result?;
         ended?;
         checks.extend(outcome.checks);
-        self.mark_stage(&staged, Stage::Checked).await?;
-        let finishing = hooks
-            .map_or_else(|| backups.finish_restore(&staged.node), RestoreHooks::finish_restore);
+        self.save_stage_marker(&staged, Stage::Checked).await?;
+        let finishing = match hooks {
+            Some(hooks) => hooks.finish_restore(),
+            None => backups.finish_restore(&staged.node),
+        };
         with_heartbeat(&context.progress, "checking every page", finishing).await?;
         // The caller judges a restore test, together with its additional checks.
         if !verb.accept_differences && verb.restore_test.is_none() {
@@ -247,7 +257,7 @@ impl Agent {
         let start_seconds = outcome.start_seconds;
         let reply = StagedData {
             checks,
-            facts,
+            facts: metadata,
             bytes,
             seconds,
             start_seconds,
@@ -255,7 +265,7 @@ impl Agent {
             answers: outcome.answers,
             delta,
         };
-        self.mark_stage(&staged, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
+        self.save_stage_marker(&staged, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 
@@ -281,7 +291,7 @@ impl Agent {
             node,
             hooks,
             owner,
-            instance: isolated_id(&verb.plan.id, label),
+            instance: isolated_instance_id(&verb.plan.id, label),
             context,
             is_wal_fetched: AtomicBool::new(false),
         })
@@ -316,7 +326,7 @@ impl Agent {
         bytes: u64,
     ) -> Result<Arc<DirectorySink>> {
         let progress = &staged.context.progress;
-        self.mark_stage(staged, Stage::Fetching).await?;
+        self.save_stage_marker(staged, Stage::Fetching).await?;
         let root = self.volumes.verified_root(&staged.verb.plan)?;
         root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
         let engine = Arc::clone(self.engine(&staged.verb.plan.engine)?);
@@ -387,14 +397,14 @@ impl Agent {
         self.wait_until(&awaited, is_ready).await?;
         let start_seconds = started_at.elapsed().as_secs_f64();
         progress.start_phase("checking the restored database");
-        let facts = parts.first();
+        let metadata = parts.first();
         let slots = staged.verb.slots.as_ref();
         let parts = parts.restored_in(&staged.node.paths.data);
         let mut checks = vec![];
         let is_merged = parts.len() > 1 || slots.is_some();
         if is_merged {
             let merging = self.sharding(&staged.verb.plan)?.merge(&staged.node, &parts, slots);
-            checks = require_passed(
+            checks = require_passed_except_counts(
                 with_heartbeat(progress, "choosing the keys of the shard", merging).await?,
             )?;
         }
@@ -406,11 +416,12 @@ impl Agent {
             stop: None,
             ..facts.clone()
         };
-        let facts = if staged.verb.replay.is_some() || is_merged { &without_counts } else { facts };
+        let metadata =
+            if staged.verb.replay.is_some() || is_merged { &without_counts } else { metadata };
         let engine_checks = with_heartbeat(
             progress,
             "checking the restored database",
-            self.run_engine_checks(staged, facts),
+            self.run_engine_checks(staged, metadata),
         )
         .await?;
         checks.extend(
@@ -423,7 +434,7 @@ impl Agent {
                 (options, answers) = self.split_assertions(&staged.node, &options, slots).await?;
             }
             test_checks = self
-                .run_test_checks(&staged.node, &staged.instance, facts, &options, progress)
+                .run_test_checks(&staged.node, &staged.instance, metadata, &options, progress)
                 .await?;
         }
         self.stop_cleanly(&staged.instance, staged.context).await?;
@@ -438,23 +449,31 @@ impl Agent {
     async fn run_engine_checks(
         &self,
         staged: &StagedRestore<'_>,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
     ) -> Result<Vec<Check>> {
         let backups = self.backups(&staged.verb.plan.engine)?;
         let Some(replay) = &staged.verb.replay else {
-            return require_passed(backups.check_restore(&staged.node, facts).await?);
+            return require_passed_except_counts(
+                backups.check_restore(&staged.node, metadata).await?,
+            );
         };
         let target = ReplayTarget { until: replay.until, is_end: replay.is_end };
-        let mut checks = require_passed(vec![
+        let mut checks = require_passed_except_counts(vec![
             self.wal_archiver(&staged.verb.plan.engine)?
                 .finish_replay(&staged.node, target)
                 .await?,
         ])?;
-        checks.extend(require_passed(backups.check_restore(&staged.node, facts).await?)?);
+        checks.extend(require_passed_except_counts(
+            backups.check_restore(&staged.node, metadata).await?,
+        )?);
         Ok(checks)
     }
 
-    pub(super) async fn mark_stage(&self, staged: &StagedRestore<'_>, stage: Stage) -> Result<()> {
+    pub(super) async fn save_stage_marker(
+        &self,
+        staged: &StagedRestore<'_>,
+        stage: Stage,
+    ) -> Result<()> {
         let marker = Marker {
             snapshot: staged.verb.snapshot.clone(),
             source: staged.verb.repository.cluster.clone(),
@@ -466,7 +485,8 @@ impl Agent {
 
     /// Deletes the directory `label`, its marker, and the files of its instance.
     pub(crate) async fn remove_staged_data(&self, plan: &NodePlan, label: &Label) -> Result<()> {
-        self.end_isolated(&isolated_id(&plan.id, label), StopMode::Kill).await?;
+        self.remove_isolated_instance(&isolated_instance_id(&plan.id, label), StopMode::Kill)
+            .await?;
         if self.volumes.root(&plan.id)?.is_some() {
             let root = self.volumes.verified_root(plan)?;
             let name = label.clone();
@@ -483,7 +503,11 @@ impl Agent {
         blocking(move || volumes.remove_staging(&node, &label)).await
     }
 
-    pub(super) async fn end_isolated(&self, id: &InstanceId, mode: StopMode) -> Result<()> {
+    pub(super) async fn remove_isolated_instance(
+        &self,
+        id: &InstanceId,
+        mode: StopMode,
+    ) -> Result<()> {
         self.config.runtime.stop(id, mode).await?;
         self.config.runtime.remove(id).await
     }
@@ -493,20 +517,20 @@ impl Agent {
         for instance in self.config.runtime.list().await? {
             let Some(owning_node) = isolated_node(&instance.id) else { continue };
             if node.is_none_or(|n| *n == owning_node) {
-                self.end_isolated(&instance.id, StopMode::Kill).await?;
+                self.remove_isolated_instance(&instance.id, StopMode::Kill).await?;
             }
         }
         Ok(())
     }
 }
 
-fn refuse_other_engine(plan: &NodePlan, facts: &BackupMetadata) -> Result<()> {
-    if facts.engine == plan.engine {
+fn require_same_engine(plan: &NodePlan, metadata: &BackupMetadata) -> Result<()> {
+    if metadata.engine == plan.engine {
         return Ok(());
     }
     let message = format!(
         "the backup was made by {}, but {} uses {}",
-        mainstay_model::error::sanitize(&facts.engine),
+        mainstay_model::error::sanitize(&metadata.engine),
         plan.name,
         plan.engine
     );
@@ -515,7 +539,7 @@ fn refuse_other_engine(plan: &NodePlan, facts: &BackupMetadata) -> Result<()> {
 
 /// Returns the checks, or the error of the first one that failed. Counts alone do not fail here:
 /// they are judged last, when everything else is known to be good.
-pub(super) fn require_passed(checks: Vec<Check>) -> Result<Vec<Check>> {
+pub(super) fn require_passed_except_counts(checks: Vec<Check>) -> Result<Vec<Check>> {
     match checks.iter().any(|c| c.failed() && !c.compares_counts()) {
         true => ensure_checks_passed(&checks).map(|()| checks),
         false => Ok(checks),

@@ -99,7 +99,7 @@ impl Agent {
         let id = &verb.plan.id;
         let Some(label) = label else {
             self.record_inactive_dir(id, &aside).await?;
-            self.put_aside(root, &verb.plan, &aside).await?;
+            self.move_data_aside(root, &verb.plan, &aside).await?;
             return Ok(Done {});
         };
         self.require_masked(&verb.plan, &label)?;
@@ -152,7 +152,7 @@ impl Agent {
                     .await
                     .map(|()| Done {});
             }
-            None => self.take_back(root, &aside).await?,
+            None => self.move_data_back(root, &aside).await?,
         }
         self.registry
             .change(&id, |record| {
@@ -226,7 +226,7 @@ impl Agent {
     }
 
     /// Moves `data` aside without a replacement.
-    async fn put_aside(&self, root: Root, plan: &NodePlan, aside: &Label) -> Result<()> {
+    async fn move_data_aside(&self, root: Root, plan: &NodePlan, aside: &Label) -> Result<()> {
         let outgoing = aside.clone();
         let owner = self.owner_of(plan).await?;
         let emptied = blocking(move || {
@@ -251,8 +251,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Undoes `put_aside`: `aside` becomes the data again, and a new copy is deleted.
-    async fn take_back(&self, root: Root, aside: &Label) -> Result<()> {
+    /// Undoes `move_data_aside`: `aside` becomes the data again, and a new copy is deleted.
+    async fn move_data_back(&self, root: Root, aside: &Label) -> Result<()> {
         let incoming = aside.clone();
         blocking(move || {
             if root.dir_state(incoming.as_str())? == DirectoryState::Missing {

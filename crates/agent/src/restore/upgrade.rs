@@ -1,5 +1,9 @@
 //! Upgrades a node's data to a newer version of its engine, next to the data that the old version
 //! served. The result can replace that data like a restored backup.
+//!
+//! Restored data is staged: it is written to a directory next to the node's data, which a label
+//! names. A marker file records how far the restore has come. An isolated instance is a temporary
+//! server on that directory, which clients cannot reach.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -12,9 +16,9 @@ use crate::{
         volumes::{DirectoryState, Label},
     },
     restore::{
-        disk_watch::{Purpose, mib},
+        disk_watch::{RestorePurpose, mib},
         markers::{Marker, Stage},
-        stage_restore::isolated_id,
+        stage_restore::isolated_instance_id,
     },
 };
 use mainstay_drivers::{
@@ -68,7 +72,7 @@ impl Agent {
         let restart_only = minor.is_some()
             || engine.info().is_data_compatible(&verb.plan.version, &version) && !changes_origin;
         if !restart_only {
-            let upgrades = upgrades(engine.as_ref())?;
+            let upgrades = upgrade_support(engine.as_ref())?;
             let node = self.node(&verb.plan).await?;
             let upgraded = self
                 .node(&NodePlan {
@@ -124,8 +128,11 @@ impl Agent {
             return Ok(reply);
         }
         self.clear_unfinished(&verb.plan, &label).await?;
-        let purpose =
-            if verb.restore_test.is_some() { Purpose::Test } else { Purpose::Replacement };
+        let purpose = if verb.restore_test.is_some() {
+            RestorePurpose::Test
+        } else {
+            RestorePurpose::Replacement
+        };
         let work = Box::pin(self.upgrade(&verb, &label, context));
         let outcome = self.watch_disk(&verb.plan.id, purpose, &context.progress, work).await;
         if outcome.is_err()
@@ -156,7 +163,7 @@ impl Agent {
     ) -> Result<StagedData> {
         let started_at = Instant::now();
         let (old, new) = self.old_and_new_nodes(verb, label).await?;
-        let upgrades = upgrades(self.engine(&verb.plan.engine)?.as_ref())?;
+        let upgrades = upgrade_support(self.engine(&verb.plan.engine)?.as_ref())?;
         let bytes = self.require_space_for_copy(&old).await?;
         self.mark_upgrade(verb, label, Stage::Fetching).await?;
         context.progress.start_phase(&format!(
@@ -164,10 +171,10 @@ impl Agent {
             new.installed.version
         ));
         upgrades.convert(&old, &new, &context.progress).await?;
-        let instance = isolated_id(&verb.plan.id, label);
+        let instance = isolated_instance_id(&verb.plan.id, label);
         let outcome = self.run_upgraded(&new, &instance, verb, context).await;
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&instance, StopMode::Kill).await;
+        let ended = self.remove_isolated_instance(&instance, StopMode::Kill).await;
         let UpgradeChecks { checks, test_checks, start_seconds, test_seconds } = outcome?;
         ended?;
         let data = self.volumes.verified_root(&verb.plan)?.open(label.as_str())?;
@@ -253,7 +260,7 @@ impl Agent {
         let checks = with_heartbeat(
             progress,
             "gathering statistics",
-            upgrades(engine.as_ref())?.finish(node, progress),
+            upgrade_support(engine.as_ref())?.finish(node, progress),
         )
         .await?;
         let test_started_at = Instant::now();
@@ -269,7 +276,7 @@ impl Agent {
                 with_heartbeat(
                     progress,
                     "trying the new version",
-                    upgrades(engine.as_ref())?.test_compatibility(node),
+                    upgrade_support(engine.as_ref())?.test_compatibility(node),
                 )
                 .await?,
             );
@@ -298,7 +305,7 @@ fn marker_name(verb: &StageUpgrade) -> String {
     format!("upgrade to {}", verb.to.version)
 }
 
-fn upgrades(engine: &dyn Engine) -> Result<&dyn Upgrades> {
+fn upgrade_support(engine: &dyn Engine) -> Result<&dyn Upgrades> {
     let title = engine.info().title;
     let message = format!(
         "{title} cannot be upgraded in place to this version; create a cluster with it and import the data"

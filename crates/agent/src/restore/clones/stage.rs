@@ -1,4 +1,8 @@
 //! Clones a running node next to the data of a new copy, and recovers the clone in isolation.
+//!
+//! Restored data is staged: it is written to a directory next to the node's data, which a label
+//! names. A marker file records how far the restore has come. An isolated instance is a temporary
+//! server on that directory, which clients cannot reach.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -9,11 +13,11 @@ use crate::{
         volumes::Label,
     },
     restore::{
-        disk_watch::Purpose,
+        disk_watch::RestorePurpose,
         markers::Stage,
         shard_parts::ShardParts,
         sinks::DirectorySink,
-        stage_restore::{StagedRestore, require_passed},
+        stage_restore::{StagedRestore, require_passed_except_counts},
     },
 };
 use mainstay_drivers::{
@@ -65,7 +69,7 @@ impl Agent {
         self.clear_unfinished(plan, &unverified_label).await?;
         let staged = self.begin_staging(&restore, &label, context).await?;
         let work = Box::pin(self.clone_and_check(&staged, &source, &reference, &unverified_label));
-        self.watch_disk(&plan.id, Purpose::Additional, &context.progress, work).await
+        self.watch_disk(&plan.id, RestorePurpose::Additional, &context.progress, work).await
     }
 
     async fn clone_and_check(
@@ -78,24 +82,25 @@ impl Agent {
         let started_at = Instant::now();
         let plan = &staged.verb.plan;
         let progress = &staged.context.progress;
-        self.mark_stage(staged, Stage::Fetching).await?;
+        self.save_stage_marker(staged, Stage::Fetching).await?;
         let sink = Arc::new(self.clone_sink(staged)?);
         let cloned = self.clone_source(staged, source, reference, sink.clone()).await?;
-        let facts = cloned.facts.clone();
+        let metadata = cloned.facts.clone();
         let bytes = cloned.files.iter().map(file_size).sum();
         self.keep_unverified(staged, unverified_label, cloned).await?;
 
         let clones = self.live_clones(&plan.engine)?;
-        let preparing = clones.prepare_clone(&staged.node, &facts);
-        let mut checks =
-            require_passed(with_heartbeat(progress, "checking the WAL", preparing).await?)?;
-        let parts = ShardParts::select(&facts, None)?;
+        let preparing = clones.prepare_clone(&staged.node, &metadata);
+        let mut checks = require_passed_except_counts(
+            with_heartbeat(progress, "checking the WAL", preparing).await?,
+        )?;
+        let parts = ShardParts::select(&metadata, None)?;
         let result = match self.check_in_isolation(staged, &parts).await {
             Err(e) => Err(self.explain_failure(&plan.engine, &staged.instance, e).await),
             outcome => outcome,
         };
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&staged.instance, StopMode::Kill).await;
+        let ended = self.remove_isolated_instance(&staged.instance, StopMode::Kill).await;
         let outcome = result?;
         ended?;
         checks.extend(outcome.checks);
@@ -106,7 +111,7 @@ impl Agent {
         self.clear_isolated_files(&plan.id, staged.label).await?;
         let reply = StagedData {
             checks,
-            facts,
+            facts: metadata,
             bytes,
             seconds: started_at.elapsed().as_secs_f64(),
             start_seconds: outcome.start_seconds,
@@ -114,7 +119,7 @@ impl Agent {
             answers: outcome.answers,
             delta: Some(DeltaBytes { kept_bytes: bytes, ..DeltaBytes::default() }),
         };
-        self.mark_stage(staged, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
+        self.save_stage_marker(staged, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 
@@ -172,7 +177,7 @@ impl Agent {
             context: staged.context,
             is_wal_fetched: AtomicBool::new(false),
         };
-        self.mark_stage(&unverified, Stage::Fetching).await?;
+        self.save_stage_marker(&unverified, Stage::Fetching).await?;
         let sink = self.clone_sink(&unverified)?;
         let map_path = self.path_mapper(&staged.verb.plan)?;
         let staged_dir = staged.node.paths.data.clone();
@@ -191,7 +196,7 @@ impl Agent {
             Ok(cloned)
         })
         .await?;
-        self.mark_stage(&unverified, Stage::Unverified { cloned: Box::new(cloned) }).await
+        self.save_stage_marker(&unverified, Stage::Unverified { cloned: Box::new(cloned) }).await
     }
 }
 

@@ -45,6 +45,7 @@ const MAX_NAMED_FILES: usize = 5;
 type ChunkList = (PathBuf, Vec<ChunkChecksum>);
 
 impl Agent {
+    /// Returns a description of the damage, or `None` if the files are good.
     pub(crate) async fn verify_clone(
         &self,
         verb: VerifyClone,
@@ -235,16 +236,12 @@ impl SnapshotSink for ChunkLists {
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let snapshot_path = entry.path.clone();
-        Ok(Box::new(ChunkListSink {
-            captured: snapshot_path,
-            bytes: vec![],
-            sender: self.sender.clone(),
-        }))
+        Ok(Box::new(ChunkListSink { snapshot_path, bytes: vec![], sender: self.sender.clone() }))
     }
 }
 
 struct ChunkListSink {
-    captured: PathBuf,
+    snapshot_path: PathBuf,
     bytes: Vec<u8>,
     sender: SyncSender<ChunkList>,
 }
@@ -256,6 +253,6 @@ impl FileSink for ChunkListSink {
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
         let chunks = ChunkChecksum::parse_list(&self.bytes);
-        self.sender.send((self.captured, chunks)).map_err(io::Error::other)
+        self.sender.send((self.snapshot_path, chunks)).map_err(io::Error::other)
     }
 }

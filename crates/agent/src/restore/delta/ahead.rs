@@ -1,12 +1,16 @@
 //! Compares the files of a node with a backup, and fetches what differs, while the node serves. The
 //! files are only read.
+//!
+//! A chunk is a part of a file for which the backup has a checksum. A stamp is the metadata of a
+//! file that changes with every write, so it shows whether the file has to be compared again after
+//! the stop.
 
 use super::{
     chunk_store::{ChunkStore, Reservation, chunks_in},
-    compare::{Comparer, READ_BYTES, check_size},
+    compare::{Comparer, READ_BYTES, require_matching_size},
     comparison::{ComparedFile, Comparison, list_hash},
     directory::{LayoutSink, for_each_chunk_list},
-    layout::{Layout, PlacedFile},
+    layout::{Layout, LayoutFile},
     stamp::{self, ClockWatch, Stamp},
 };
 use crate::{
@@ -149,7 +153,7 @@ fn compare_file(
     has_buffered_writes: bool,
 ) -> Result<(Option<ComparedFile>, Reservation)> {
     let file = comparer.layout.file(snapshot_path)?;
-    check_size(file, chunks)?;
+    require_matching_size(file, chunks)?;
     let path = comparer.layout.root.join(&file.path);
     let stamp = Stamp::before_reading(&path, stamp::now(), has_buffered_writes);
     let reader = DirectReader::open(&path).ok().filter(|_| stamp != Some(Stamp::Missing));
@@ -211,7 +215,7 @@ async fn check_differing_files(
 /// them was not fetched, or if the file has changed.
 fn check_patched(
     comparer: &Comparer,
-    file: &PlacedFile,
+    file: &LayoutFile,
     stamp: Stamp,
     differing: &[(Range<u64>, ChunkChecksum)],
     store: &ChunkStore,

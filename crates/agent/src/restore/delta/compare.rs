@@ -1,7 +1,7 @@
 //! Finds the chunks of a file that differ from those of a backup. The engine checks the file in the
 //! same pass.
 
-use super::layout::{Layout, PlacedFile};
+use super::layout::{Layout, LayoutFile};
 use crate::node::locks::cancelled;
 use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::sha256::{LANES, digests};
@@ -31,10 +31,10 @@ impl Comparer {
     /// Returns the ranges that differ. If there are none, the engine has checked the whole file.
     pub fn differences(
         &self,
-        file: &PlacedFile,
+        file: &LayoutFile,
         chunks: &[ChunkChecksum],
     ) -> Result<Vec<Range<u64>>> {
-        check_size(file, chunks)?;
+        require_matching_size(file, chunks)?;
         let reader = DirectReader::open(&self.layout.root.join(&file.path))?;
         let scan = self.scan(file, chunks, reader)?;
         if let Some(offset) = scan.unreadable_from {
@@ -47,7 +47,7 @@ impl Comparer {
     /// backup's, so the file may be in use.
     pub fn scan(
         &self,
-        file: &PlacedFile,
+        file: &LayoutFile,
         chunks: &[ChunkChecksum],
         mut reader: DirectReader,
     ) -> Result<Scan> {
@@ -88,7 +88,7 @@ impl Comparer {
     }
 
     /// Lets the engine check a file that was changed.
-    pub fn check_changed(&self, file: &PlacedFile) -> Result<()> {
+    pub fn check_changed(&self, file: &LayoutFile) -> Result<()> {
         let mut reader = DirectReader::open(&self.layout.root.join(&file.path))?;
         let mut engine_check = self.engine_check(file)?;
         for offset in (0..file.size).step_by(READ_BYTES) {
@@ -100,7 +100,7 @@ impl Comparer {
     }
 
     /// Returns a sink through which the engine checks a file's bytes.
-    pub fn engine_check(&self, file: &PlacedFile) -> io::Result<Box<dyn FileSink>> {
+    pub fn engine_check(&self, file: &LayoutFile) -> io::Result<Box<dyn FileSink>> {
         match &self.hooks {
             Some(hooks) => hooks.wrap_file(&file.path, Box::new(Discard)),
             None => Ok(Box::new(Discard)),
@@ -113,7 +113,7 @@ impl Comparer {
     }
 }
 
-pub(super) fn check_size(file: &PlacedFile, chunks: &[ChunkChecksum]) -> Result<()> {
+pub(super) fn require_matching_size(file: &LayoutFile, chunks: &[ChunkChecksum]) -> Result<()> {
     if total_size(chunks) == file.size {
         return Ok(());
     }

@@ -1,6 +1,9 @@
 //! Makes the files of a directory equal to those of a snapshot. First all are compared, so that the
 //! needed space is known; then the differences are fetched. The result does not depend on what the
 //! files had before, so an interrupted run is simply repeated.
+//!
+//! `ahead` is the result of an earlier comparison, made while the node still served. A chunk is a
+//! part of a file for which the backup has a checksum.
 
 use super::{
     compare::Comparer,
@@ -211,7 +214,7 @@ pub(super) async fn for_each_chunk_list<O: Send + 'static>(
     let (sender, lists) = sync_channel(LISTS_AHEAD);
     let open = move |snapshot_path: &Path| -> io::Result<Box<dyn FileSink>> {
         Ok(Box::new(ChunkListSink {
-            captured: snapshot_path.into(),
+            snapshot_path: snapshot_path.into(),
             bytes: vec![],
             sender: sender.clone(),
         }))
@@ -263,7 +266,7 @@ impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink f
 }
 
 struct ChunkListSink {
-    captured: PathBuf,
+    snapshot_path: PathBuf,
     bytes: Vec<u8>,
     sender: SyncSender<(PathBuf, Vec<ChunkChecksum>)>,
 }
@@ -275,7 +278,7 @@ impl FileSink for ChunkListSink {
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
         self.sender
-            .send((self.captured, ChunkChecksum::parse_list(&self.bytes)))
+            .send((self.snapshot_path, ChunkChecksum::parse_list(&self.bytes)))
             .map_err(io::Error::other)
     }
 }

@@ -21,7 +21,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-pub(super) struct PlacedFile {
+pub(super) struct LayoutFile {
     /// The path relative to the root.
     pub path: PathBuf,
     pub size: u64,
@@ -30,7 +30,7 @@ pub(super) struct PlacedFile {
 pub(super) struct Layout {
     pub root: PathBuf,
     /// The files, by their paths in the snapshot.
-    pub files: BTreeMap<PathBuf, PlacedFile>,
+    pub files: BTreeMap<PathBuf, LayoutFile>,
     file_paths: BTreeSet<PathBuf>,
     directories: BTreeSet<PathBuf>,
 }
@@ -63,7 +63,7 @@ impl Layout {
                 }
                 SnapshotEntryKind::File { size } => {
                     layout.file_paths.insert(path.clone());
-                    layout.files.insert(entry.path, PlacedFile { path, size });
+                    layout.files.insert(entry.path, LayoutFile { path, size });
                 }
             }
         }
@@ -74,7 +74,7 @@ impl Layout {
         self.files.values().map(|file| file.size).sum()
     }
 
-    pub fn file(&self, snapshot_path: &Path) -> io::Result<&PlacedFile> {
+    pub fn file(&self, snapshot_path: &Path) -> io::Result<&LayoutFile> {
         self.files
             .get(snapshot_path)
             .ok_or_else(|| io::Error::other("the storage sent a file that was not asked for"))
@@ -98,7 +98,7 @@ impl Layout {
                 .and_then(|parent| make_dir(&parent.into(), name, owner));
             made.map_err(|e| error_at(&self.root.join(directory), e))?;
         }
-        let ensure = |file: &PlacedFile| {
+        let ensure = |file: &LayoutFile| {
             progress.add(file.size);
             self.ensure_file(file, basis, owner)
                 .map_err(|e| error_at(&self.root.join(&file.path), e))
@@ -124,7 +124,7 @@ impl Layout {
 
     fn ensure_file(
         &self,
-        placed: &PlacedFile,
+        placed: &LayoutFile,
         basis: Option<&Path>,
         owner: Option<&Owner>,
     ) -> io::Result<()> {
@@ -145,7 +145,7 @@ impl Layout {
         if file.metadata()?.len() > placed.size { file.set_len(placed.size) } else { Ok(()) }
     }
 
-    pub fn open_for_writing(&self, placed: &PlacedFile) -> io::Result<File> {
+    pub fn open_for_writing(&self, placed: &LayoutFile) -> io::Result<File> {
         let file = files::open_or_create(self.root.join(&placed.path))?;
         if is_unshared_file(&file.metadata()?) {
             Ok(file)

@@ -7,7 +7,7 @@ use crate::{
     node::{
         heartbeat::with_heartbeat, lifecycle::IfUnknown, registry::Record, volumes::DATA_DIR_NAME,
     },
-    restore::disk_watch::Purpose,
+    restore::disk_watch::RestorePurpose,
 };
 use mainstay_drivers::{delta::ReplicasFromBackups, engine::NodePlan, files};
 use mainstay_model::{Error, ErrorCode, Result, backup::ensure_checks_passed, restore::DeltaBytes};
@@ -55,8 +55,9 @@ impl Agent {
             Arc::new(Comparer { layout, hooks: hooks.clone(), progress: context.progress.clone() });
         let differences = Differences::find(comparer, storage.as_ref(), snapshot, ahead).await?;
         let fetching = Box::pin(differences.fetch(storage.as_ref(), snapshot));
-        let delta =
-            self.watch_disk(&plan.id, Purpose::Overwrite, &context.progress, fetching).await?;
+        let delta = self
+            .watch_disk(&plan.id, RestorePurpose::Overwrite, &context.progress, fetching)
+            .await?;
         let preparing = hooks.as_deref().map_or_else(
             || backups.prepare_restore(&node, &metadata),
             |hooks| hooks.prepare_restore(&metadata),

@@ -73,6 +73,7 @@ pub(super) fn now() -> i64 {
 /// time for a store to a memory map.
 pub(super) fn has_reliable_times(path: &Path) -> bool {
     let metadata = files::open(path).ok().and_then(|file| rustix::fs::fstatfs(file).ok());
+    // These are the magic numbers of the three file systems, in that order.
     metadata.is_some_and(|metadata| matches!(metadata.f_type, 0xEF53 | 0x5846_5342 | 0x9123_683E))
 }
 

@@ -1,5 +1,9 @@
 //! Performs the delta restore of a node. Files that are being changed never have the name `data`,
 //! so nothing can start from them.
+//!
+//! A delta restore begins with existing files, its basis, and fetches only what differs from the
+//! backup. The basis is either the node's own data, which is overwritten, or reflinks of a node's
+//! files.
 
 use super::{compare::Comparer, directory::Differences, layout::Layout, stamp};
 use crate::{
@@ -13,7 +17,7 @@ use crate::{
     restore::{
         markers::Stage,
         sinks::DirectorySink,
-        stage_restore::{FetchedFiles, InitialFiles, StagedRestore, isolated_id},
+        stage_restore::{FetchedFiles, InitialFiles, StagedRestore, isolated_instance_id},
     },
 };
 use mainstay_drivers::{
@@ -121,10 +125,12 @@ impl Agent {
         let _staging_lock =
             self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
-        self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await?;
+        self.remove_isolated_instance(&isolated_instance_id(&verb.plan.id, &label), StopMode::Kill)
+            .await?;
         let ahead = self.comparisons.take(&verb.plan, false).await?;
         // The marker comes first: a directory without one would count as complete.
-        self.mark_stage(&self.begin_staging(verb, &label, context).await?, Stage::Fetching).await?;
+        self.save_stage_marker(&self.begin_staging(verb, &label, context).await?, Stage::Fetching)
+            .await?;
         let name = label.clone();
         blocking(move || {
             move_data(&root, name.as_str())?;
@@ -163,7 +169,7 @@ impl Agent {
         };
         let verb = staged.verb;
         let progress = staged.context.progress.clone();
-        self.mark_stage(staged, Stage::Fetching).await?;
+        self.save_stage_marker(staged, Stage::Fetching).await?;
         let root = self.volumes.verified_root(&verb.plan)?;
         root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
         let sink = Arc::new(DirectorySink::new(root.open(staged.label.as_str())?, None, |_| None));
