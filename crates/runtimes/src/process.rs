@@ -32,7 +32,7 @@ mod usage;
 
 use async_trait::async_trait;
 use error_context::{ErrorContext, blocking};
-use instances::Core;
+use instances::Supervisor;
 use mainstay_drivers::runtime::*;
 use mainstay_model::{Error, ErrorCode, Result};
 use record::{Phase, Record, Records};
@@ -72,7 +72,7 @@ impl Default for Options {
 }
 
 pub struct ProcessRuntime {
-    core: Arc<Core>,
+    supervisor: Arc<Supervisor>,
     rotation: AbortHandle,
 }
 
@@ -94,9 +94,10 @@ impl ProcessRuntime {
             .with_context(|| format!("could not open the directory {dir_name}"))?;
         files::put_dir(&state_dir, 0o700, None)?;
         exec::kill_leftovers(&state_dir);
-        let core = Arc::new(Core::new(Records::new(state_dir), options)?);
-        let rotation = tokio.spawn(logs::keep_rotating(Arc::downgrade(&core))).abort_handle();
-        Ok(Arc::new(ProcessRuntime { core, rotation }))
+        let supervisor = Arc::new(Supervisor::new(Records::new(state_dir), options)?);
+        let rotation =
+            tokio.spawn(logs::rotate_periodically(Arc::downgrade(&supervisor))).abort_handle();
+        Ok(Arc::new(ProcessRuntime { supervisor, rotation }))
     }
 }
 
@@ -115,15 +116,15 @@ impl Runtime for ProcessRuntime {
     /// A running instance is never restarted for a changed spec: the new spec applies at its next
     /// start.
     async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
-        self.core.ensure(id, spec).await
+        self.supervisor.ensure_running(id, spec).await
     }
 
     async fn stop(&self, id: &InstanceId, mode: StopMode) -> Result<()> {
-        self.core.stop(id, mode).await
+        self.supervisor.stop(id, mode).await
     }
 
     async fn reload(&self, id: &InstanceId) -> Result<()> {
-        let slot = self.core.loaded_slot(id).await?;
+        let slot = self.supervisor.loaded_slot(id).await?;
         let process = slot
             .process()
             .filter(|process| !process.has_exited())
@@ -132,45 +133,45 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn remove(&self, id: &InstanceId) -> Result<()> {
-        if self.core.loaded_slot(&id.companion()).await.is_ok() {
-            self.core.remove(&id.companion()).await?;
+        if self.supervisor.loaded_slot(&id.companion()).await.is_ok() {
+            self.supervisor.remove(&id.companion()).await?;
         }
-        self.core.remove(id).await?;
-        self.core.loaded_slot(id).await?.limiter.remove().await
+        self.supervisor.remove(id).await?;
+        self.supervisor.loaded_slot(id).await?.limiter.remove().await
     }
 
     async fn set_limits(&self, id: &InstanceId, limits: ResourceLimits) -> Result<()> {
-        let slot = self.core.loaded_slot(id).await?;
+        let slot = self.supervisor.loaded_slot(id).await?;
         slot.limiter.set(limits, slot.record()).await
     }
 
     async fn check_limits(&self, id: &InstanceId) -> Option<LimitsReport> {
-        let slot = self.core.loaded_slot(id).await.ok()?;
-        slot.limiter.check(slot.record()).await
+        let slot = self.supervisor.loaded_slot(id).await.ok()?;
+        slot.limiter.reapply(slot.record()).await
     }
 
     async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus> {
-        self.core.inspect(id).await
+        self.supervisor.inspect(id).await
     }
 
     async fn list(&self) -> Result<Vec<InstanceStatus>> {
-        self.core.list().await
+        self.supervisor.list().await
     }
 
     fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {
-        self.core.events.subscribe()
+        self.supervisor.events.subscribe()
     }
 
     fn set_restart_guard(&self, guard: std::sync::Weak<dyn RestartGuard>) {
-        self.core.guard.send_replace(Some(guard));
+        self.supervisor.guard.send_replace(Some(guard));
     }
 
     async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput> {
-        exec::run(self.core.records.dir().to_owned(), exec, ToolStreams::default()).await
+        exec::run(self.supervisor.records.dir().to_owned(), exec, ToolStreams::default()).await
     }
 
     async fn exec_with_streams(&self, exec: ToolCommand, files: ToolStreams) -> Result<ToolOutput> {
-        exec::run(self.core.records.dir().to_owned(), exec, files).await
+        exec::run(self.supervisor.records.dir().to_owned(), exec, files).await
     }
 
     async fn put_files(&self, user: Option<&str>, files: Vec<FileSpec>) -> Result<()> {
@@ -193,7 +194,7 @@ impl Runtime for ProcessRuntime {
 
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
         let record = self
-            .core
+            .supervisor
             .loaded_slot(id)
             .await?
             .record()
@@ -202,8 +203,9 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage> {
-        let main = self.core.loaded_slot(id).await?.record();
-        let companion = self.core.loaded_slot(&id.companion()).await.ok().and_then(|c| c.record());
+        let main = self.supervisor.loaded_slot(id).await?.record();
+        let companion =
+            self.supervisor.loaded_slot(&id.companion()).await.ok().and_then(|c| c.record());
         let is_active = |r: &Record| matches!(r.phase, Phase::Running | Phase::Stopping);
         let main = main.filter(is_active);
         let companion = companion.filter(is_active);
@@ -216,7 +218,7 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn replaced_files(&self, id: &InstanceId) -> Result<Vec<String>> {
-        let pid = self.core.inspect(id).await?.pid.ok_or_else(|| not_running(id))?;
+        let pid = self.supervisor.inspect(id).await?.pid.ok_or_else(|| not_running(id))?;
         blocking(move || replaced::find(pid)).await
     }
 

@@ -14,11 +14,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const ROOT: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+const UNLIMITED: u64 = u64::MAX;
 const PERIOD_MICROS: u64 = 100_000;
 
-fn group(id: &InstanceId) -> PathBuf {
-    Path::new(ROOT).join("mainstay").join(&id.0)
+fn group_dir(id: &InstanceId) -> PathBuf {
+    Path::new(CGROUP_ROOT).join("mainstay").join(&id.0)
 }
 
 fn write_value(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
@@ -31,7 +32,7 @@ fn write_value(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
 /// Fails if this host cannot enforce limits.
 pub(super) fn require_support() -> Result<()> {
     let controllers =
-        fs::read_to_string(Path::new(ROOT).join("cgroup.controllers")).unwrap_or_default();
+        fs::read_to_string(Path::new(CGROUP_ROOT).join("cgroup.controllers")).unwrap_or_default();
     if !["cpu", "memory"]
         .iter()
         .all(|wanted| controllers.split_whitespace().any(|controller| controller == *wanted))
@@ -58,19 +59,19 @@ pub(super) fn apply_limits(
     pids: impl FnOnce() -> Vec<i32>,
 ) -> Result<()> {
     require_support()?;
-    let group = group(id);
+    let group = group_dir(id);
     fs::create_dir_all(&group).with_context(|| format!("could not create {}", group.display()))?;
-    for parent in [Path::new(ROOT), &Path::new(ROOT).join("mainstay")] {
+    for parent in [Path::new(CGROUP_ROOT), &Path::new(CGROUP_ROOT).join("mainstay")] {
         write_value(parent, "cgroup.subtree_control", "+cpu +memory")?;
     }
-    let or_max = |amount: u64| if amount == u64::MAX { "max".into() } else { amount.to_string() };
+    let or_max = |amount: u64| if amount == UNLIMITED { "max".into() } else { amount.to_string() };
     write_value(&group, "memory.max", or_max(limits.memory_bytes))?;
     // A kernel that does not account for swap has no such file.
     if group.join("memory.swap.max").exists() {
         write_value(
             &group,
             "memory.swap.max",
-            if limits.memory_bytes == u64::MAX { "max" } else { "0" },
+            if limits.memory_bytes == UNLIMITED { "max" } else { "0" },
         )?;
     }
     write_value(
@@ -90,7 +91,7 @@ pub(super) fn apply_limits(
 }
 
 pub(super) fn contains(id: &InstanceId, pid: i32) -> bool {
-    let members = fs::read_to_string(group(id).join("cgroup.procs")).unwrap_or_default();
+    let members = fs::read_to_string(group_dir(id).join("cgroup.procs")).unwrap_or_default();
     members.lines().any(|line| line.parse() == Ok(pid))
 }
 
@@ -107,22 +108,23 @@ pub(super) struct MemoryEvents {
 
 /// Returns `None` if the instance has no group.
 pub(super) fn memory_events(id: &InstanceId) -> Option<MemoryEvents> {
-    let text = fs::read_to_string(group(id).join("memory.events")).ok()?;
+    let text = fs::read_to_string(group_dir(id).join("memory.events")).ok()?;
     let counter =
         |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
-    let group = format!("{} {}", super::procs::boot_id().ok()?, group(id).metadata().ok()?.ino());
+    let group =
+        format!("{} {}", super::procs::boot_id().ok()?, group_dir(id).metadata().ok()?.ino());
     Some(MemoryEvents { group, limit_reached: counter("oom ")?, kills: counter("oom_kill ")? })
 }
 
 /// Moves the process into the instance's group, if it has one. The next [`apply_limits`] reports a
 /// failure.
 pub(super) fn enter(id: &InstanceId, pid: i32) {
-    if group(id).is_dir() {
-        let _ = write_value(&group(id), "cgroup.procs", pid);
+    if group_dir(id).is_dir() {
+        let _ = write_value(&group_dir(id), "cgroup.procs", pid);
     }
 }
 
 /// Removes the instance's group. Most instances have none.
 pub(super) fn remove(id: &InstanceId) {
-    let _ = fs::remove_dir(group(id));
+    let _ = fs::remove_dir(group_dir(id));
 }

@@ -4,6 +4,8 @@
 //! process group and its descendants are the family. Once it is gone, only the mark identifies
 //! members. If a process's mark cannot be read, its session or group ID is trusted, provided that
 //! no process has reused the pid.
+//!
+//! The mark is a label that child processes inherit; see [`super::mark`].
 
 use super::{
     error_context::blocking,

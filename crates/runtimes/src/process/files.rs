@@ -22,7 +22,9 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+const STICKY_BIT: u32 = 0o1000;
+const TRAVERSE_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Replaces `path` atomically: writes a temporary file, syncs it and renames it. An existing link
 /// is replaced, never followed.
@@ -133,9 +135,9 @@ pub(crate) fn open_parent(path: &Path) -> Result<(OwnedFd, &OsStr)> {
 
 fn open_dir(path: &Path) -> Result<OwnedFd> {
     let walk = || {
-        let mut parent = root()?;
-        for name in names(path)? {
-            parent = enter(&parent, name)?;
+        let mut parent = open_root()?;
+        for name in path_components(path)? {
+            parent = open_subdirectory(&parent, name)?;
         }
         io::Result::Ok(rfs::openat(
             &parent,
@@ -151,15 +153,15 @@ fn open_dir(path: &Path) -> Result<OwnedFd> {
 /// created in a directory of that user. Otherwise Mainstay's user keeps it with mode 0711, so that
 /// the first engine does not lock out the second.
 pub(crate) fn put_dir(path: &Path, mode: u32, owner: Option<&Owner>) -> Result<()> {
-    let names = names(path)
+    let names = path_components(path)
         .with_context(|| format!("could not create the directory {}", path.display()))?;
-    let mut parent = root().with_context(|| "could not open /")?;
+    let mut parent = open_root().with_context(|| "could not open /")?;
     let mut current = PathBuf::from("/");
     for (i, name) in names.iter().enumerate() {
         let is_last = i + 1 == names.len();
         require_enterable(&parent, &current, owner)?;
         current.push(name);
-        parent = descend(&parent, name, is_last.then_some(mode), owner)
+        parent = enter_or_create(&parent, name, is_last.then_some(mode), owner)
             .with_context(|| format!("could not create the directory {}", current.display()))?;
     }
     Ok(())
@@ -167,7 +169,7 @@ pub(crate) fn put_dir(path: &Path, mode: u32, owner: Option<&Owner>) -> Result<(
 
 /// Enters the directory `name`, and creates it if it is missing. `mode` is set only for the last
 /// component of a path.
-fn descend(
+fn enter_or_create(
     parent: &OwnedFd,
     name: &OsStr,
     mode: Option<u32>,
@@ -178,9 +180,9 @@ fn descend(
         Err(Errno::EXIST) => false,
         // The parent may be read-only or another user's. That is fine if the directory can be
         // entered.
-        Err(e) => return enter(parent, name).map_err(|_| e.into()),
+        Err(e) => return open_subdirectory(parent, name).map_err(|_| e.into()),
     };
-    let dir = enter(parent, name)?;
+    let dir = open_subdirectory(parent, name)?;
     let new_owner =
         owner.filter(|o| mode.is_some() || rfs::fstat(parent).is_ok_and(|s| s.st_uid == o.uid));
     if mode.is_some() || is_new {
@@ -220,20 +222,20 @@ fn require_enterable(dir: &OwnedFd, path: &Path, owner: Option<&Owner>) -> Resul
 }
 
 fn may_enter(stat: &Stat, owner: &Owner) -> bool {
-    let bit = match () {
+    let execute_bit = match () {
         () if owner.uid == 0 => return true,
         () if stat.st_uid == owner.uid => 0o100,
         () if stat.st_gid == owner.gid => 0o010,
         () => 0o001,
     };
-    stat.st_mode & bit != 0
+    stat.st_mode & execute_bit != 0
 }
 
-fn root() -> io::Result<OwnedFd> {
-    Ok(rfs::open("/", ENTER, Mode::empty())?)
+fn open_root() -> io::Result<OwnedFd> {
+    Ok(rfs::open("/", TRAVERSE_FLAGS, Mode::empty())?)
 }
 
-fn names(path: &Path) -> io::Result<Vec<&OsStr>> {
+fn path_components(path: &Path) -> io::Result<Vec<&OsStr>> {
     let mut components = path.components();
     let name = |c| match c {
         Component::Normal(name) => Ok(name),
@@ -245,10 +247,10 @@ fn names(path: &Path) -> io::Result<Vec<&OsStr>> {
     }
 }
 
-fn enter(parent: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
-    match rfs::openat(parent, name, ENTER | OFlags::NOFOLLOW, Mode::empty()) {
+fn open_subdirectory(parent: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
+    match rfs::openat(parent, name, TRAVERSE_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
         Err(Errno::LOOP | Errno::NOTDIR) if is_trusted_link(parent, name)? => {
-            Ok(rfs::openat(parent, name, ENTER, Mode::empty())?)
+            Ok(rfs::openat(parent, name, TRAVERSE_FLAGS, Mode::empty())?)
         }
         other => Ok(other?),
     }
@@ -259,7 +261,7 @@ fn is_trusted_link(parent: &OwnedFd, name: &OsStr) -> io::Result<bool> {
     let link = rfs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let dir = rfs::fstat(parent)?;
     let is_ours = |stat: &Stat| stat.st_uid == 0 || stat.st_uid == geteuid().as_raw();
-    let is_protected = dir.st_mode & 0o022 == 0 || dir.st_mode & 0o1000 != 0;
+    let is_protected = dir.st_mode & WRITABLE_BY_OTHERS == 0 || dir.st_mode & STICKY_BIT != 0;
     Ok(FileType::from_raw_mode(link.st_mode).is_symlink()
         && is_ours(&link)
         && is_ours(&dir)

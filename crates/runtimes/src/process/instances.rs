@@ -3,6 +3,10 @@
 //! A start first records the intent with a fresh mark, then spawns, then records the pid. So
 //! whenever Mainstay is killed, the record leads to the process. A stop is recorded first too, so
 //! that the exit is not taken for a crash.
+//!
+//! An instance is one supervised server, and its slot is its state in memory. A mark is a label
+//! that its processes inherit, by which they can be found without a pid. Its family is the main
+//! process with all descendants. A companion is a second instance that stops together with it.
 
 use super::{
     Options,
@@ -28,7 +32,10 @@ use rustix::process::{Pid, Signal as Sig, WaitId, WaitIdOptions, kill_process_gr
 use std::{collections::HashMap, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 use tokio::sync::broadcast;
 
-pub(crate) struct Core {
+/// The restart count of a start that follows no crash.
+const NOT_RESTARTED: u32 = 0;
+
+pub(crate) struct Supervisor {
     pub records: Records,
     pub options: Options,
     pub events: broadcast::Sender<InstanceEvent>,
@@ -39,10 +46,10 @@ pub(crate) struct Core {
     slots: Mutex<HashMap<InstanceId, Arc<Slot>>>,
 }
 
-impl Core {
+impl Supervisor {
     pub fn new(records: Records, options: Options) -> Result<Self> {
         let (events, _) = broadcast::channel(256);
-        Ok(Core {
+        Ok(Supervisor {
             records,
             options,
             events,
@@ -52,19 +59,19 @@ impl Core {
         })
     }
 
-    pub async fn ensure(
+    pub async fn ensure_running(
         self: &Arc<Self>,
         id: &InstanceId,
         spec: &InstanceSpec,
     ) -> Result<InstanceStatus> {
         let slot = self.slot(id)?;
         let lock = slot.lock_changes().await;
-        let core = self.clone();
+        let supervisor = self.clone();
         let spec = spec.clone();
         run_uncancelled(async move {
             let _lock = lock;
-            core.load(&slot).await?;
-            core.run(&slot, spec).await?;
+            supervisor.load(&slot).await?;
+            supervisor.start_unless_running(&slot, spec).await?;
             Ok(slot.status())
         })
         .await
@@ -73,17 +80,17 @@ impl Core {
     pub async fn stop(self: &Arc<Self>, id: &InstanceId, mode: StopMode) -> Result<()> {
         let slot = self.slot(id)?;
         let lock = slot.lock_changes().await;
-        let core = self.clone();
+        let supervisor = self.clone();
         run_uncancelled(async move {
             let _lock = lock;
             // Stop the companion under the instance's lock, or a concurrent start would report that
             // the instance runs.
-            if let Ok(companion) = core.loaded_slot(&slot.id.companion()).await {
+            if let Ok(companion) = supervisor.loaded_slot(&slot.id.companion()).await {
                 let _lock = companion.lock_changes().await;
-                core.end(&companion, mode).await?;
+                supervisor.stop_slot(&companion, mode).await?;
             }
-            core.load(&slot).await?;
-            core.end(&slot, mode).await
+            supervisor.load(&slot).await?;
+            supervisor.stop_slot(&slot, mode).await
         })
         .await
     }
@@ -91,18 +98,21 @@ impl Core {
     pub async fn remove(self: &Arc<Self>, id: &InstanceId) -> Result<()> {
         let slot = self.slot(id)?;
         let lock = slot.lock_changes().await;
-        let core = self.clone();
+        let supervisor = self.clone();
         run_uncancelled(async move {
             let _lock = lock;
-            core.load(&slot).await?;
-            core.end(&slot, StopMode::Graceful).await?;
-            let records = core.records.clone();
+            supervisor.load(&slot).await?;
+            supervisor.stop_slot(&slot, StopMode::Graceful).await?;
+            let records = supervisor.records.clone();
             let id = slot.id.clone();
             blocking(move || records.forget(&id)).await?;
             slot.forget();
             // An unused slot without a record equals a new one, so it can be dropped. The next
             // removal drops this one.
-            core.slots.lock().retain(|_, other| Arc::strong_count(other) > 1 || other.has_record());
+            supervisor
+                .slots
+                .lock()
+                .retain(|_, other| Arc::strong_count(other) > 1 || other.has_record());
             Ok(())
         })
         .await
@@ -132,11 +142,11 @@ impl Core {
         let slot = self.slot(id)?;
         if !slot.is_loaded() {
             let lock = slot.lock_changes().await;
-            let core = self.clone();
+            let supervisor = self.clone();
             let slot = slot.clone();
             run_uncancelled(async move {
                 let _lock = lock;
-                core.load(&slot).await
+                supervisor.load(&slot).await
             })
             .await?;
         }
@@ -144,7 +154,7 @@ impl Core {
     }
 
     /// Returns the log files to rotate, with their owners.
-    pub fn logs(&self) -> HashMap<PathBuf, Option<Owner>> {
+    pub fn log_files(&self) -> HashMap<PathBuf, Option<Owner>> {
         let records = self.slots().into_iter().filter_map(|slot| slot.record());
         let files = records.flat_map(|r| {
             r.spec
@@ -211,11 +221,17 @@ impl Core {
     }
 
     /// Starts a loaded instance unless it is running.
-    async fn run(self: &Arc<Self>, slot: &Arc<Slot>, spec: InstanceSpec) -> Result<()> {
+    async fn start_unless_running(
+        self: &Arc<Self>,
+        slot: &Arc<Slot>,
+        spec: InstanceSpec,
+    ) -> Result<()> {
         if let Some(process) = slot.process().filter(|process| process.has_exited()) {
             self.record_exit(slot, &process).await;
         }
-        let Some(mut record) = slot.record() else { return self.start(slot, spec, 0).await };
+        let Some(mut record) = slot.record() else {
+            return self.start(slot, spec, NOT_RESTARTED).await;
+        };
         match record.phase {
             Phase::Running if record.spec == spec => Ok(()),
             Phase::Running => {
@@ -227,11 +243,11 @@ impl Core {
             }
             Phase::Restarting { .. } => self.start(slot, spec, record.restarted).await,
             Phase::Stopping => {
-                self.end(slot, StopMode::Graceful).await?;
-                self.start(slot, spec, 0).await
+                self.stop_slot(slot, StopMode::Graceful).await?;
+                self.start(slot, spec, NOT_RESTARTED).await
             }
             Phase::Starting | Phase::Crashed { .. } | Phase::Stopped => {
-                self.start(slot, spec, 0).await
+                self.start(slot, spec, NOT_RESTARTED).await
             }
         }
     }
@@ -249,7 +265,7 @@ impl Core {
             record.crash = old.crash;
         }
         // After a reboot, this creates the cgroup that the process is put into.
-        slot.limiter.check(None).await;
+        slot.limiter.reapply(None).await;
         self.save(slot, record.clone()).await?;
         match self.launch(&mut record).await {
             Ok(process) => {
@@ -301,7 +317,7 @@ impl Core {
     }
 
     /// Stops a loaded instance if it is running.
-    async fn end(&self, slot: &Slot, mode: StopMode) -> Result<()> {
+    async fn stop_slot(&self, slot: &Slot, mode: StopMode) -> Result<()> {
         let Some(mut record) = slot.record() else { return Ok(()) };
         if let Some(process) = slot.process() {
             record.phase = Phase::Stopping;
@@ -351,7 +367,7 @@ impl Core {
     }
 }
 
-impl Drop for Core {
+impl Drop for Supervisor {
     fn drop(&mut self) {
         self.slots().iter().for_each(|slot| slot.unwatch());
     }

@@ -18,9 +18,9 @@ use std::{
     sync::Arc,
 };
 
-const KILLS_KEPT: usize = 5;
+const MAX_SAVED_KILLS: usize = 5;
 /// A check may count a kill some time before its process has ended.
-const ENDS_WITHIN_SECONDS: f64 = 5.0;
+const RECENT_KILL_SECONDS: f64 = 5.0;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct SavedLimits {
@@ -32,7 +32,7 @@ struct SavedLimits {
 
 impl SavedLimits {
     /// Returns whether there is a new kill.
-    fn count(&mut self, events: MemoryEvents, at: Time) -> bool {
+    fn record_new_kill(&mut self, events: MemoryEvents, at: Time) -> bool {
         let of_same_group = self.counted.as_ref().filter(|counted| counted.group == events.group);
         let kills_before = of_same_group.map_or(0, |counted| counted.kills);
         let reached_before = of_same_group.map_or(0, |counted| counted.limit_reached);
@@ -42,7 +42,7 @@ impl SavedLimits {
         let limit_bytes =
             (events.limit_reached > reached_before).then_some(self.limits.memory_bytes);
         self.kills.push(MemoryKill { at, limit_bytes });
-        if self.kills.len() > KILLS_KEPT {
+        if self.kills.len() > MAX_SAVED_KILLS {
             self.kills.remove(0);
         }
         self.counted = Some(events);
@@ -70,7 +70,7 @@ impl Limiter {
     /// Saves and applies the limits. All processes of `record` are moved into the group, including
     /// those that were forked before their parent was in it.
     pub async fn set(&self, limits: ResourceLimits, record: Option<Record>) -> Result<()> {
-        self.locked(move |limiter| {
+        self.with_lock(move |limiter| {
             cgroup::require_support()?;
             // Kills from before there was a file have no time, so they are not reported.
             let first = || SavedLimits {
@@ -95,8 +95,8 @@ impl Limiter {
 
     /// Applies the saved limits again, and counts new kills. Returns `None` if the instance has no
     /// limits.
-    pub async fn check(&self, record: Option<Record>) -> Option<LimitsReport> {
-        let checked = self.locked(move |limiter| {
+    pub async fn reapply(&self, record: Option<Record>) -> Option<LimitsReport> {
+        let checked = self.with_lock(move |limiter| {
             let Some(mut saved) = limiter.read()? else { return Ok(None) };
             // A kill that could not be saved is reported by the first check that can save it.
             let written =
@@ -121,19 +121,19 @@ impl Limiter {
 
     /// The kill that has just ended the main process, if there was one.
     pub async fn recent_kill(&self) -> Option<MemoryKill> {
-        let last = self.check(None).await?.kills.pop()?;
-        (0.0..ENDS_WITHIN_SECONDS).contains(&procs::now().seconds_since(last.at)).then_some(last)
+        let last = self.reapply(None).await?.kills.pop()?;
+        (0.0..RECENT_KILL_SECONDS).contains(&procs::now().seconds_since(last.at)).then_some(last)
     }
 
     pub async fn remove(&self) -> Result<()> {
-        self.locked(|limiter| {
+        self.with_lock(|limiter| {
             cgroup::remove(&limiter.id);
             if limiter.file.exists() { files::remove(&limiter.file) } else { Ok(()) }
         })
         .await
     }
 
-    async fn locked<T: Send + 'static>(
+    async fn with_lock<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Limiter) -> Result<T> + Send + 'static,
     ) -> Result<T> {
@@ -146,7 +146,8 @@ impl Limiter {
     }
 
     fn count_kills(&self, saved: &mut SavedLimits) -> bool {
-        cgroup::memory_events(&self.id).is_some_and(|events| saved.count(events, procs::now()))
+        cgroup::memory_events(&self.id)
+            .is_some_and(|events| saved.record_new_kill(events, procs::now()))
     }
 
     fn apply(&self, limits: ResourceLimits, record: Option<&Record>) -> Result<()> {
@@ -203,7 +204,7 @@ mod tests {
             ("b", 1, 1, Some(Some(512))),
         ] {
             saved = serde_json::from_slice(&serde_json::to_vec(&saved).unwrap()).unwrap();
-            let is_new = saved.count(
+            let is_new = saved.record_new_kill(
                 MemoryEvents { group: group.into(), limit_reached, kills },
                 Time::from_micros(0),
             );
@@ -214,11 +215,11 @@ mod tests {
             );
         }
         for kills in 2..20 {
-            saved.count(
+            saved.record_new_kill(
                 MemoryEvents { group: "b".into(), limit_reached: kills, kills },
                 Time::from_micros(0),
             );
         }
-        assert_eq!(saved.kills.len(), KILLS_KEPT);
+        assert_eq!(saved.kills.len(), MAX_SAVED_KILLS);
     }
 }

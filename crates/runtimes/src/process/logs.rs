@@ -7,7 +7,7 @@
 use super::{
     error_context::{ErrorContext, blocking},
     files,
-    instances::Core,
+    instances::Supervisor,
     owner::Owner,
 };
 use mainstay_model::Result;
@@ -84,11 +84,16 @@ fn rotated_name(name: &OsStr, age: u32) -> OsString {
 }
 
 /// Rotates the logs of all known instances until the runtime is dropped.
-pub(crate) async fn keep_rotating(core: Weak<Core>) {
+pub(crate) async fn rotate_periodically(supervisor: Weak<Supervisor>) {
     loop {
-        let Some(options) = core.upgrade().map(|core| core.options.clone()) else { return };
+        let Some(options) = supervisor.upgrade().map(|supervisor| supervisor.options.clone())
+        else {
+            return;
+        };
         tokio::time::sleep(options.rotate_every).await;
-        let Some(logs) = core.upgrade().map(|core| core.logs()) else { return };
+        let Some(logs) = supervisor.upgrade().map(|supervisor| supervisor.log_files()) else {
+            return;
+        };
         for (path, owner) in logs {
             let rotated = blocking(move || rotate(&path, options.log_bytes, owner.as_ref())).await;
             if let Err(e) = rotated {

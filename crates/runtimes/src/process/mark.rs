@@ -13,8 +13,8 @@ use mainstay_model::Result;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use std::{ffi::OsString, fs, os::fd::OwnedFd, os::unix::ffi::OsStringExt, path::Path};
 
-const INSTANCE: &str = "MAINSTAY_INSTANCE";
-const TOOL: &str = "MAINSTAY_TOOL";
+const INSTANCE_VARIABLE: &str = "MAINSTAY_INSTANCE";
+const TOOL_VARIABLE: &str = "MAINSTAY_TOOL";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ProcessMark {
@@ -38,7 +38,7 @@ pub(crate) fn nonce() -> String {
 impl ProcessMark {
     /// The mark of one start of an instance.
     pub fn instance(id: &InstanceId, nonce: &str) -> Self {
-        ProcessMark { key: INSTANCE, value: format!("{id}:{nonce}").into() }
+        ProcessMark { key: INSTANCE_VARIABLE, value: format!("{id}:{nonce}").into() }
     }
 
     /// The mark of one run of a tool. It begins with [`ProcessMark::tools`] of the same directory.
@@ -52,7 +52,7 @@ impl ProcessMark {
     pub fn tools(state_dir: &Path) -> Self {
         let mut value = state_dir.as_os_str().to_owned();
         value.push(":");
-        ProcessMark { key: TOOL, value }
+        ProcessMark { key: TOOL_VARIABLE, value }
     }
 
     /// The mark of the instance that a process belongs to, by its standard input.
@@ -83,20 +83,20 @@ impl ProcessMark {
 
     pub fn status_of(&self, pid: i32) -> MarkStatus {
         let by_input = match fs::read_link(format!("/proc/{pid}/fd/0")) {
-            Ok(target) if target.as_os_str() == self.link().as_os_str() => {
+            Ok(target) if target.as_os_str() == self.stdin_link_target().as_os_str() => {
                 return MarkStatus::Marked;
             }
             Ok(_) => MarkStatus::Unmarked,
             Err(e) => hidden_if_denied(&e),
         };
         match fs::read(format!("/proc/{pid}/environ")) {
-            Ok(environ) if self.is_in(&environ) => MarkStatus::Marked,
+            Ok(environ) if self.is_in_environment(&environ) => MarkStatus::Marked,
             Ok(_) => by_input,
             Err(e) => hidden_if_denied(&e),
         }
     }
 
-    fn is_in(&self, environ: &[u8]) -> bool {
+    fn is_in_environment(&self, environ: &[u8]) -> bool {
         let value = self.value.clone().into_vec();
         let mut variables = environ.split(|b| *b == 0);
         variables.any(|v| {
@@ -110,7 +110,7 @@ impl ProcessMark {
         format!("mainstay:{}", self.value.to_string_lossy())
     }
 
-    fn link(&self) -> OsString {
+    fn stdin_link_target(&self) -> OsString {
         format!("/memfd:{} (deleted)", self.file_name()).into()
     }
 }
@@ -130,12 +130,12 @@ mod tests {
     #[test]
     fn a_mark_is_found_in_an_environment_and_only_there() {
         let mark = ProcessMark::instance(&InstanceId("nd_a".into()), "77");
-        assert!(mark.is_in(b"PATH=/bin\0MAINSTAY_INSTANCE=nd_a:77\0"));
-        assert!(!mark.is_in(b"MAINSTAY_INSTANCE=nd_a:78\0"));
-        assert!(!mark.is_in(b"X=MAINSTAY_INSTANCE=nd_a:77\0"));
+        assert!(mark.is_in_environment(b"PATH=/bin\0MAINSTAY_INSTANCE=nd_a:77\0"));
+        assert!(!mark.is_in_environment(b"MAINSTAY_INSTANCE=nd_a:78\0"));
+        assert!(!mark.is_in_environment(b"X=MAINSTAY_INSTANCE=nd_a:77\0"));
         let tools = ProcessMark::tools(Path::new("/var/x"));
-        assert!(tools.is_in(b"MAINSTAY_TOOL=/var/x:9\0"));
-        assert!(!tools.is_in(b"MAINSTAY_TOOL=/var/xy:9\0"));
+        assert!(tools.is_in_environment(b"MAINSTAY_TOOL=/var/x:9\0"));
+        assert!(!tools.is_in_environment(b"MAINSTAY_TOOL=/var/xy:9\0"));
     }
 
     #[test]

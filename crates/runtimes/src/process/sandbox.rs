@@ -15,17 +15,17 @@ use std::{
 /// Rights that an older kernel does not know are left out.
 const ABI: ABI = ABI::V9;
 /// Programs expect these directories to be writable.
-const SHARED: [&str; 3] = ["/dev", "/tmp", "/var/tmp"];
+const SHARED_DIRS: [&str; 3] = ["/dev", "/tmp", "/var/tmp"];
 
 /// Permanently restricts the calling thread and the processes that it starts.
 pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
     let hidden: Vec<PathBuf> =
         sandbox.hidden.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
-    let shared = SHARED
+    let shared = SHARED_DIRS
         .iter()
         .filter_map(|dir| Path::new(dir).canonicalize().ok())
-        .flat_map(|dir| visible(&dir, &hidden));
-    let readable = visible(Path::new("/"), &hidden);
+        .flat_map(|dir| visible_paths(&dir, &hidden));
+    let readable = visible_paths(Path::new("/"), &hidden);
     let writable = sandbox.writable.iter().cloned().chain(shared);
     let rules = path_beneath_rules(["/"], AccessFs::ReadDir)
         .chain(path_beneath_rules(
@@ -49,7 +49,7 @@ pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
 
 /// Returns the paths below `dir` that contain nothing hidden. Links are skipped, because the rules
 /// of their targets apply.
-fn visible(dir: &Path, hidden: &[PathBuf]) -> Vec<PathBuf> {
+fn visible_paths(dir: &Path, hidden: &[PathBuf]) -> Vec<PathBuf> {
     if !hidden.iter().any(|hidden| hidden.starts_with(dir)) {
         return vec![dir.into()];
     }
@@ -59,6 +59,6 @@ fn visible(dir: &Path, hidden: &[PathBuf]) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()))
-        .flat_map(|entry| visible(&entry.path(), hidden))
+        .flat_map(|entry| visible_paths(&entry.path(), hidden))
         .collect()
 }

@@ -2,6 +2,8 @@
 //! because it is slow. A shutdown checkpoint, or a tool that reads all data, can take very long on
 //! a slow disk. A database that is killed meanwhile needs crash recovery, and loses its unlogged
 //! data.
+//!
+//! A family is a process with all its descendants.
 
 use super::{error_context::blocking, family::Family, tracked_process::TrackedProcess, usage};
 use mainstay_drivers::runtime::{InstanceSpec, Signal};

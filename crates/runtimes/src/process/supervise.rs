@@ -3,7 +3,7 @@
 
 use super::{
     Options,
-    instances::Core,
+    instances::Supervisor,
     procs,
     record::{Phase, Record},
     slot::Slot,
@@ -14,6 +14,8 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
+
+const SIGKILL: i32 = 9;
 
 #[derive(Debug, PartialEq, Eq)]
 enum RestartDecision {
@@ -40,29 +42,33 @@ fn decide_restart(
 
 /// Watches a process until it ends. The reference to the runtime is weak: after the runtime was
 /// dropped, the processes continue alone.
-pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, process: Arc<TrackedProcess>) {
+pub(crate) async fn watch(
+    supervisor: Weak<Supervisor>,
+    slot: Arc<Slot>,
+    process: Arc<TrackedProcess>,
+) {
     process.wait_for_exit().await;
     process.reap();
-    let Some(delay) = record_exit_locked(&core, &slot, &process).await else { return };
+    let Some(delay) = record_exit_locked(&supervisor, &slot, &process).await else { return };
     tokio::time::sleep(delay).await;
-    if let Some(core) = core.upgrade() {
-        core.restart(&slot, &process).await;
+    if let Some(supervisor) = supervisor.upgrade() {
+        supervisor.restart(&slot, &process).await;
     }
 }
 
 async fn record_exit_locked(
-    core: &Weak<Core>,
+    supervisor: &Weak<Supervisor>,
     slot: &Slot,
     process: &Arc<TrackedProcess>,
 ) -> Option<Duration> {
     let _lock = slot.lock_changes().await;
-    core.upgrade()?.record_exit(slot, process).await
+    supervisor.upgrade()?.record_exit(slot, process).await
 }
 
 /// Describes an exit. The status of an adopted process is unknown, but its cgroup shows an OOM
 /// kill.
-async fn describe(exit: Exit, slot: &Slot) -> String {
-    let may_be_killed = matches!(exit, Exit::Signal { number: 9, .. } | Exit::Unknown);
+async fn describe_exit(exit: Exit, slot: &Slot) -> String {
+    let may_be_killed = matches!(exit, Exit::Signal { number: SIGKILL, .. } | Exit::Unknown);
     let kill = if may_be_killed { slot.limiter.recent_kill().await } else { None };
     kill.map_or_else(
         || exit.to_string(),
@@ -70,7 +76,7 @@ async fn describe(exit: Exit, slot: &Slot) -> String {
     )
 }
 
-impl Core {
+impl Supervisor {
     /// Records and announces the exit of the main process, once. The caller must hold the change
     /// lock. Returns the delay until the restart, if there will be one.
     pub async fn record_exit(
@@ -79,7 +85,7 @@ impl Core {
         process: &Arc<TrackedProcess>,
     ) -> Option<Duration> {
         let mut record = slot.record().filter(|_| slot.is_current(process))?;
-        let detail = describe(process.reap(), slot).await;
+        let detail = describe_exit(process.reap(), slot).await;
         let uptime = procs::age(process.main.start_ticks);
         slot.clear_process();
         let delay =
