@@ -2,7 +2,7 @@
 
 use crate::{
     keydb,
-    names::{ADMIN, REPLICATION, USER},
+    names::{ADMIN_USER, DEFAULT_USER, REPLICATION_USER},
 };
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
@@ -34,43 +34,53 @@ const DENY_GLOBAL_CHANGES: &str = "-flushall -flushdb -swapdb -function +functio
 const DENY_KEY_LISTING: &str = "-keys -scan -randomkey -slowlog";
 
 /// Returns each user's name with its ACL rules.
-pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
+pub(super) fn users_with_rules(node: &Node) -> Vec<(&str, String)> {
     let accounts = &node.plan.accounts;
     let routing = if node.plan.shard.is_some() { ROUTING_RULES } else { "" };
-    let user_rules =
-        format!("{}{routing}", if keydb::is(node) { keydb::USER_RULES } else { USER_RULES });
+    let user_rules = format!(
+        "{}{routing}",
+        if keydb::is_keydb_node(node) { keydb::USER_RULES } else { USER_RULES }
+    );
     let built_in = [
-        (USER, &accounts.user.password, user_rules.as_str()),
-        (ADMIN, &accounts.admin, ADMIN_RULES),
-        (REPLICATION, &accounts.replication, REPLICATION_RULES),
+        (DEFAULT_USER, &accounts.user.password, user_rules.as_str()),
+        (ADMIN_USER, &accounts.admin, ADMIN_RULES),
+        (REPLICATION_USER, &accounts.replication, REPLICATION_RULES),
     ];
-    let others = accounts.users.iter().map(|DbAccount { user, password, old_password, .. }| {
-        let passwords =
-            Vec::from_iter(std::iter::once(password).chain(old_password).map(hashed)).join(" ");
-        (
-            user.name.as_str(),
-            format!(
-                "{} {passwords} {}{routing}",
-                if user.disabled { "off" } else { "on" },
-                rules_for(user)
-            ),
-        )
-    });
+    let added_users =
+        accounts.users.iter().map(|DbAccount { user, password, old_password, .. }| {
+            let passwords = Vec::from_iter(
+                std::iter::once(password).chain(old_password).map(password_hash_rule),
+            )
+            .join(" ");
+            (
+                user.name.as_str(),
+                format!(
+                    "{} {passwords} {}{routing}",
+                    if user.disabled { "off" } else { "on" },
+                    rules_for(user)
+                ),
+            )
+        });
     built_in
-        .map(|(name, password, rules)| (name, format!("on {} {rules}", hashed(password))))
+        .map(|(name, password, rules)| {
+            (name, format!("on {} {rules}", password_hash_rule(password)))
+        })
         .into_iter()
-        .chain(others)
+        .chain(added_users)
         .collect()
 }
 
+/// Returns the key, channel and command rules of a user that was added to the cluster.
 fn rules_for(user: &DbUser) -> String {
-    let writes = USER_RULES.trim_start_matches("~* &* ");
+    let write_rules = USER_RULES.trim_start_matches("~* &* ");
     let is_limited = !user.keys.is_empty() && !user.keys.iter().any(|keys| keys == "*");
     let (permission, commands) = match user.access {
         DbAccess::ReadOnly => ("%R", READ_ONLY_RULES.into()),
         DbAccess::Replication => ("%R", format!("{READ_ONLY_RULES} +psync +sync +replconf")),
-        DbAccess::Owner if !is_limited => ("", writes.into()),
-        DbAccess::ReadWrite | DbAccess::Owner => ("", format!("{writes} {DENY_GLOBAL_CHANGES}")),
+        DbAccess::Owner if !is_limited => ("", write_rules.into()),
+        DbAccess::ReadWrite | DbAccess::Owner => {
+            ("", format!("{write_rules} {DENY_GLOBAL_CHANGES}"))
+        }
     };
     match is_limited {
         true => {
@@ -84,11 +94,11 @@ fn rules_for(user: &DbUser) -> String {
 }
 
 /// Returns the ACL rule for a password as a SHA-256 hash, so that the file does not reveal it.
-pub(super) fn hashed(password: &Secret) -> String {
+pub(super) fn password_hash_rule(password: &Secret) -> String {
     format!("#{}", hex::encode(Sha256::digest(password.reveal())))
 }
 
 /// Returns the content of the ACL file, which the server reads at startup.
-pub(super) fn access_list(node: &Node) -> String {
-    users(node).iter().map(|(name, rules)| format!("user {name} {rules}\n")).collect()
+pub(super) fn acl_file_content(node: &Node) -> String {
+    users_with_rules(node).iter().map(|(name, rules)| format!("user {name} {rules}\n")).collect()
 }

@@ -7,10 +7,10 @@
 
 use crate::{
     RedisFamily,
-    access_list::users,
+    access_list::users_with_rules,
     config::files,
     connect::{Session, admin_session},
-    names::{REPLICATION, USER},
+    names::{DEFAULT_USER, REPLICATION_USER},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -24,7 +24,7 @@ use redis::{Pipeline, pipe};
 /// sees a user without rules, and sessions stay logged in.
 pub(super) async fn apply_acl(session: &mut Session, node: &Node) -> Result<()> {
     let mut pipeline = pipe();
-    for (name, rules) in users(node) {
+    for (name, rules) in users_with_rules(node) {
         pipeline
             .cmd("ACL")
             .arg("SETUSER")
@@ -38,7 +38,7 @@ pub(super) async fn apply_acl(session: &mut Session, node: &Node) -> Result<()> 
 
 /// Adds the commands that set the login with which a replica connects to its primary.
 pub(super) fn add_replication_login(commands: &mut Pipeline, node: &Node) {
-    commands.cmd("CONFIG").arg("SET").arg("masteruser").arg(REPLICATION).ignore();
+    commands.cmd("CONFIG").arg("SET").arg("masteruser").arg(REPLICATION_USER).ignore();
     commands
         .cmd("CONFIG")
         .arg("SET")
@@ -50,7 +50,7 @@ pub(super) fn add_replication_login(commands: &mut Pipeline, node: &Node) {
 #[async_trait]
 impl AccountManager for RedisFamily {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
-        Credentials { user: USER.into(), password, database: None }
+        Credentials { user: DEFAULT_USER.into(), password, database: None }
     }
 
     /// Writes the files first, so that a restart in between cannot bring an old password back.
@@ -62,8 +62,13 @@ impl AccountManager for RedisFamily {
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         let mut refuse = pipe();
-        for name in
-            node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).chain([USER])
+        for name in node
+            .plan
+            .accounts
+            .users
+            .iter()
+            .map(|account| account.user.name.as_str())
+            .chain([DEFAULT_USER])
         {
             refuse.cmd("ACL").arg("SETUSER").arg(name).arg("off").ignore();
             refuse.cmd("CLIENT").arg("KILL").arg("USER").arg(name).ignore();

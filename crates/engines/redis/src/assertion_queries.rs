@@ -7,7 +7,7 @@
 use crate::{
     RedisFamily,
     cluster::{self, table::Table},
-    command::words,
+    command::split_words,
     connect::{Session, admin_session},
     names::socket,
 };
@@ -39,14 +39,17 @@ impl AssertionQueries for RedisFamily {
     }
 
     async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
-        let words = words(query)?;
+        let words = split_words(query)?;
         let mut session = admin_session(node).await?;
-        check_read_only(&mut session, &words).await?;
+        require_read_only(&mut session, &words).await?;
         let querying = async {
             let mut results = vec![];
             for address in nodes_to_query(node, &mut session, &words).await? {
                 let mut lines = Vec::new();
-                flatten(&run_as_user(node, address, &words, timeout).await?, &mut lines)?;
+                append_result_lines(
+                    &run_as_user(node, address, &words, timeout).await?,
+                    &mut lines,
+                )?;
                 results.push(lines.join("\n"));
             }
             Ok(if results.len() == 1 { results.remove(0) } else { combine_results(&results) })
@@ -87,7 +90,7 @@ async fn nodes_to_query(
 }
 
 /// Fails unless `COMMAND INFO` describes the command as a plain read.
-async fn check_read_only(session: &mut Session, words: &[String]) -> Result<()> {
+async fn require_read_only(session: &mut Session, words: &[String]) -> Result<()> {
     let name = words[0].to_ascii_lowercase();
     if ALWAYS_ALLOWED.contains(&name.as_str()) {
         return Ok(());
@@ -204,7 +207,7 @@ fn exchange(mut stream: impl Read + Write, commands: &[u8]) -> std::io::Result<R
     let mut bounded = Uninterrupted(stream).take(MAX_REPLY_BYTES);
     let mut parser = redis::Parser::new();
     let mut value = Value::Nil;
-    for _ in 0..2 {
+    for _command in ["AUTH", "query"] {
         value = match parser.parse_value(&mut bounded) {
             Ok(Value::ServerError(e))
                 if ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"].contains(&e.code()) =>
@@ -214,22 +217,22 @@ fn exchange(mut stream: impl Read + Write, commands: &[u8]) -> std::io::Result<R
                     format!("the shard of the key does not answer now: {e}"),
                 )));
             }
-            Ok(Value::ServerError(e)) => return Ok(Err(refused(&e.to_string()))),
+            Ok(Value::ServerError(e)) => return Ok(Err(command_error(&e.to_string()))),
             Ok(value) => value,
-            Err(_) if bounded.limit() == 0 => return Ok(Err(too_long())),
+            Err(_) if bounded.limit() == 0 => return Ok(Err(result_too_long_error())),
             Err(e) => return Err(std::io::Error::other(e)),
         };
     }
     Ok(Ok(value))
 }
 
-fn refused(message: &str) -> Error {
+fn command_error(message: &str) -> Error {
     // `WRONGTYPE` is a finding about the data, not a failure of the query.
     let code = if message.contains("WRONGTYPE") { NOT_THERE } else { ErrorCode::EngineRefused };
     Error::failed(code, format!("the command failed: {message}"))
 }
 
-fn too_long() -> Error {
+fn result_too_long_error() -> Error {
     Error::invalid(
         "query",
         format!("the result is longer than {MAX_RESULT_BYTES} bytes; count instead"),
@@ -237,7 +240,7 @@ fn too_long() -> Error {
 }
 
 /// Appends one line for each scalar value of the reply.
-fn flatten(value: &Value, lines: &mut Vec<String>) -> Result<()> {
+fn append_result_lines(value: &Value, lines: &mut Vec<String>) -> Result<()> {
     match value {
         Value::Nil => lines.push(String::new()),
         Value::Int(n) => lines.push(n.to_string()),
@@ -248,17 +251,17 @@ fn flatten(value: &Value, lines: &mut Vec<String>) -> Result<()> {
         Value::VerbatimString { text, .. } => lines.push(text.clone()),
         Value::BulkString(bytes) => lines.push(String::from_utf8_lossy(bytes).into_owned()),
         Value::Array(items) | Value::Set(items) => {
-            items.iter().try_for_each(|item| flatten(item, lines))?
+            items.iter().try_for_each(|item| append_result_lines(item, lines))?
         }
-        Value::Map(pairs) => pairs
-            .iter()
-            .try_for_each(|(k, v)| flatten(k, lines).and_then(|()| flatten(v, lines)))?,
-        Value::Attribute { data, .. } => flatten(data, lines)?,
-        Value::ServerError(e) => return Err(refused(&e.to_string())),
+        Value::Map(pairs) => pairs.iter().try_for_each(|(k, v)| {
+            append_result_lines(k, lines).and_then(|()| append_result_lines(v, lines))
+        })?,
+        Value::Attribute { data, .. } => append_result_lines(data, lines)?,
+        Value::ServerError(e) => return Err(command_error(&e.to_string())),
         _ => return Err(Error::invalid("query", "the result has a type that cannot be compared")),
     }
     if lines.iter().map(|l| l.len() + 1).sum::<usize>() > MAX_RESULT_BYTES {
-        return Err(too_long());
+        return Err(result_too_long_error());
     }
     Ok(())
 }
@@ -269,10 +272,13 @@ mod tests {
 
     #[test]
     fn a_command_is_its_words() {
-        assert_eq!(words("  GET  a ").unwrap(), ["GET", "a"]);
-        assert_eq!(words("HGET 'a b' \"c \\\" d\" ''").unwrap(), ["HGET", "a b", "c \" d", ""]);
+        assert_eq!(split_words("  GET  a ").unwrap(), ["GET", "a"]);
+        assert_eq!(
+            split_words("HGET 'a b' \"c \\\" d\" ''").unwrap(),
+            ["HGET", "a b", "c \" d", ""]
+        );
         for bad in ["", "GET 'a", "'' a", &"x ".repeat(65)] {
-            assert_eq!(words(bad).unwrap_err().field.as_deref(), Some("query"), "{bad}");
+            assert_eq!(split_words(bad).unwrap_err().field.as_deref(), Some("query"), "{bad}");
         }
     }
 
@@ -280,7 +286,7 @@ mod tests {
     fn an_answer_is_lines() {
         let flattened = |value: Value| {
             let mut lines = Vec::new();
-            flatten(&value, &mut lines).map(|()| lines.join("\n"))
+            append_result_lines(&value, &mut lines).map(|()| lines.join("\n"))
         };
         let nested = Value::Array(vec![
             Value::Int(1),

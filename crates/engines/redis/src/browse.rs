@@ -22,7 +22,8 @@ const STRING_PAGE_BYTES: u64 = 16_000;
 /// A page of keys ends after this many `SCAN` calls, even if few keys have matched.
 const MAX_SCAN_CALLS: usize = 200;
 
-/// A Lua script that runs a command on a key, and truncates the strings and lists of its reply.
+/// A Lua script that runs a command on a key, and truncates the strings and lists of its reply. It
+/// keeps one byte more than [`SHOWN_BYTES`], so that [`preview`] notices a longer value.
 const TRUNCATING_SCRIPT: &str = "
 local function cut(reply)
   if type(reply) == 'string' then return string.sub(reply, 1, 1001) end
@@ -74,16 +75,16 @@ pub(super) fn preview(bytes: &[u8], show: fn(&[u8]) -> String) -> String {
     if bytes.len() > SHOWN_BYTES { show(&bytes[..SHOWN_BYTES]) + "…" } else { show(bytes) }
 }
 
-pub(super) fn key_name(key: &[u8]) -> String {
+pub(super) fn key_preview(key: &[u8]) -> String {
     preview(key, escape)
 }
 
 /// Returns text unchanged, and escapes binary data. Text may end within a character.
-pub(super) fn readable(bytes: &[u8]) -> String {
+pub(super) fn text_or_escaped(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
         Ok(text) if !text.contains(|c: char| c.is_control() && !c.is_whitespace()) => text.into(),
         Err(e) if e.error_len().is_none() && e.valid_up_to() > 0 => {
-            readable(&bytes[..e.valid_up_to()]) + &escape(&bytes[e.valid_up_to()..])
+            text_or_escaped(&bytes[..e.valid_up_to()]) + &escape(&bytes[e.valid_up_to()..])
         }
         _ => escape(bytes),
     }
@@ -101,7 +102,10 @@ async fn select_database(node: &Node, request: &PageRequest) -> Result<(Session,
 }
 
 /// Reads the type, size and TTL of each key. Keys that have expired meanwhile are left out.
-pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<Vec<DataItem>> {
+pub(super) async fn describe_keys(
+    session: &mut Session,
+    keys: &[Vec<u8>],
+) -> Result<Vec<DataItem>> {
     let commands = |key| {
         [
             cmd("TYPE").arg(key).clone(),
@@ -119,7 +123,7 @@ pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<
         let size_bytes = u64::try_from(*bytes).ok();
         let ttl_seconds = u64::try_from(*ttl).ok();
         Some(DataItem {
-            name: key_name(key),
+            name: key_preview(key),
             kind: kind.clone(),
             rows: None,
             size_bytes,
@@ -161,7 +165,7 @@ impl DataBrowser for RedisFamily {
         Ok(DataItems {
             databases: numbers.iter().map(u32::to_string).collect(),
             database: database.to_string(),
-            items: describe(&mut session, &keys).await?,
+            items: describe_keys(&mut session, &keys).await?,
             next_cursor: (cursor != 0).then(|| cursor.to_string()),
         })
     }
@@ -180,12 +184,14 @@ impl DataBrowser for RedisFamily {
         let mut reader = ValueReader { session, key, request };
         let (columns, (rows, next_cursor)): (&[&str], _) = match kind.as_str() {
             "none" => return Err(Error::not_found("key", &request.name)),
-            "string" => (&["value"], reader.string().await?),
-            "hash" => (&["field", "value"], reader.scan("HSCAN", 2).await?),
-            "set" => (&["member"], reader.scan("SSCAN", 1).await?),
-            "list" => (&["element"], reader.range("LRANGE", &[]).await?),
-            "zset" => (&["member", "score"], reader.range("ZRANGE", &["WITHSCORES"]).await?),
-            "stream" => (&["id", "fields"], reader.stream().await?),
+            "string" => (&["value"], reader.read_string_page().await?),
+            "hash" => (&["field", "value"], reader.read_scan_page("HSCAN", 2).await?),
+            "set" => (&["member"], reader.read_scan_page("SSCAN", 1).await?),
+            "list" => (&["element"], reader.read_range_page("LRANGE", &[]).await?),
+            "zset" => {
+                (&["member", "score"], reader.read_range_page("ZRANGE", &["WITHSCORES"]).await?)
+            }
+            "stream" => (&["id", "fields"], reader.read_stream_page().await?),
             other => {
                 return Err(Error::invalid(
                     "name",
@@ -215,7 +221,7 @@ type Page = (Vec<Vec<Option<String>>>, Option<String>);
 fn to_rows(values: &[Vec<u8>], columns: usize) -> Vec<Vec<Option<String>>> {
     values
         .chunks(columns)
-        .map(|row| row.iter().map(|value| Some(preview(value, readable))).collect())
+        .map(|row| row.iter().map(|value| Some(preview(value, text_or_escaped))).collect())
         .collect()
 }
 
@@ -228,7 +234,7 @@ impl ValueReader<'_> {
         self.session.query("reading the value", command).await
     }
 
-    async fn string(&mut self) -> Result<Page> {
+    async fn read_string_page(&mut self) -> Result<Page> {
         let start = self.request.offset()?;
         let end = start.saturating_add(STRING_PAGE_BYTES);
         let mut bytes: Vec<u8> =
@@ -241,11 +247,11 @@ impl ValueReader<'_> {
         {
             bytes.truncate(e.valid_up_to());
         }
-        let text = readable(&bytes) + if has_more { "…" } else { "" };
+        let text = text_or_escaped(&bytes) + if has_more { "…" } else { "" };
         Ok((vec![vec![Some(text)]], has_more.then(|| (start + bytes.len() as u64).to_string())))
     }
 
-    async fn scan(&mut self, command: &str, columns: usize) -> Result<Page> {
+    async fn read_scan_page(&mut self, command: &str, columns: usize) -> Result<Page> {
         let (cursor, values): (u64, Vec<Vec<u8>>) = self
             .query(
                 self.truncating_command(command)
@@ -258,7 +264,7 @@ impl ValueReader<'_> {
     }
 
     /// Reads a page of a list or sorted set. Each of the `options` adds a column.
-    async fn range(&mut self, command: &str, options: &[&str]) -> Result<Page> {
+    async fn read_range_page(&mut self, command: &str, options: &[&str]) -> Result<Page> {
         let offset = self.request.offset()?;
         let values: Vec<Vec<u8>> = self
             .query(
@@ -273,7 +279,7 @@ impl ValueReader<'_> {
         Ok((rows, next_cursor))
     }
 
-    async fn stream(&mut self) -> Result<Page> {
+    async fn read_stream_page(&mut self) -> Result<Page> {
         let first = self.request.cursor.as_deref().unwrap_or("-");
         let entries: Vec<Value> = self
             .query(
@@ -287,8 +293,9 @@ impl ValueReader<'_> {
         let row = |entry: Value| {
             let (id, fields) = <(String, Vec<Vec<u8>>)>::from_redis_value(entry).ok()?;
             let fields: Vec<Vec<u8>> = fields.chunks(2).map(|pair| pair.join(&b"="[..])).collect();
-            Some(vec![Some(id), Some(preview(&fields.join(&b" "[..]), readable))])
+            Some(vec![Some(id), Some(preview(&fields.join(&b" "[..]), text_or_escaped))])
         };
+        // One entry more than a page was requested. Its ID is the cursor of the next page.
         let mut rows: Vec<_> = entries.into_iter().filter_map(row).collect();
         let next_cursor =
             rows.split_off(rows.len().min(ROWS_PER_PAGE)).into_iter().flatten().next().flatten();

@@ -10,9 +10,9 @@ use crate::{
     connect::{Access, Session, admin_session},
     flavour::{Flavour, VALKEY},
     info::Info,
-    names::{DUMP, REPLICATION},
+    names::{DUMP_FILE, REPLICATION_USER},
     rdb::Header,
-    stream::{Outcome, SnapshotStream},
+    stream::{SnapshotStream, VerifiedHeader},
 };
 use mainstay_drivers::{
     Result,
@@ -41,16 +41,17 @@ pub(super) async fn capture(
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
     let mut session = admin_session(node).await?;
-    let before = session.info().await?;
+    let info_before = session.info().await?;
     let keep_alive_interval = replication_timeout(&mut session).await? / 3;
-    if !before.is("loading", "0") {
+    if !info_before.is("loading", "0") {
         let message =
             format!("{} is still loading its data; back it up when it is ready", node.plan.name);
         return Err(Error::unavailable(ErrorCode::EngineStarting, message));
     }
-    let version = before.text(flavour.version_field).unwrap_or(&node.installed.version).to_string();
+    let version =
+        info_before.text(flavour.version_field).unwrap_or(&node.installed.version).to_string();
     let shard = if cluster::is_member(node) {
-        Some(settled_slots(&mut session, &node.plan.name).await?)
+        Some(stable_slots_and_epoch(&mut session, &node.plan.name).await?)
     } else {
         None
     };
@@ -59,15 +60,15 @@ pub(super) async fn capture(
         engine: flavour.name.into(),
         engine_version: version.clone(),
         node: node.plan.name.clone(),
-        role: before.role(),
-        start: before.position(),
+        role: info_before.role(),
+        start: info_before.position(),
         tools: BTreeMap::from([(format!("{}-server", flavour.name), version)]),
         ..BackupMetadata::default()
     };
     let admin = Access::admin(node);
     let password = node.plan.accounts.replication.clone();
     let progress = progress.clone();
-    let outcome = Outcome::default();
+    let verified_header = VerifiedHeader::default();
     let handle = Handle::current();
     Ok(Box::new(Snapshot {
         handle,
@@ -77,16 +78,16 @@ pub(super) async fn capture(
         gate,
         progress,
         metadata,
-        before,
+        info_before,
         shard,
         keep_alive_interval,
         is_opened: false,
-        outcome,
+        verified_header,
     }))
 }
 
 /// Returns the slots and the config epoch of a shard's primary. Fails while slots are migrating.
-async fn settled_slots(session: &mut Session, name: &str) -> Result<(HashSlots, u64)> {
+async fn stable_slots_and_epoch(session: &mut Session, name: &str) -> Result<(HashSlots, u64)> {
     let table = Table::read(session).await?;
     match table.myself() {
         myself if !myself.is_primary() => Err(Error::unavailable(
@@ -131,6 +132,7 @@ async fn replication_timeout(session: &mut Session) -> Result<Duration> {
     Ok(Duration::from_secs(config.get("repl-timeout").copied().unwrap_or(60).max(1)))
 }
 
+/// A backup source with a single file, the RDB snapshot.
 struct Snapshot {
     handle: Handle,
     session: Session,
@@ -139,12 +141,13 @@ struct Snapshot {
     gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     metadata: BackupMetadata,
-    before: Info,
+    info_before: Info,
+    /// The slots and the config epoch at the start of the backup, if the cluster is sharded.
     shard: Option<(HashSlots, u64)>,
     /// How often the connection is read ahead while the storage stalls.
     keep_alive_interval: Duration,
     is_opened: bool,
-    outcome: Outcome,
+    verified_header: VerifiedHeader,
 }
 
 impl SnapshotSource for Snapshot {
@@ -156,8 +159,10 @@ impl SnapshotSource for Snapshot {
         let password = self.password.clone();
         let gate = self.gate.clone();
         let progress = self.progress.clone();
-        let outcome = self.outcome.clone();
+        let verified_header = self.verified_header.clone();
         let keep_alive_interval = self.keep_alive_interval;
+        // Valkey 9 and later write the snapshot in the format of the version that the replica
+        // announces.
         let version = match version_key(&self.metadata.engine_version)[..] {
             [major, minor, patch, ..] if major >= 9 && self.metadata.engine == VALKEY.name => {
                 Some(format!("{major}.{minor}.{patch}"))
@@ -170,10 +175,10 @@ impl SnapshotSource for Snapshot {
             }
             let mut connection = SnapshotStream::connect(
                 &admin.socket,
-                (REPLICATION, &password),
+                (REPLICATION_USER, &password),
                 keep_alive_interval,
                 progress,
-                outcome,
+                verified_header,
             )?;
             if let Some(version) = &version {
                 connection.announce_version(version)?;
@@ -194,7 +199,7 @@ impl SnapshotSource for Snapshot {
             reuse: BaseReuse::Nothing,
         };
         Some(Ok(SourceEntry {
-            path: DUMP.into(),
+            path: DUMP_FILE.into(),
             mode: 0o600,
             mtime: jiff::Timestamp::now().into(),
             kind,
@@ -202,19 +207,22 @@ impl SnapshotSource for Snapshot {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let Some(header) = self.outcome.get() else {
+        let Some(header) = self.verified_header.get() else {
             let message = format!("the snapshot of {} was not read completely", self.admin.name);
             return Err(Error::integrity(message));
         };
         // Prefer the session from the start of the backup, as the server may have no free
         // connection.
-        let after = match self.handle.block_on(self.session.info()) {
+        let info_after = match self.handle.block_on(self.session.info()) {
             Ok(info) => info,
             Err(_) => self.admin.info_blocking()?,
         };
         if self.shard.is_some()
             && self.shard
-                != Some(self.handle.block_on(settled_slots(&mut self.session, &self.admin.name))?)
+                != Some(
+                    self.handle
+                        .block_on(stable_slots_and_epoch(&mut self.session, &self.admin.name))?,
+                )
         {
             return Err(Error::unavailable(
                 ErrorCode::ClusterChanged,
@@ -222,14 +230,14 @@ impl SnapshotSource for Snapshot {
             ));
         }
         let mut metadata = self.metadata.clone();
-        metadata.memory_bytes = after.number("used_memory");
+        metadata.memory_bytes = info_after.number("used_memory");
         metadata.as_of = header
             .fields
             .get("ctime")
             .and_then(|seconds| Some(Time::from_micros(seconds.parse::<i64>().ok()? * 1_000_000)));
-        metadata.stop = fork_position(header).or_else(|| after.position());
+        metadata.stop = fork_position(header).or_else(|| info_after.position());
         metadata.history = metadata.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
-        add_key_counts(&mut metadata, header, &self.before, &after);
+        add_key_counts(&mut metadata, header, &self.info_before, &info_after);
         Ok(metadata)
     }
 
@@ -250,26 +258,32 @@ fn fork_position(header: &Header) -> Option<WalPosition> {
 
 /// Adds the key counts of each database to the metadata, as estimates and, where certain, as exact
 /// counts.
-fn add_key_counts(metadata: &mut BackupMetadata, header: &Header, before: &Info, after: &Info) {
-    for (db, keys) in after.keyspace() {
+fn add_key_counts(
+    metadata: &mut BackupMetadata,
+    header: &Header,
+    info_before: &Info,
+    info_after: &Info,
+) {
+    for (db, keys) in info_after.keyspace() {
         metadata.estimates.insert(format!("keys.db{db}"), keys.keys);
         metadata.estimates.insert(format!("expires.db{db}"), keys.expires);
     }
-    if is_unchanged(before, after) {
+    if is_unchanged(info_before, info_after) {
         metadata.exact.extend(
-            after.keyspace().into_iter().map(|(db, keys)| (format!("keys.db{db}"), keys.keys)),
+            info_after.keyspace().into_iter().map(|(db, keys)| (format!("keys.db{db}"), keys.keys)),
         );
     }
-    if let Some((db, keys)) = header.first {
+    if let Some((db, keys)) = header.first_database {
         metadata.exact.insert(format!("keys.db{db}"), keys);
     }
 }
 
 /// Whether nothing was written between two `INFO` replies. Offsets alone do not show that: a
 /// primary that never had a replica does not advance its offset.
-fn is_unchanged(before: &Info, after: &Info) -> bool {
-    let same = |key| before.text(key).is_some() && before.text(key) == after.text(key);
-    before.keyspace() == after.keyspace()
+fn is_unchanged(info_before: &Info, info_after: &Info) -> bool {
+    let same =
+        |key| info_before.text(key).is_some() && info_before.text(key) == info_after.text(key);
+    info_before.keyspace() == info_after.keyspace()
         && [
             "master_replid",
             "master_repl_offset",
@@ -293,13 +307,13 @@ mod tests {
 
     #[test]
     fn counts_are_exact_where_they_are_of_the_moment() {
-        let header = Header { first: Some((0, 9)), ..Header::default() };
+        let header = Header { first_database: Some((0, 9)), ..Header::default() };
         let mut quiet = BackupMetadata::default();
         add_key_counts(&mut quiet, &header, &info(7, 1, 9), &info(7, 1, 9));
         assert_eq!(quiet.exact, BTreeMap::from([("keys.db0".into(), 9), ("keys.db3".into(), 4)]));
-        for after in [info(8, 1, 9), info(7, 2, 9), info(7, 1, 10)] {
+        for info_after in [info(8, 1, 9), info(7, 2, 9), info(7, 1, 10)] {
             let mut busy = BackupMetadata::default();
-            add_key_counts(&mut busy, &header, &info(7, 1, 9), &after);
+            add_key_counts(&mut busy, &header, &info(7, 1, 9), &info_after);
             assert_eq!(busy.exact, BTreeMap::from([("keys.db0".into(), 9)]));
             assert_eq!((busy.estimates["keys.db3"], busy.estimates["expires.db0"]), (4, 1));
         }

@@ -7,7 +7,7 @@ use mainstay_model::Error;
 const MAX_WORDS: usize = 64;
 
 /// Splits a command at whitespace. A word in quotes can contain spaces.
-pub(crate) fn words(query: &str) -> Result<Vec<String>> {
+pub(crate) fn split_words(query: &str) -> Result<Vec<String>> {
     let invalid = |message: &str| Error::invalid("query", message.to_string());
     let mut words = Vec::new();
     let mut chars = query.trim().chars().peekable();

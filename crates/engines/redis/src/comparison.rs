@@ -6,12 +6,17 @@
 
 use crate::{
     connect::Session,
-    values::{Key, Server, StoredValue, now, shown_key},
+    values::{Key, Server, StoredValue, now_millis, shown_key},
 };
 use mainstay_drivers::Result;
 use mainstay_model::{error::sanitize, text::pluralize};
 use redis::{Cmd, Value, cmd};
 use std::collections::BTreeMap;
+
+/// The reply of `HPEXPIRETIME` for a field without an expiry time.
+const NO_EXPIRY: i64 = -1;
+/// The bytes in the header of a HyperLogLog that cache its cardinality.
+const HLL_CACHE_BYTES: std::ops::Range<usize> = 8..16;
 
 /// A key that expires within this time may be gone on one side already. An expiry time that was
 /// computed from a TTL may be off by as much.
@@ -50,7 +55,7 @@ pub(super) struct Comparison {
     /// The number of keys, by type, whose dumps differ and whose elements no command here can read.
     unreadable: BTreeMap<String, u64>,
     /// The number of keys that expire so late that Dragonfly may have shortened their TTL.
-    shortened: u64,
+    shortened_ttls: u64,
 }
 
 impl Comparison {
@@ -64,16 +69,19 @@ impl Comparison {
     ) -> Result<Vec<Difference>> {
         let (source_values, target_values) =
             tokio::try_join!(source.read(keys), target.read(copies))?;
-        let latest = if target.is_dragonfly { now() + DRAGONFLY_MAX_TTL_MS } else { i64::MAX };
-        let expiry = |value: &StoredValue| value.expires.map(|time| time.min(latest));
-        self.shortened +=
-            source_values.iter().flatten().filter(|value| value.expires > Some(latest)).count()
+        let max_expiry =
+            if target.is_dragonfly { now_millis() + DRAGONFLY_MAX_TTL_MS } else { i64::MAX };
+        let expiry = |value: &StoredValue| value.expires.map(|time| time.min(max_expiry));
+        self.shortened_ttls +=
+            source_values.iter().flatten().filter(|value| value.expires > Some(max_expiry)).count()
                 as u64;
-        let mut unequal = vec![];
+        // First compare the dumps. Only the keys whose dumps differ are read by element.
+        let mut unequal_indexes = vec![];
         for (i, pair) in source_values.iter().zip(&target_values).enumerate() {
             match pair {
                 (Some(original), Some(copy))
-                    if original.kind == copy.kind && payload(original) == payload(copy) => {}
+                    if original.kind == copy.kind
+                        && dump_without_footer(original) == dump_without_footer(copy) => {}
                 (Some(original), Some(copy))
                     if original.kind == copy.kind
                         && !is_readable(original, source.is_dragonfly) =>
@@ -81,14 +89,15 @@ impl Comparison {
                     *self.unreadable.entry(original.kind.clone()).or_default() += 1;
                 }
                 (None, None) => {}
-                _ => unequal.push(i),
+                _ => unequal_indexes.push(i),
             }
         }
         let (source_elements, target_elements) = tokio::try_join!(
-            self.read_elements(&mut source.session, keys, &source_values, &unequal),
-            self.read_elements(&mut target.session, copies, &target_values, &unequal)
+            self.read_elements(&mut source.session, keys, &source_values, &unequal_indexes),
+            self.read_elements(&mut target.session, copies, &target_values, &unequal_indexes)
         )?;
-        let horizon = now() + source.clock_offset + EXPIRY_MARGIN_MS;
+        // Keys and fields that expire before this time count as gone on both servers.
+        let horizon = now_millis() + source.clock_offset + EXPIRY_MARGIN_MS;
         let tolerance =
             if source.is_7_or_later && !target.is_dragonfly { 0 } else { EXPIRY_MARGIN_MS };
         let mut differences = vec![];
@@ -131,13 +140,13 @@ impl Comparison {
                 sanitize(kind)
             )
         };
-        let shortened = (self.shortened > 0).then(|| {
+        let shortened_ttls = (self.shortened_ttls > 0).then(|| {
             format!(
                 "Dragonfly keeps an expiring key for at most 8.5 years; that affects up to {}",
-                pluralize(self.shortened, "key")
+                pluralize(self.shortened_ttls, "key")
             )
         });
-        self.unreadable.iter().map(note).chain(shortened).collect()
+        self.unreadable.iter().map(note).chain(shortened_ttls).collect()
     }
 
     /// Reads the elements of the keys at `indexes`, in an order that does not depend on the server.
@@ -159,7 +168,7 @@ impl Comparison {
         let mut expiring = vec![];
         let mut commands = vec![];
         for ((i, value), reply) in requested.into_iter().zip(replies) {
-            let mut elements = normalise(&value.kind, reply);
+            let mut elements = to_elements(&value.kind, reply);
             if value.kind == "stream" && !self.skips_groups {
                 let state = stream_state(session, &keys[i]).await?;
                 elements.extend(state.into_iter().map(|word| (word, vec![], None)));
@@ -187,8 +196,9 @@ impl Comparison {
             let mut times = times.into_sequence().unwrap_or_default().into_iter();
             for element in by_index.entry(i).or_default() {
                 element.2 = match times.next() {
-                    Some(Value::Int(-1)) => None,
+                    Some(Value::Int(NO_EXPIRY)) => None,
                     Some(Value::Int(time)) => Some(time),
+                    // The field no longer exists, so it counts as expired long ago.
                     _ => Some(0),
                 };
             }
@@ -197,7 +207,7 @@ impl Comparison {
     }
 }
 
-fn payload(value: &StoredValue) -> &[u8] {
+fn dump_without_footer(value: &StoredValue) -> &[u8] {
     &value.dump[..value.dump.len().saturating_sub(DUMP_FOOTER_BYTES)]
 }
 
@@ -241,19 +251,19 @@ fn read_command(kind: &str, key: &[u8]) -> Option<Cmd> {
 }
 
 /// Converts a reply to elements that are equal for equal values on any server.
-fn normalise(kind: &str, reply: Value) -> Vec<Element> {
-    let mut words = words(reply).into_iter();
+fn to_elements(kind: &str, reply: Value) -> Vec<Element> {
+    let mut words = flatten_reply(reply).into_iter();
     let mut elements = vec![];
     while let Some(mut word) = words.next() {
         let value = match kind {
             "hash" => words.next().unwrap_or_default(),
-            "zset" => score(words.next().unwrap_or_default()),
+            "zset" => normalise_score(words.next().unwrap_or_default()),
             _ => vec![],
         };
         // `PFCOUNT` caches its last result in a HyperLogLog, even on a server that accepts no
         // writes.
-        if kind == "string" && word.len() >= 16 && word.starts_with(b"HYLL") {
-            word[8..16].fill(0);
+        if kind == "string" && word.len() >= HLL_CACHE_BYTES.end && word.starts_with(b"HYLL") {
+            word[HLL_CACHE_BYTES].fill(0);
         }
         elements.push((word, value, None));
     }
@@ -265,18 +275,18 @@ fn normalise(kind: &str, reply: Value) -> Vec<Element> {
 
 /// Converts a score to the bytes of its number. Versions print the same number with different
 /// digits, and small sorted sets do not keep the sign of a zero.
-fn score(text: Vec<u8>) -> Vec<u8> {
+fn normalise_score(text: Vec<u8>) -> Vec<u8> {
     let number = std::str::from_utf8(&text).ok().and_then(|text| text.parse::<f64>().ok());
     number.map_or(text, |number| (number + 0.0).to_be_bytes().into())
 }
 
 /// Returns all strings and numbers of a reply, in order. A nested list is preceded by its length.
-fn words(reply: Value) -> Vec<Vec<u8>> {
+fn flatten_reply(reply: Value) -> Vec<Vec<u8>> {
     let inner = |item: Value| {
         item.as_sequence()
             .map(|list| list.len().to_string().into_bytes())
             .into_iter()
-            .chain(words(item))
+            .chain(flatten_reply(item))
     };
     match reply {
         Value::BulkString(bytes) => vec![bytes],
@@ -297,9 +307,9 @@ pub(super) async fn stream_state(session: &mut Session, key: &[u8]) -> Result<Ve
         .query_each("reading a stream", vec![xinfo("STREAM"), xinfo("GROUPS")], &STREAM_GONE_ERRORS)
         .await?
         .into_iter();
-    let mut state = vec![field(&replies.next().unwrap_or_default(), "last-generated-id")];
-    for group in rows(replies.next()) {
-        let name = field(&group, "name");
+    let mut state = vec![reply_field(&replies.next().unwrap_or_default(), "last-generated-id")];
+    for group in reply_items(replies.next()) {
+        let name = reply_field(&group, "name");
         let pending =
             cmd("XPENDING").arg(key).arg(&name).arg("-").arg("+").arg(i64::MAX).to_owned();
         let consumers = xinfo("CONSUMERS").arg(&name).to_owned();
@@ -307,28 +317,34 @@ pub(super) async fn stream_state(session: &mut Session, key: &[u8]) -> Result<Ve
             .query_each("reading a consumer group", vec![consumers, pending], &STREAM_GONE_ERRORS)
             .await?
             .into_iter();
-        state.extend([name, field(&group, "last-delivered-id")]);
-        state.extend(rows(replies.next()).iter().map(|consumer| field(consumer, "name")));
-        for entry in rows(replies.next()) {
+        state.extend([name, reply_field(&group, "last-delivered-id")]);
+        state.extend(
+            reply_items(replies.next()).iter().map(|consumer| reply_field(consumer, "name")),
+        );
+        for entry in reply_items(replies.next()) {
             // Skip the third field, which is the entry's idle time.
             state.extend(
-                words(entry).into_iter().enumerate().filter(|(i, _)| *i != 2).map(|(_, word)| word),
+                flatten_reply(entry)
+                    .into_iter()
+                    .enumerate()
+                    .filter(|(i, _)| *i != 2)
+                    .map(|(_, word)| word),
             );
         }
     }
     Ok(state)
 }
 
-fn rows(reply: Option<Value>) -> Vec<Value> {
+fn reply_items(reply: Option<Value>) -> Vec<Value> {
     reply.and_then(|reply| reply.into_sequence().ok()).unwrap_or_default()
 }
 
 /// Returns the value for `name` from a reply in which names and values alternate.
-fn field(list: &Value, name: &str) -> Vec<u8> {
+fn reply_field(list: &Value, name: &str) -> Vec<u8> {
     let found = list
         .as_sequence()
         .unwrap_or_default()
         .chunks_exact(2)
-        .find(|pair| words(pair[0].clone()).concat() == name.as_bytes());
-    found.map(|pair| words(pair[1].clone()).concat()).unwrap_or_default()
+        .find(|pair| flatten_reply(pair[0].clone()).concat() == name.as_bytes());
+    found.map(|pair| flatten_reply(pair[1].clone()).concat()).unwrap_or_default()
 }

@@ -3,12 +3,12 @@
 //! stored in the data directory.
 
 use crate::{
-    access_list::access_list,
+    access_list::acl_file_content,
     cluster,
     connect::{Session, admin_session},
     flavour::Flavour,
     keydb,
-    names::{DUMP, REPLICATION, socket},
+    names::{DUMP_FILE, REPLICATION_USER, socket},
     parameters::{self, Line, RedisSetting},
     role,
 };
@@ -26,18 +26,18 @@ use std::{
     time::Duration,
 };
 
-fn main_file(node: &Node) -> PathBuf {
+fn config_path(node: &Node) -> PathBuf {
     node.paths.run.join(format!("{}.conf", instance_file_stem(node)))
 }
 
-fn access_file(node: &Node) -> PathBuf {
+fn acl_path(node: &Node) -> PathBuf {
     node.paths.run.join(format!("{}.acl", instance_file_stem(node)))
 }
 
 /// Returns the files of an isolated instance, which are removed after its use.
 pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     let node = Node { exposure: Exposure::Isolated, ..node.clone() };
-    vec![main_file(&node), access_file(&node), socket(&node)]
+    vec![config_path(&node), acl_path(&node), socket(&node)]
 }
 
 pub(super) fn service(flavour: &Flavour, node: &Node) -> ServiceSpec {
@@ -56,7 +56,7 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> ServiceSpec {
             },
             ..node.instance_spec(
                 format!("{}-server", flavour.name),
-                vec![text(&main_file(node))],
+                vec![path_text(&config_path(node))],
                 if served { format!("{}.log", flavour.name) } else { "isolated.log".into() },
             )
         },
@@ -65,24 +65,24 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> ServiceSpec {
 }
 
 pub(super) fn files(node: &Node) -> Vec<FileSpec> {
-    vec![private_file(main_file(node), configuration(node)), access_spec(node)]
+    vec![private_file(config_path(node), config_text(node)), acl_file(node)]
 }
 
-pub(super) fn access_spec(node: &Node) -> FileSpec {
-    private_file(access_file(node), access_list(node))
+pub(super) fn acl_file(node: &Node) -> FileSpec {
+    private_file(acl_path(node), acl_file_content(node))
 }
 
-fn configuration(node: &Node) -> String {
+fn config_text(node: &Node) -> String {
     let mut lines = common_lines(node);
     match node.exposure {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines()),
     }
     if cluster::is_member(node) {
-        lines.extend(cluster::lines(node));
+        lines.extend(cluster::config_lines(node));
     }
-    if keydb::is(node) {
-        keydb::adapt(node, &mut lines);
+    if keydb::is_keydb_node(node) {
+        keydb::adapt_config(node, &mut lines);
     }
     let head =
         "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
@@ -98,11 +98,11 @@ fn common_lines(node: &Node) -> Vec<Line> {
         // Log to standard output, which the runtime writes to its log file.
         ("logfile", "\"\"".into()),
         ("always-show-logo", "no".into()),
-        ("dir", quoted(&text(&node.paths.data))),
-        ("dbfilename", DUMP.into()),
+        ("dir", quoted(&path_text(&node.paths.data))),
+        ("dbfilename", DUMP_FILE.into()),
         ("appenddirname", role::AOF_DIR.into()),
-        ("aclfile", quoted(&text(&access_file(node)))),
-        ("unixsocket", quoted(&text(&socket(node)))),
+        ("aclfile", quoted(&path_text(&acl_path(node)))),
+        ("unixsocket", quoted(&path_text(&socket(node)))),
         ("unixsocketperm", "700".into()),
         // Protected mode guards only servers without passwords, and these have passwords.
         ("protected-mode", "no".into()),
@@ -127,7 +127,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         // loopback is the same for all.
         ("replica-announce-ip", address),
         ("replica-announce-port", node.plan.port.to_string()),
-        ("masteruser", REPLICATION.into()),
+        ("masteruser", REPLICATION_USER.into()),
         ("masterauth", quoted(node.plan.accounts.replication.reveal())),
         ("repl-diskless-sync", "yes".into()),
         // Waiting for further replicas would add five seconds to each deploy and each backup.
@@ -137,11 +137,11 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("repl-backlog-size", "16mb".into()),
     ];
     lines.extend(
-        parameters::chosen(&node.plan.settings)
+        parameters::chosen_lines(&node.plan.settings)
             .into_iter()
             .map(|(name, value)| (name, quoted(&value))),
     );
-    lines.push(("include", quoted(&text(&role::file(&node.paths.data)))));
+    lines.push(("include", quoted(&path_text(&role::file_path(&node.paths.data)))));
     lines
 }
 
@@ -160,7 +160,7 @@ fn isolated_lines() -> Vec<Line> {
 }
 
 /// Converts a path to text. Mainstay chooses the paths of nodes, so they are UTF-8.
-pub(super) fn text(path: &Path) -> String {
+pub(super) fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
@@ -181,9 +181,11 @@ fn quoted(value: &str) -> String {
 /// start. A setting that the user never chose keeps the server's value, and one that is no longer
 /// chosen returns to its default.
 pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<ConfigureOutcome> {
-    let wanted =
-        parameters::wanted(flavour.lazyfree_default(&node.installed.version), &node.plan.settings)?;
-    let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
+    let wanted = parameters::desired_settings(
+        flavour.lazyfree_default(&node.installed.version),
+        &node.plan.settings,
+    )?;
+    let written = unblocked::read_to_string(config_path(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| written.lines().any(|line| line.split(' ').next() == Some(name));
     let mut session = admin_session(node).await?;
     let before = read_settings(&mut session, node, &wanted).await?;
@@ -194,7 +196,7 @@ pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configur
     let changes: Vec<_> =
         wanted.iter().filter(|setting| !setting.needs_restart).filter(differs).collect();
     // One `CONFIG SET` applies all values or none. KeyDB accepts only one setting at a time.
-    for batch in changes.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
+    for batch in changes.chunks(if keydb::is_keydb_node(node) { 1 } else { wanted.len() }) {
         let mut change = cmd("CONFIG");
         change.arg("SET");
         batch.iter().for_each(|setting| {
@@ -222,7 +224,7 @@ async fn read_settings(
 ) -> Result<BTreeMap<String, String>> {
     let mut values = BTreeMap::new();
     // KeyDB accepts only one name at a time.
-    for batch in wanted.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
+    for batch in wanted.chunks(if keydb::is_keydb_node(node) { 1 } else { wanted.len() }) {
         values.extend(
             session
                 .query::<BTreeMap<String, String>>(
@@ -242,9 +244,14 @@ pub(super) fn config_get_command(wanted: &[RedisSetting]) -> redis::Cmd {
 }
 
 /// Reads all settings from the server, in the notation that users type.
-pub(super) async fn settings(flavour: &Flavour, node: &Node) -> Result<BTreeMap<String, String>> {
-    let known =
-        parameters::wanted(flavour.lazyfree_default(&node.installed.version), &BTreeMap::new())?;
+pub(super) async fn current_settings(
+    flavour: &Flavour,
+    node: &Node,
+) -> Result<BTreeMap<String, String>> {
+    let known = parameters::desired_settings(
+        flavour.lazyfree_default(&node.installed.version),
+        &BTreeMap::new(),
+    )?;
     let reported = read_settings(&mut admin_session(node).await?, node, &known).await?;
     Ok(known
         .iter()

@@ -5,7 +5,7 @@
 use crate::{
     dragonfly,
     info::Info,
-    names::{ADMIN, socket},
+    names::{ADMIN_USER, socket},
 };
 use mainstay_drivers::{
     Result,
@@ -49,7 +49,7 @@ impl Access {
     fn client(&self) -> RedisResult<Client> {
         let mut login = RedisConnectionInfo::default().set_skip_set_lib_name();
         if let Some(password) = &self.password {
-            login = login.set_username(ADMIN).set_password(password.reveal());
+            login = login.set_username(ADMIN_USER).set_password(password.reveal());
         }
         Client::open(
             ConnectionAddr::Unix(self.socket.clone())
@@ -117,7 +117,7 @@ pub(super) async fn peer_admin_session(
         )
     })?;
     let login = RedisConnectionInfo::default()
-        .set_username(ADMIN)
+        .set_username(ADMIN_USER)
         .set_password(node.plan.accounts.admin.reveal())
         .set_skip_set_lib_name();
     let config = AsyncConnectionConfig::new()

@@ -28,11 +28,11 @@ pub(super) async fn discover(
             let Some(version) = read_version(flavour, runtime, &bin_dir, &env).await else {
                 continue;
             };
-            let user = flavour.users.iter().find_map(|name| os_user(name));
+            let user = flavour.os_users.iter().find_map(|name| os_user(name));
             found.push(InstalledEngine { version, bin_dir, user, env: env.clone() });
         }
     }
-    found.retain(|installed| version_key(&installed.version) >= flavour.oldest.to_vec());
+    found.retain(|installed| version_key(&installed.version) >= flavour.oldest_version.to_vec());
     newest_first(found)
 }
 

@@ -23,6 +23,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The size of a ping in the replication stream. A primary sends one every [`PING_SECONDS`].
 const PING_BYTES: u64 = 14;
 const PING_SECONDS: u64 = 10;
 /// The size of a `SELECT`, which the stream repeats for each replica that connects.
@@ -30,9 +31,11 @@ const SELECT_BYTES: u64 = 23;
 /// The margin for published messages, whose bursts may be larger than any before.
 const BURST_FACTOR: u64 = 4;
 
+/// Relates the size of the files to the replication offset. The names of the fields are stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Anchor {
     role: NodeRole,
+    /// The replication ID.
     history: String,
     /// Identifies the append-only files. It changes when they are rewritten.
     generation: String,
@@ -51,7 +54,7 @@ struct AppendOnlyFiles {
 
 impl AppendOnlyFiles {
     fn find(node: &Node) -> Option<AppendOnlyFiles> {
-        if keydb::is(node) {
+        if keydb::is_keydb_node(node) {
             let file = node.paths.data.join(keydb::AOF_FILE);
             return Some(AppendOnlyFiles {
                 generation: files::metadata(&file).ok()?.ino().to_string(),
@@ -67,7 +70,7 @@ impl AppendOnlyFiles {
     }
 
     /// Returns the total size of the files, and the Unix time of their last change.
-    fn measure(&self) -> io::Result<(u64, i64)> {
+    fn size_and_mtime(&self) -> io::Result<(u64, i64)> {
         let mut bytes = 0;
         let mut modified_at = 0;
         for path in &self.files {
@@ -75,21 +78,21 @@ impl AppendOnlyFiles {
             bytes += file.len();
             modified_at = modified_at.max(file.mtime());
         }
-        let zeros = self.files.last().map_or(Ok(0), |last| zeros_at_end(last))?;
+        let zeros = self.files.last().map_or(Ok(0), |last| count_trailing_zeros(last))?;
         Ok((bytes.saturating_sub(zeros), modified_at))
     }
 }
 
 /// Counts the zero bytes at the end of a file, which a power failure can leave. A command ends with
 /// a line break, so they are not data.
-fn zeros_at_end(path: &Path) -> io::Result<u64> {
+fn count_trailing_zeros(path: &Path) -> io::Result<u64> {
     let file = files::open(path)?;
     let size = file.metadata()?.len();
     Ok(size - end_of_content(&file, size)?)
 }
 
 /// Returns the most bytes that the stream of an idle primary grows by in this time.
-fn idle_bytes(seconds: i64) -> u64 {
+fn max_idle_growth(seconds: i64) -> u64 {
     (seconds.max(0).unsigned_abs() / PING_SECONDS + 1) * PING_BYTES + SELECT_BYTES
 }
 
@@ -104,7 +107,7 @@ impl Anchor {
     }
 
     /// Returns the anchor to store after `previous`, or `None` if `previous` is still valid.
-    fn replacing(self, previous: Option<Anchor>) -> Option<Anchor> {
+    fn successor_of(self, previous: Option<Anchor>) -> Option<Anchor> {
         let Some(previous) = previous.filter(|previous| previous.history == self.history) else {
             return Some(self);
         };
@@ -112,15 +115,16 @@ impl Anchor {
             return Some(Anchor { burst: previous.burst, ..self });
         }
         let change = self.difference.abs_diff(previous.difference);
-        let burst =
-            previous.burst.max(change.saturating_sub(idle_bytes(self.second - previous.second)));
+        let burst = previous
+            .burst
+            .max(change.saturating_sub(max_idle_growth(self.second - previous.second)));
         (change > 0 || previous.role != self.role).then_some(Anchor { burst, ..self })
     }
 
     /// Estimates the offset at the end of files that have this size and time of change.
     fn wal_end(&self, bytes: u64, modified_at: i64) -> WalEnd {
         let offset = bytes.saturating_add_signed(self.difference);
-        let slack = idle_bytes(modified_at - self.second) + BURST_FACTOR * self.burst;
+        let slack = max_idle_growth(modified_at - self.second) + BURST_FACTOR * self.burst;
         WalEnd {
             slack,
             ..WalEnd::new(WalPosition::from_bytes(
@@ -154,7 +158,7 @@ pub(super) async fn update_anchor(node: &Node, info: &Info, now: Time) {
             burst: 0,
             second,
         };
-        serde_json::to_vec(&anchor.replacing(Anchor::read(node))?).ok()
+        serde_json::to_vec(&anchor.successor_of(Anchor::read(node))?).ok()
     };
     if let Some(text) = anchor() {
         // A busy disk must not make the probe slow.
@@ -178,12 +182,12 @@ fn read_blocking(node: &Node) -> Result<Option<NodeDiskState>> {
     let role = if cluster::is_member(node) {
         anchor.as_ref().map(|anchor| anchor.role)
     } else {
-        role::stored(&node.paths.data)
+        role::read_stored(&node.paths.data)
     };
     let Some(role) = role else { return Ok(None) };
     let no_data = Ok(Some(NodeDiskState { role, data: DataOnDisk::Nothing }));
     let Some(log) = AppendOnlyFiles::find(node) else { return no_data };
-    let (bytes, modified_at) = match log.measure() {
+    let (bytes, modified_at) = match log.size_and_mtime() {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return no_data,
         measured => measured?,
     };
@@ -215,20 +219,21 @@ mod tests {
         let lacks = |anchor: &Anchor, size, offset| {
             anchor.wal_end(size, 5).missing_bytes(&WalPosition::from_bytes("h", "", offset))
         };
-        let quiet = anchor(114, 3).replacing(Some(anchor(100, 0))).unwrap();
+        let quiet = anchor(114, 3).successor_of(Some(anchor(100, 0))).unwrap();
         assert_eq!(
             [lacks(&quiet, 5000, 5114), lacks(&quiet, 5000, 5128), lacks(&quiet, 4900, 5114)],
             [0, 0, 100]
         );
-        let publishing = anchor(1137, 3).replacing(Some(anchor(100, 0))).unwrap();
+        let publishing = anchor(1137, 3).successor_of(Some(anchor(100, 0))).unwrap();
         assert_eq!([lacks(&publishing, 5000, 9000), lacks(&publishing, 500, 9000)], [0, 7363]);
     }
 
     #[test]
     fn an_anchor_is_written_only_when_it_changes() {
         let before = Anchor { burst: 9, ..anchor(100, 0) };
-        assert_eq!(anchor(100, 3).replacing(Some(before.clone())), None);
-        let burst = |next: Anchor| next.replacing(Some(before.clone())).map(|anchor| anchor.burst);
+        assert_eq!(anchor(100, 3).successor_of(Some(before.clone())), None);
+        let burst =
+            |next: Anchor| next.successor_of(Some(before.clone())).map(|anchor| anchor.burst);
         assert_eq!(burst(Anchor { generation: "2".into(), ..anchor(90_000, 3) }), Some(9));
         assert_eq!(burst(Anchor { history: "other".into(), ..anchor(100, 3) }), Some(0));
     }
@@ -239,7 +244,7 @@ mod tests {
         let path = dir.path().join("log");
         for (text, zeros) in [("", 0), ("", 5), ("a\0b\r\n", 0), ("a\r\n", 200_000)] {
             std::fs::write(&path, [text.as_bytes(), &vec![0; zeros]].concat()).unwrap();
-            assert_eq!(zeros_at_end(&path).unwrap(), zeros as u64);
+            assert_eq!(count_trailing_zeros(&path).unwrap(), zeros as u64);
         }
     }
 }

@@ -51,7 +51,7 @@ impl Engine for RedisFamily {
             url_scheme: "redis",
             tls_url: "rediss://{}",
             download_extension: "rdb",
-            experimental: self.is_keydb().then_some(keydb::TESTED),
+            experimental: self.is_keydb().then_some(keydb::EXPERIMENTAL_NOTE),
             reads_backups_of: if self.flavour.name == VALKEY.name { &[keydb::NAME] } else { &[] },
             // Each version reads the files of all earlier versions.
             series_numbers: 0,
@@ -104,7 +104,7 @@ impl Engine for RedisFamily {
 #[async_trait]
 impl SettingsManager for RedisFamily {
     fn parameters(&self, version: &str) -> Vec<Parameter> {
-        let all = parameters::all(self.flavour.lazyfree_default(version)).into_iter();
+        let all = parameters::all_parameters(self.flavour.lazyfree_default(version)).into_iter();
         all.filter(|parameter| !self.is_keydb() || keydb::has_setting(&parameter.name)).collect()
     }
 
@@ -113,7 +113,7 @@ impl SettingsManager for RedisFamily {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        sizing::needs(settings)
+        sizing::resource_needs(settings)
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
@@ -128,7 +128,7 @@ impl SettingsManager for RedisFamily {
         let info = admin_session(node).await?.info().await?;
         let evicts =
             node.plan.settings.get("maxmemory-policy").is_some_and(|policy| policy != "noeviction");
-        Ok(sizing::lowered_limit(&info, &node.plan.settings, evicts))
+        Ok(sizing::lowered_limit_warning(&info, &node.plan.settings, evicts))
     }
 
     async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
@@ -136,7 +136,7 @@ impl SettingsManager for RedisFamily {
     }
 
     async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        config::settings(self.flavour, node).await
+        config::current_settings(self.flavour, node).await
     }
 }
 
@@ -144,7 +144,7 @@ impl SettingsManager for RedisFamily {
 impl ManagedServer for RedisFamily {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         if cluster::is_member(node) {
-            cluster::membership::refuse_without_aof(node).await?;
+            cluster::membership::require_aof_if_slots_owned(node).await?;
         }
         zero_tail::repair(node).await?;
         keydb_members::remove_partial_copy(node).await.map(|()| node.clone())

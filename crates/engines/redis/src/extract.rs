@@ -33,9 +33,9 @@ const BATCH_KEYS: usize = 200;
 const MAX_KEYS: usize = 100_000;
 
 /// Builds the names of the temporary keys of one extract from its prefix.
-struct Stage<'a>(&'a str);
+struct StagingNames<'a>(&'a str);
 
-impl Stage<'_> {
+impl StagingNames<'_> {
     /// The name under which the value from the backup is staged.
     fn staged_name(&self, key: &[u8]) -> Key {
         [self.0.as_bytes(), b":new:", key].concat()
@@ -69,7 +69,7 @@ impl Extractor for RedisFamily {
             return Err(Error::invalid("rename", "keys keep their names"));
         }
         let mut session = open_session(target, spec).await?;
-        let pattern = pattern(spec)?;
+        let pattern = key_pattern(spec)?;
         let is_key = !pattern.contains(['*', '?', '[', '\\']);
         if !spec.replace
             && is_key
@@ -89,9 +89,9 @@ impl Extractor for RedisFamily {
     ) -> Result<CopiedItem> {
         let mut source = Server::new(open_session(source_node, spec).await?).await?;
         let mut target = Server::new(open_session(target_node, spec).await?).await?;
-        let stage = Stage(&spec.stage);
-        drop_stage(&mut target.session, &stage).await?;
-        let keys = matching_keys(&mut source.session, pattern(spec)?).await?;
+        let stage = StagingNames(&spec.stage);
+        delete_staged_keys(&mut target.session, &stage).await?;
+        let keys = matching_keys(&mut source.session, key_pattern(spec)?).await?;
         progress.start_phase("copying the keys");
         let mut copied = 0;
         for batch in keys.chunks(BATCH_KEYS) {
@@ -117,7 +117,11 @@ impl Extractor for RedisFamily {
                     .with_hint(hint));
             }
         }
-        Ok(CopiedItem { name: pattern(spec)?.into(), rows: copied, left_out: comparison.notes() })
+        Ok(CopiedItem {
+            name: key_pattern(spec)?.into(),
+            rows: copied,
+            left_out: comparison.notes(),
+        })
     }
 
     async fn apply_action(
@@ -127,11 +131,11 @@ impl Extractor for RedisFamily {
         action: ExtractAction,
     ) -> Result<()> {
         let mut session = open_session(target, spec).await?;
-        let stage = Stage(&spec.stage);
+        let stage = StagingNames(&spec.stage);
         match action {
             ExtractAction::Publish => publish(&mut session, &stage, spec.replace).await,
             ExtractAction::Withdraw => withdraw(&mut session, &stage).await,
-            ExtractAction::Finish => drop_stage(&mut session, &stage).await,
+            ExtractAction::Finish => delete_staged_keys(&mut session, &stage).await,
         }
     }
 
@@ -159,7 +163,7 @@ impl Extractor for RedisFamily {
     }
 }
 
-fn pattern(spec: &ExtractSpec) -> Result<&str> {
+fn key_pattern(spec: &ExtractSpec) -> Result<&str> {
     spec.name
         .as_deref()
         .filter(|name| !name.is_empty())
@@ -214,7 +218,7 @@ async fn matching_keys(session: &mut Session, pattern: &str) -> Result<Vec<Key>>
 async fn copy_batch(
     source: &mut Server,
     target: &mut Server,
-    stage: &Stage<'_>,
+    stage: &StagingNames<'_>,
     keys: &[Key],
 ) -> Result<u64> {
     let values = source.read(keys).await?;
@@ -231,11 +235,11 @@ async fn copy_batch(
     Ok(found.len() as u64)
 }
 
-async fn staged_keys(session: &mut Session, stage: &Stage<'_>) -> Result<Vec<Key>> {
+async fn staged_keys(session: &mut Session, stage: &StagingNames<'_>) -> Result<Vec<Key>> {
     session.query("listing the copied keys", cmd("SMEMBERS").arg(stage.list_name())).await
 }
 
-async fn is_published(session: &mut Session, stage: &Stage<'_>) -> Result<bool> {
+async fn is_published(session: &mut Session, stage: &StagingNames<'_>) -> Result<bool> {
     Ok(session
         .query::<u64>("reading the state of the copy", cmd("EXISTS").arg(stage.marker_name()))
         .await?
@@ -257,7 +261,7 @@ async fn keys_exist(session: &mut Session, keys: &[Key]) -> Result<Vec<bool>> {
 }
 
 /// Renames all staged keys to their real names, in one transaction.
-async fn publish(session: &mut Session, stage: &Stage<'_>, replace: bool) -> Result<()> {
+async fn publish(session: &mut Session, stage: &StagingNames<'_>, replace: bool) -> Result<()> {
     if is_published(session, stage).await? {
         return Ok(());
     }
@@ -279,7 +283,7 @@ async fn publish(session: &mut Session, stage: &Stage<'_>, replace: bool) -> Res
 }
 
 /// Undoes [`publish`], and deletes the temporary keys.
-async fn withdraw(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
+async fn withdraw(session: &mut Session, stage: &StagingNames<'_>) -> Result<()> {
     if is_published(session, stage).await? {
         let keys = staged_keys(session, stage).await?;
         let replaced: Vec<Key> = keys.iter().map(|key| stage.replaced_name(key)).collect();
@@ -294,12 +298,12 @@ async fn withdraw(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
         commands.cmd("DEL").arg(stage.marker_name()).ignore();
         session.query_pipeline::<()>("removing the copied keys", &commands).await?;
     }
-    drop_stage(session, stage).await
+    delete_staged_keys(session, stage).await
 }
 
 /// Deletes all temporary keys of the extract. The list is deleted last, because it names the
 /// others.
-async fn drop_stage(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
+async fn delete_staged_keys(session: &mut Session, stage: &StagingNames<'_>) -> Result<()> {
     for batch in staged_keys(session, stage).await?.chunks(BATCH_KEYS) {
         let mut pipeline = pipe();
         for key in batch {
@@ -339,7 +343,7 @@ mod tests {
 
     #[test]
     fn a_copy_keeps_to_its_own_names() {
-        let stage = Stage("mainstay_nd_1");
+        let stage = StagingNames("mainstay_nd_1");
         let all = [
             stage.staged_name(b"keys"),
             stage.replaced_name(b"keys"),

@@ -33,7 +33,7 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Pings to replicas advance the replication offset. After a ping behind the last position, the old
 /// primary would be ahead of the new one and need a full resynchronization. So pings are suspended
 /// while writes are stopped. A replica that misses them reconnects and continues.
-const PING_PERIOD: &str = "repl-ping-replica-period";
+const PING_PERIOD_SETTING: &str = "repl-ping-replica-period";
 const SUSPENDED_PING_SECONDS: u64 = 24 * 3600;
 const DEFAULT_PING_SECONDS: u64 = 10;
 /// A replica applies what it receives at once, so only the network delays it.
@@ -63,7 +63,7 @@ impl FailoverControl for RedisFamily {
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         let mut stop = pipe();
-        stop.cmd("CONFIG").arg("SET").arg(PING_PERIOD).arg(SUSPENDED_PING_SECONDS).ignore();
+        stop.cmd("CONFIG").arg("SET").arg(PING_PERIOD_SETTING).arg(SUSPENDED_PING_SECONDS).ignore();
         stop.cmd("CLIENT").arg("PAUSE").arg(PAUSE_TIMEOUT.as_millis() as u64).arg("WRITE").ignore();
         session.query_pipeline::<()>("stopping writes", &stop).await?;
         // Read the position after the pause, or a write acknowledged in between would be missing.
@@ -89,8 +89,8 @@ impl FailoverControl for RedisFamily {
         let mut session = admin_session(node).await?;
         loop {
             let info = session.info().await?;
-            let bytes =
-                missing_bytes(&info, position).ok_or_else(|| other_history(node, position))?;
+            let bytes = missing_bytes(&info, position)
+                .ok_or_else(|| other_history_error(node, position))?;
             if bytes == 0 {
                 return Ok(());
             }
@@ -151,7 +151,7 @@ impl FailoverControl for RedisFamily {
 
 /// Adds the commands that undo [`FailoverControl::stop_writes`].
 fn add_resume_commands(pipeline: &mut Pipeline) {
-    pipeline.cmd("CONFIG").arg("SET").arg(PING_PERIOD).arg(DEFAULT_PING_SECONDS).ignore();
+    pipeline.cmd("CONFIG").arg("SET").arg(PING_PERIOD_SETTING).arg(DEFAULT_PING_SECONDS).ignore();
     pipeline.cmd("CLIENT").arg("UNPAUSE").ignore();
 }
 
@@ -172,7 +172,7 @@ fn missing_bytes(info: &Info, position: &WalPosition) -> Option<u64> {
     behind(info.position()).or_else(|| behind(info.position_before_promotion()))
 }
 
-fn other_history(node: &Node, position: &WalPosition) -> Error {
+fn other_history_error(node: &Node, position: &WalPosition) -> Error {
     let message = format!(
         "{} does not have the replication history {} that it needs to take over",
         node.plan.name, position.history

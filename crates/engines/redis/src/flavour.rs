@@ -15,10 +15,10 @@ pub(crate) struct Flavour {
     /// The field of `INFO` that holds the engine's own version.
     pub version_field: &'static str,
     /// The OS users to run as. The first one that exists is used.
-    pub users: &'static [&'static str],
+    pub os_users: &'static [&'static str],
     /// The oldest supported version: the first with `REPLCONF rdb-only` and, except in KeyDB, with
     /// a multi-part append-only file.
-    pub oldest: [u32; 2],
+    pub oldest_version: [u32; 2],
 }
 
 pub(super) const REDIS: Flavour = Flavour {
@@ -28,8 +28,8 @@ pub(super) const REDIS: Flavour = Flavour {
     install_hint: "install Redis 7.0 or later from packages.redis.io",
     packages: DistroPackages { names: "redis-server", distributions: Distribution::ALL },
     version_field: "redis_version",
-    users: &["redis", "valkey", "nobody"],
-    oldest: [7, 0],
+    os_users: &["redis", "valkey", "nobody"],
+    oldest_version: [7, 0],
 };
 
 pub(super) const VALKEY: Flavour = Flavour {
@@ -42,8 +42,8 @@ pub(super) const VALKEY: Flavour = Flavour {
         distributions: &[Distribution::Debian13, Distribution::Ubuntu2404],
     },
     version_field: "valkey_version",
-    users: &["valkey", "redis", "nobody"],
-    oldest: [7, 2],
+    os_users: &["valkey", "redis", "nobody"],
+    oldest_version: [7, 2],
 };
 
 impl Flavour {

@@ -10,7 +10,7 @@
 //! A node replicates only from nodes that listen already. If its first connection to one fails,
 //! KeyDB 6.3.4 closes file descriptor 0, which by the second time belongs to a client or a replica.
 
-use crate::{flavour::Flavour, names::DUMP, parameters::Line};
+use crate::{flavour::Flavour, names::DUMP_FILE, parameters::Line};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
@@ -36,19 +36,19 @@ pub(super) const FLAVOUR: Flavour = Flavour {
     install_hint: "install KeyDB 6.3 or later with its tools from the repository of keydb.dev",
     packages: DistroPackages::NONE,
     version_field: "redis_version",
-    users: &["keydb", "nobody"],
-    oldest: [6, 3],
+    os_users: &["keydb", "nobody"],
+    oldest_version: [6, 3],
 };
-pub(super) const TESTED: &str = "All three modes were tested by hand with 6.3.4 built from its source; automatic tests run Redis in its \
+pub(super) const EXPERIMENTAL_NOTE: &str = "All three modes were tested by hand with 6.3.4 built from its source; automatic tests run Redis in its \
     place, without the mode multi-primary. KeyDB is no longer maintained: to move to Valkey, restore a backup to a Valkey cluster.";
 
 /// The append-only file, in the data directory.
 pub(super) const AOF_FILE: &str = "appendonly.aof";
 /// The snapshot of a node that has not copied all data yet.
-pub(super) const PARTIAL_COPY: &str = "joining.rdb";
+pub(super) const PARTIAL_COPY_FILE: &str = "joining.rdb";
 /// A pseudo-setting with which `bootstrap_service` marks the node that loads its snapshot.
 pub(super) const BOOTSTRAP_SETTING: &str = "begins";
-const COPYING: &str = "it is copying the data of the other nodes";
+const COPYING_DETAIL: &str = "it is copying the data of the other nodes";
 
 /// The ACL rules of the cluster's user. `KEYDB.CRON` is denied, because its scripts bypass the
 /// user's rules.
@@ -56,7 +56,7 @@ pub(super) const USER_RULES: &str = "~* &* +@all -@admin -migrate -restore-askin
     +lastsave +slowlog +latency +client|id +client|info +client|list +client|getname +client|setname +client|reply +client|tracking \
     +client|unblock";
 
-pub(super) fn is(node: &Node) -> bool {
+pub(super) fn is_keydb_node(node: &Node) -> bool {
     node.plan.engine == NAME
 }
 
@@ -75,7 +75,7 @@ pub(super) fn has_setting(setting: &str) -> bool {
 }
 
 /// Adapts the configuration of Redis to KeyDB. Later lines override earlier ones.
-pub(super) fn adapt(node: &Node, lines: &mut Vec<Line>) {
+pub(super) fn adapt_config(node: &Node, lines: &mut Vec<Line>) {
     lines.retain(|(name, _)| has_setting(name));
     // Mainstay lists 5 as the default, whereas KeyDB's own is 16.
     lines.insert(0, ("maxmemory-samples", "5".into()));
@@ -91,13 +91,13 @@ pub(super) fn adapt(node: &Node, lines: &mut Vec<Line>) {
     ];
     lines.extend(multi_primary.map(|(name, value)| (name, value.into())));
     if !node.plan.settings.contains_key(BOOTSTRAP_SETTING) {
-        lines.extend([("dbfilename", PARTIAL_COPY.into()), ("port", "0".into())]);
+        lines.extend([("dbfilename", PARTIAL_COPY_FILE.into()), ("port", "0".into())]);
     }
 }
 
 /// Returns a warning if members in the snapshot have an expiry time from `EXPIREMEMBER`. KeyDB
 /// writes each time as an AUX field between the keys, which other servers skip.
-pub(super) async fn lost_member_expiries(snapshot: PathBuf) -> Result<Option<String>> {
+pub(super) async fn member_expiry_warning(snapshot: PathBuf) -> Result<Option<String>> {
     let counting = tokio::task::spawn_blocking(move || {
         count_member_expiries(BufReader::with_capacity(1 << 20, files::open(snapshot)?))
     });
@@ -127,18 +127,18 @@ fn count_member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
 
 /// Reports a multi-primary node as starting until it has joined. The last step of joining sets
 /// `dbfilename` to the usual name.
-pub(super) async fn observe(
+pub(super) async fn observe_joining(
     observation: NodeObservation,
     connection: &mut MultiplexedConnection,
 ) -> NodeObservation {
     let name =
         cmd("CONFIG").arg("GET").arg("dbfilename").query_async::<Vec<String>>(connection).await;
-    match name.map(|reply| reply.iter().any(|word| word == DUMP)) {
+    match name.map(|reply| reply.iter().any(|word| word == DUMP_FILE)) {
         Ok(true) => observation,
         Ok(false) => NodeObservation {
             state: EngineState::Starting,
-            detail: Some(COPYING.into()),
-            post_start_problem: Some(format!("a node is not ready: {COPYING}")),
+            detail: Some(COPYING_DETAIL.into()),
+            post_start_problem: Some(format!("a node is not ready: {COPYING_DETAIL}")),
             ..observation
         },
         Err(e) => NodeObservation::unknown(
@@ -152,7 +152,7 @@ pub(super) async fn observe(
 mod tests {
     use super::*;
     use crate::info::Info;
-    use crate::keydb_members::links;
+    use crate::keydb_members::replication_links;
     use rand::{Rng, SeedableRng, rngs::StdRng};
     use std::collections::BTreeMap;
 
@@ -183,9 +183,9 @@ mod tests {
              master_1_host:127.0.0.2\r\nmaster_1_port:2\r\nmaster_1_link_status:down\r\n",
         );
         assert_eq!(
-            links(&info),
+            replication_links(&info),
             BTreeMap::from([("127.0.0.2:2".into(), false), ("127.0.0.3:3".into(), true)])
         );
-        assert!(links(&Info::parse("role:master\r\nmaster_replid:a\r\n")).is_empty());
+        assert!(replication_links(&Info::parse("role:master\r\nmaster_replid:a\r\n")).is_empty());
     }
 }

@@ -4,8 +4,8 @@ use crate::{
     RedisFamily, config,
     connect::{Session, admin_session, admin_session_with_timeout, peer_admin_session},
     info::Info,
-    keydb::{BOOTSTRAP_SETTING, PARTIAL_COPY},
-    names::DUMP,
+    keydb::{BOOTSTRAP_SETTING, PARTIAL_COPY_FILE},
+    names::DUMP_FILE,
     replicate,
 };
 use async_trait::async_trait;
@@ -27,7 +27,7 @@ pub(super) async fn remove_partial_copy(node: &Node) -> Result<()> {
     match node.plan.peers.is_some()
         && node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running
     {
-        true => remove_file(&node.paths.data.join(PARTIAL_COPY)).await,
+        true => remove_file(&node.paths.data.join(PARTIAL_COPY_FILE)).await,
         false => Ok(()),
     }
 }
@@ -35,7 +35,7 @@ pub(super) async fn remove_partial_copy(node: &Node) -> Result<()> {
 /// Saves a snapshot if a multi-primary node has none, as it would otherwise count as an unfinished
 /// copy.
 pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
-    match node.plan.peers.is_some() && !files::is_file(node.paths.data.join(DUMP)) {
+    match node.plan.peers.is_some() && !files::is_file(node.paths.data.join(DUMP_FILE)) {
         true => {
             admin_session_with_timeout(node, SERVER_STALL_TIMEOUT)
                 .await?
@@ -48,7 +48,7 @@ pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
 
 /// Returns the addresses that a node replicates from, each with whether all of that node's data has
 /// arrived.
-pub(super) fn links(info: &Info) -> BTreeMap<String, bool> {
+pub(super) fn replication_links(info: &Info) -> BTreeMap<String, bool> {
     let link = |i: usize| {
         let field = |name: &str| {
             info.text(&if i == 0 { format!("master_{name}") } else { format!("master_{i}_{name}") })
@@ -58,7 +58,7 @@ pub(super) fn links(info: &Info) -> BTreeMap<String, bool> {
     (0..).map_while(link).collect()
 }
 
-fn address(node: &ClusterPeer) -> String {
+fn peer_address(node: &ClusterPeer) -> String {
     format!("{}:{}", node.address, node.port)
 }
 
@@ -84,15 +84,15 @@ async fn follow(session: &mut Session, address: IpAddr, port: u16) -> Result<()>
 
 /// Takes a joining node one step further: it copies the data of all running peers, saves it, and
 /// then opens its port. Call this again until the node is ready.
-async fn admit(node: &Node) -> Result<()> {
+async fn advance_join(node: &Node) -> Result<()> {
     let mut session = admin_session_with_timeout(node, SERVER_STALL_TIMEOUT).await?;
     let others = running_peers(node).await?;
     for (peer, _) in &others {
         follow(&mut session, peer.address, peer.port).await?;
     }
-    let links = links(&session.info().await?);
+    let links = replication_links(&session.info().await?);
     let has_all_data = !others.is_empty()
-        && others.iter().all(|(peer, _)| links.get(&address(peer)) == Some(&true));
+        && others.iter().all(|(peer, _)| links.get(&peer_address(peer)) == Some(&true));
     // `SAVE` is refused while another snapshot is being written. The next call tries again.
     if !has_all_data || session.query::<()>("writing a snapshot", &cmd("SAVE")).await.is_err() {
         return Ok(());
@@ -105,11 +105,19 @@ async fn admit(node: &Node) -> Result<()> {
         follow(&mut session, peer.address, peer.port).await?;
         follow(&mut peer_session, node.plan.address, node.plan.port).await?;
     }
-    match unblocked::rename(node.paths.data.join(PARTIAL_COPY), node.paths.data.join(DUMP)).await {
+    match unblocked::rename(
+        node.paths.data.join(PARTIAL_COPY_FILE),
+        node.paths.data.join(DUMP_FILE),
+    )
+    .await
+    {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.into()),
         _ => {
             session
-                .query("naming its snapshot", cmd("CONFIG").arg("SET").arg("dbfilename").arg(DUMP))
+                .query(
+                    "naming its snapshot",
+                    cmd("CONFIG").arg("SET").arg("dbfilename").arg(DUMP_FILE),
+                )
                 .await
         }
     }
@@ -134,7 +142,7 @@ impl MultiPrimary for RedisFamily {
     }
 
     async fn admit_member(&self, node: &Node) -> Result<()> {
-        admit(node).await.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
+        advance_join(node).await.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
@@ -142,7 +150,7 @@ impl MultiPrimary for RedisFamily {
         for mut session in
             others.chain(crate::connect::admin_session_if_running(node).await?).collect::<Vec<_>>()
         {
-            if links(&session.info().await?).contains_key(&address(leaving)) {
+            if replication_links(&session.info().await?).contains_key(&peer_address(leaving)) {
                 session
                     .query::<()>(
                         "forgetting a node",
@@ -169,13 +177,13 @@ impl MultiPrimary for RedisFamily {
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let links = links(&admin_session(node).await?.info().await?);
+        let links = replication_links(&admin_session(node).await?.info().await?);
         let linked = node
             .plan
             .peers
             .iter()
             .flatten()
-            .filter(|peer| links.get(&address(peer)) == Some(&true));
+            .filter(|peer| links.get(&peer_address(peer)) == Some(&true));
         Ok(QuorumStatus {
             serves: true,
             others: linked.map(|peer| peer.name.clone()).collect(),
@@ -196,10 +204,10 @@ impl ClusterBootstrap for RedisFamily {
     /// Uses the time of the snapshot. The nodes have no common replication offset, but they share a
     /// host and its clock.
     async fn last_position(&self, node: &Node) -> Result<WalPosition> {
-        let written = match files::metadata(node.paths.data.join(DUMP)) {
+        let written = match files::metadata(node.paths.data.join(DUMP_FILE)) {
             Err(e)
                 if e.kind() == std::io::ErrorKind::NotFound
-                    && files::is_file(crate::role::file(&node.paths.data)) =>
+                    && files::is_file(crate::role::file_path(&node.paths.data)) =>
             {
                 return Err(Error::conflict(
                     ErrorCode::CopyIncomplete,

@@ -13,7 +13,7 @@ const MEMORY_STEP: u64 = 256 << 10;
 /// by this much, or by 2 %.
 const WRITE_MARGIN: u64 = 1 << 20;
 
-pub(super) fn all(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
+pub(super) fn node_limits(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
     // Mainstay's own connection is not counted, but those of the cluster bus are.
     let clients = info
         .number::<u64>("connected_clients")
@@ -21,11 +21,11 @@ pub(super) fn all(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
     let replicas = info.number::<u64>("connected_slaves").unwrap_or(0);
     let clients = clients
         .zip(info.number::<u64>("maxclients"))
-        .map(|(used, max)| connections(used + replicas, max, cluster));
-    clients.into_iter().chain(memory(info, cluster)).collect()
+        .map(|(used, max)| connection_limit(used + replicas, max, cluster));
+    clients.into_iter().chain(memory_limit_usage(info, cluster)).collect()
 }
 
-pub(super) fn connections(used: u64, max: u64, cluster: &ClusterName) -> NodeLimit {
+pub(super) fn connection_limit(used: u64, max: u64, cluster: &ClusterName) -> NodeLimit {
     let settings = ActionKind::ChangeSettings.on(cluster);
     let advice =
         format!("close connections in the application, or raise maxclients with {settings}");
@@ -34,7 +34,7 @@ pub(super) fn connections(used: u64, max: u64, cluster: &ClusterName) -> NodeLim
 }
 
 /// Returns the memory limit of a primary. A replica ignores `maxmemory`.
-pub(super) fn memory(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
+pub(super) fn memory_limit_usage(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
     let max = info
         .number::<u64>("maxmemory")
         .filter(|max| *max > 0 && info.role() == Some(NodeRole::Primary))?;
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_advice_of_a_limit_carries_its_action() {
-        let limit = connections(9, 10, &ClusterName::parse("cache").unwrap());
+        let limit = connection_limit(9, 10, &ClusterName::parse("cache").unwrap());
         assert!(limit.advice.ends_with("with `mainstay cluster settings cache`"));
         assert_eq!(limit.advice_actions, [ActionKind::ChangeSettings.on("cache")]);
     }
@@ -88,7 +88,8 @@ mod tests {
                 "role:{role}\nused_memory:{used}\nmaxmemory:{max}\nmaxmemory_policy:{policy}\ndb0:keys=9,expires={expires},avg_ttl=0"
             );
             assert_eq!(
-                memory(&Info::parse(&text), &cluster).map(|limit| limit.refuses_clients()),
+                memory_limit_usage(&Info::parse(&text), &cluster)
+                    .map(|limit| limit.refuses_clients()),
                 refuses,
                 "{text}"
             );

@@ -3,7 +3,7 @@
 
 use crate::{
     RedisFamily,
-    browse::{preview, readable},
+    browse::{preview, text_or_escaped},
     connect::admin_session_if_running,
 };
 use async_trait::async_trait;
@@ -67,7 +67,7 @@ impl LogFormat for RedisFamily {
             };
             let words = Vec::<Vec<u8>>::from_redis_value_ref(words).ok()?;
             let at = Time::default().plus_seconds(*seconds);
-            let command = preview(&words.join(&b" "[..]), readable);
+            let command = preview(&words.join(&b" "[..]), text_or_escaped);
             let text = format!(
                 "{} duration: {:.1}{COMMAND_LABEL}{command}",
                 at.format_utc(),

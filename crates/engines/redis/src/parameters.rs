@@ -1,5 +1,8 @@
 //! The parameters that users can set, with types and limits. None of them names files, loads code,
 //! opens the network or disables the append-only file that restarts, replicas and restores need.
+//!
+//! Each `Row` has the name, the type, the default, whether a change needs a restart, and the
+//! description.
 
 use mainstay_drivers::Result;
 use mainstay_engine_support::Row;
@@ -11,20 +14,24 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
+/// Whether a change of a parameter takes effect only after a restart.
+const NEEDS_RESTART: bool = true;
+const NO_RESTART: bool = false;
+
 const MB: u64 = 1 << 20;
 const TB: u64 = 1 << 40;
 
 fn integer(min: i64, max: i64) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: None }
 }
-fn count(min: i64, max: i64, unit: ParameterUnit) -> ParameterKind {
+fn integer_with_unit(min: i64, max: i64, unit: ParameterUnit) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: Some(unit) }
 }
 fn one_of(values: &[&str]) -> ParameterKind {
     ParameterKind::OneOf { values: values.iter().map(|v| v.to_string()).collect() }
 }
 
-const POLICIES: [&str; 8] = [
+const EVICTION_POLICIES: [&str; 8] = [
     "noeviction",
     "allkeys-lru",
     "allkeys-lfu",
@@ -36,284 +43,284 @@ const POLICIES: [&str; 8] = [
 ];
 /// The server accepts any subset of eleven letters. These are the values that the documentation of
 /// client libraries asks for.
-const EVENTS: [&str; 7] = ["none", "KEA", "Ex", "Kx", "KEx", "Egx", "Kgx"];
+const KEYSPACE_EVENTS: [&str; 7] = ["none", "KEA", "Ex", "Kx", "KEx", "Egx", "Kgx"];
 
 /// Returns all parameters. `lazyfree_default` is the only default that differs between the engines.
 fn rows(lazyfree_default: &'static str) -> Vec<Row> {
-    [memory(lazyfree_default), connections(), monitoring(), encodings()]
+    [memory_rows(lazyfree_default), connection_rows(), monitoring_rows(), encoding_rows()]
         .into_iter()
         .flatten()
         .collect()
 }
 
-fn memory(lazyfree_default: &'static str) -> Vec<Row> {
+fn memory_rows(lazyfree_default: &'static str) -> Vec<Row> {
     vec![
         Row(
             "maxmemory",
             ParameterKind::Size { min: 0, max: 64 * TB },
             "0MB",
-            false,
+            NO_RESTART,
             "Memory limit for data; 0 means no limit",
         ),
         Row(
             "maxmemory-policy",
-            one_of(&POLICIES),
+            one_of(&EVICTION_POLICIES),
             "noeviction",
-            false,
+            NO_RESTART,
             "Which keys to delete when the memory limit is reached",
         ),
         Row(
             "maxmemory-samples",
             integer(1, 64),
             "5",
-            false,
+            NO_RESTART,
             "Number of keys compared to find one to evict",
         ),
         Row(
             "lazyfree-lazy-eviction",
             ParameterKind::Boolean,
             lazyfree_default,
-            false,
+            NO_RESTART,
             "Free evicted values in the background",
         ),
         Row(
             "lazyfree-lazy-expire",
             ParameterKind::Boolean,
             lazyfree_default,
-            false,
+            NO_RESTART,
             "Free expired values in the background",
         ),
         Row(
             "maxmemory-eviction-tenacity",
             integer(0, 100),
             "10",
-            false,
+            NO_RESTART,
             "How long a command can wait for memory to be freed",
         ),
         Row(
             "lfu-log-factor",
             integer(0, 255),
             "10",
-            false,
+            NO_RESTART,
             "How slowly the access counter of frequently used keys grows",
         ),
         Row(
             "lfu-decay-time",
-            count(0, 1440, ParameterUnit::Minutes),
+            integer_with_unit(0, 1440, ParameterUnit::Minutes),
             "1",
-            false,
+            NO_RESTART,
             "Minutes after which the access counter of unused keys decreases",
         ),
-        Row("active-expire-effort", integer(1, 10), "1", false, "Effort to find expired keys"),
+        Row("active-expire-effort", integer(1, 10), "1", NO_RESTART, "Effort to find expired keys"),
         Row(
             "lazyfree-lazy-server-del",
             ParameterKind::Boolean,
             lazyfree_default,
-            false,
+            NO_RESTART,
             "Free overwritten values in the background",
         ),
         Row(
             "lazyfree-lazy-user-del",
             ParameterKind::Boolean,
             lazyfree_default,
-            false,
+            NO_RESTART,
             "Let DEL free values in the background, like UNLINK",
         ),
         Row(
             "appendfsync",
             one_of(&["always", "everysec"]),
             "everysec",
-            false,
+            NO_RESTART,
             "When writes are flushed to disk: after each write, or every second (a crash can then lose up to two seconds)",
         ),
         Row(
             "auto-aof-rewrite-percentage",
             integer(10, 1000),
             "100",
-            false,
+            NO_RESTART,
             "Growth of the append-only file, in percent, that triggers a rewrite",
         ),
         Row(
             "auto-aof-rewrite-min-size",
             ParameterKind::Size { min: MB, max: TB },
             "64MB",
-            false,
+            NO_RESTART,
             "Minimum size of the append-only file for a rewrite",
         ),
     ]
 }
 
-fn connections() -> Vec<Row> {
+fn connection_rows() -> Vec<Row> {
     vec![
         Row(
             "maxclients",
             integer(100, 100_000),
             "10000",
-            false,
+            NO_RESTART,
             "Maximum number of client connections",
         ),
         Row(
             "timeout",
-            count(0, 86_400, ParameterUnit::Seconds),
+            integer_with_unit(0, 86_400, ParameterUnit::Seconds),
             "0",
-            false,
+            NO_RESTART,
             "Seconds after which idle clients are disconnected; 0 turns it off",
         ),
         Row(
             "tcp-keepalive",
-            count(0, 86_400, ParameterUnit::Seconds),
+            integer_with_unit(0, 86_400, ParameterUnit::Seconds),
             "300",
-            false,
+            NO_RESTART,
             "Seconds between TCP keepalives on idle connections",
         ),
         Row(
             "client-query-buffer-limit",
             ParameterKind::Size { min: MB, max: TB },
             "1GB",
-            false,
+            NO_RESTART,
             "Memory limit for the unfinished command of one client",
         ),
         Row(
             "proto-max-bulk-len",
             ParameterKind::Size { min: MB, max: TB },
             "512MB",
-            false,
+            NO_RESTART,
             "Maximum size of a value in a command",
         ),
         Row(
             "tracking-table-max-keys",
             integer(0, 1_000_000_000),
             "1000000",
-            false,
+            NO_RESTART,
             "Maximum number of keys tracked for client-side caching",
         ),
-        Row("hz", integer(1, 500), "10", false, "How often background tasks run per second"),
+        Row("hz", integer(1, 500), "10", NO_RESTART, "How often background tasks run per second"),
         Row(
             "io-threads",
             integer(1, 16),
             "1",
-            true,
+            NEEDS_RESTART,
             "Number of threads that read from and write to clients",
         ),
     ]
 }
 
-fn monitoring() -> Vec<Row> {
+fn monitoring_rows() -> Vec<Row> {
     vec![
         Row(
             "notify-keyspace-events",
-            one_of(&EVENTS),
+            one_of(&KEYSPACE_EVENTS),
             "none",
-            false,
+            NO_RESTART,
             "Events to publish when keys change",
         ),
         Row(
             "slowlog-log-slower-than",
-            count(-1, 3_600_000_000, ParameterUnit::Microseconds),
+            integer_with_unit(-1, 3_600_000_000, ParameterUnit::Microseconds),
             "10000",
-            false,
+            NO_RESTART,
             "Log commands that take longer than this, in microseconds; -1 turns it off",
         ),
         Row(
             "busy-reply-threshold",
-            count(0, 3_600_000, ParameterUnit::Milliseconds),
+            integer_with_unit(0, 3_600_000, ParameterUnit::Milliseconds),
             "5000",
-            false,
+            NO_RESTART,
             "Milliseconds after which a script can be killed",
         ),
         Row(
             "latency-tracking",
             ParameterKind::Boolean,
             "yes",
-            false,
+            NO_RESTART,
             "Measure the latency of each command",
         ),
         Row(
             "slowlog-max-len",
             integer(0, 100_000),
             "128",
-            false,
+            NO_RESTART,
             "Maximum number of entries in the slow log",
         ),
         Row(
             "latency-monitor-threshold",
-            count(0, 3_600_000, ParameterUnit::Milliseconds),
+            integer_with_unit(0, 3_600_000, ParameterUnit::Milliseconds),
             "0",
-            false,
+            NO_RESTART,
             "Record delays longer than this, in milliseconds; 0 turns it off",
         ),
     ]
 }
 
-fn encodings() -> Vec<Row> {
+fn encoding_rows() -> Vec<Row> {
     vec![
         Row(
             "hash-max-listpack-entries",
             integer(0, 65_536),
             "512",
-            false,
+            NO_RESTART,
             "Maximum number of fields in a compact hash",
         ),
         Row(
             "hash-max-listpack-value",
             integer(0, 65_536),
             "64",
-            false,
+            NO_RESTART,
             "Maximum size in bytes of a field in a compact hash",
         ),
         Row(
             "zset-max-listpack-value",
             integer(0, 65_536),
             "64",
-            false,
+            NO_RESTART,
             "Maximum size in bytes of a member in a compact sorted set",
         ),
         Row(
             "list-compress-depth",
             integer(0, 1000),
             "0",
-            false,
+            NO_RESTART,
             "Number of uncompressed nodes at each end of a list; 0 turns compression off",
         ),
         Row(
             "stream-node-max-entries",
             integer(0, 100_000),
             "100",
-            false,
+            NO_RESTART,
             "Maximum number of entries in one node of a stream",
         ),
         Row(
             "activerehashing",
             ParameterKind::Boolean,
             "yes",
-            false,
+            NO_RESTART,
             "Rehash the key tables while the server is idle",
         ),
         Row(
             "zset-max-listpack-entries",
             integer(0, 65_536),
             "128",
-            false,
+            NO_RESTART,
             "Maximum number of members in a compact sorted set",
         ),
         Row(
             "set-max-intset-entries",
             integer(0, 65_536),
             "512",
-            false,
+            NO_RESTART,
             "Maximum number of integers in a compact set",
         ),
         Row(
             "list-max-listpack-size",
             integer(-5, 65_536),
             "-2",
-            false,
+            NO_RESTART,
             "Size of the nodes of a list: number of entries, or -1 to -5 for 4 to 64 kB",
         ),
     ]
 }
 
-pub(super) fn all(lazyfree_default: &'static str) -> Vec<Parameter> {
+pub(super) fn all_parameters(lazyfree_default: &'static str) -> Vec<Parameter> {
     rows(lazyfree_default).into_iter().map(Parameter::from).collect()
 }
 
@@ -328,7 +335,7 @@ pub(super) struct RedisSetting {
 }
 
 /// Returns every parameter with the value that it should have. Fails if a chosen value is invalid.
-pub(super) fn wanted(
+pub(super) fn desired_settings(
     lazyfree_default: &'static str,
     settings: &BTreeMap<String, String>,
 ) -> Result<Vec<RedisSetting>> {
@@ -351,7 +358,7 @@ pub(super) fn wanted(
 
 /// Returns the chosen values as lines for the configuration file. An unknown name or an invalid
 /// value never reaches the file, even if it is in the plan.
-pub(super) fn chosen(settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
+pub(super) fn chosen_lines(settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
     // Defaults do not matter here.
     rows("no")
         .into_iter()
@@ -397,7 +404,8 @@ fn to_server_notation(kind: &ParameterKind, value: &str) -> Option<String> {
             .then(|| if value == "none" { String::new() } else { value.into() }),
         ParameterKind::Duration { .. }
         | ParameterKind::Decimal { .. }
-        | ParameterKind::Text { .. } | ParameterKind::Unknown(_) => None,
+        | ParameterKind::Text { .. }
+        | ParameterKind::Unknown(_) => None,
     }
 }
 
@@ -414,7 +422,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_harmless_and_defaults_are_values() {
-        let all = all("yes");
+        let all = all_parameters("yes");
         let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
         assert_eq!(names.len(), all.len());
         for part in [
@@ -432,7 +440,7 @@ mod tests {
         ] {
             assert!(!names.iter().any(|n| n.contains(part)), "{part}");
         }
-        assert_eq!(wanted("no", &BTreeMap::new()).unwrap().len(), all.len());
+        assert_eq!(desired_settings("no", &BTreeMap::new()).unwrap().len(), all.len());
     }
 
     #[test]
@@ -444,11 +452,14 @@ mod tests {
             ("notify-keyspace-events", "none"),
         ]);
         assert_eq!(
-            chosen(&given),
+            chosen_lines(&given),
             [("maxmemory", (16 * MB).to_string()), ("notify-keyspace-events", String::new())]
         );
         assert_eq!(
-            wanted("no", &settings(&[("hz", "fast")])).err().and_then(|e| e.field).as_deref(),
+            desired_settings("no", &settings(&[("hz", "fast")]))
+                .err()
+                .and_then(|e| e.field)
+                .as_deref(),
             Some("hz")
         );
     }

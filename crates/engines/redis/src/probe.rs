@@ -48,7 +48,7 @@ async fn query_server(node: &Node, now: Time) -> NodeObservation {
         }
         Err(e) if e.kind() == ErrorKind::Io => return observe_unreachable(node, now, &e).await,
         Err(e) if e.code() == Some(MAX_CLIENTS_CODE) => {
-            return without_free_connection(node, now, e.detail().unwrap_or(MAX_CLIENTS_CODE));
+            return observe_max_clients_reached(node, now, e.detail().unwrap_or(MAX_CLIENTS_CODE));
         }
         Err(e) => {
             return NodeObservation::unknown(
@@ -65,7 +65,7 @@ async fn query_server(node: &Node, now: Time) -> NodeObservation {
                 pending_settings: pending_restart_settings(node, &mut connection).await,
                 ..observe(&info, is_writing_first_aof, now)
             };
-            observation.health.limits = limits::all(&info, &node.plan.cluster_name);
+            observation.health.limits = limits::node_limits(&info, &node.plan.cluster_name);
             observation.detail = observation.detail.or_else(|| zero_tail::repair_notice(node));
             let observation = if node.plan.peers.is_none() && node.exposure == Exposure::Served {
                 add_disk_state(node, observation, &info).await
@@ -76,7 +76,7 @@ async fn query_server(node: &Node, now: Time) -> NodeObservation {
                 return add_shard_state(node, observation, &info, &mut connection).await;
             }
             if node.plan.peers.is_some() && node.exposure == Exposure::Served {
-                keydb::observe(observation, &mut connection).await
+                keydb::observe_joining(observation, &mut connection).await
             } else {
                 observation
             }
@@ -141,7 +141,7 @@ async fn pending_restart_settings(
     node: &Node,
     connection: &mut MultiplexedConnection,
 ) -> Vec<PendingSetting> {
-    let mut wanted = parameters::wanted("no", &node.plan.settings).unwrap_or_default();
+    let mut wanted = parameters::desired_settings("no", &node.plan.settings).unwrap_or_default();
     wanted.retain(|setting| setting.needs_restart);
     let current = config_get_command(&wanted).query_async(connection).await.unwrap_or_default();
     if node.exposure == Exposure::Isolated {
@@ -153,7 +153,7 @@ async fn pending_restart_settings(
 
 /// Reports that `maxclients` is reached. The server reserves no connection for Mainstay, so nothing
 /// else is known.
-fn without_free_connection(node: &Node, now: Time, reason: &str) -> NodeObservation {
+fn observe_max_clients_reached(node: &Node, now: Time, reason: &str) -> NodeObservation {
     let max = node
         .plan
         .settings
@@ -161,7 +161,7 @@ fn without_free_connection(node: &Node, now: Time, reason: &str) -> NodeObservat
         .and_then(|max| max.parse().ok())
         .unwrap_or(DEFAULT_MAX_CLIENTS);
     let mut observation = NodeObservation::unknown(now, reason);
-    observation.health.limits.push(limits::connections(max, max, &node.plan.cluster_name));
+    observation.health.limits.push(limits::connection_limit(max, max, &node.plan.cluster_name));
     observation
 }
 
@@ -169,7 +169,7 @@ async fn observe_unreachable(node: &Node, now: Time, e: &RedisError) -> NodeObse
     observe_by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {e}")),
-        Some(role::file(&node.paths.data)),
+        Some(role::file_path(&node.paths.data)),
     )
     .await
 }

@@ -20,7 +20,24 @@ const HEAD_BYTES: usize = 64 * 1024;
 const TRAILER_BYTES: usize = 9;
 /// The size of the marker that ends a diskless transfer to a replica.
 const MARKER_BYTES: usize = 40;
+/// The size of the format's name and version, such as `REDIS0010`.
+const MAGIC_BYTES: usize = 9;
+
+const SLOT_INFO_OPCODE: u8 = 0xf4;
+const FUNCTION_OPCODE: u8 = 0xf5;
+const AUX_OPCODE: u8 = 0xfa;
+const RESIZEDB_OPCODE: u8 = 0xfb;
+const SELECTDB_OPCODE: u8 = 0xfe;
 const EOF_OPCODE: u8 = 0xff;
+
+// The first bytes of long lengths, and of strings in a special encoding.
+const LENGTH_32_BIT: u8 = 0x80;
+const LENGTH_64_BIT: u8 = 0x81;
+const INT8_ENCODING: u8 = 0xc0;
+const INT16_ENCODING: u8 = 0xc1;
+const INT32_ENCODING: u8 = 0xc2;
+const LZF_ENCODING: u8 = 0xc3;
+
 /// The verdict for a file that was written with `rdbchecksum no`, or in a format before version 5.
 pub(super) const NO_CHECKSUM: &str = "it has no checksum";
 
@@ -38,7 +55,7 @@ impl RdbVerifier {
     /// Whether the file ends with the marker of a diskless transfer, which `redis-cli --rdb -`
     /// leaves in its output. A server loads such a file, and verifies its checksum.
     pub fn ends_with_marker(&self) -> bool {
-        is_magic(&self.head)
+        starts_with_magic(&self.head)
             && self.tail.len() == TRAILER_BYTES + MARKER_BYTES
             && self.tail[0] == EOF_OPCODE
             && self.tail[TRAILER_BYTES..].iter().all(u8::is_ascii_hexdigit)
@@ -66,10 +83,10 @@ impl RdbVerifier {
 
     /// Returns the header of an intact file, or else the reason why it is not intact.
     pub fn verdict(&self) -> Result<Header, &'static str> {
-        if !is_magic(&self.head) {
+        if !starts_with_magic(&self.head) {
             return Err("it does not start like a snapshot");
         }
-        if self.head[..9] < b"REDIS0005"[..] && self.tail.last() == Some(&EOF_OPCODE) {
+        if self.head[..MAGIC_BYTES] < b"REDIS0005"[..] && self.tail.last() == Some(&EOF_OPCODE) {
             return Err(NO_CHECKSUM);
         }
         let Some([EOF_OPCODE, checksum @ ..]) = self.tail.last_chunk::<TRAILER_BYTES>() else {
@@ -86,11 +103,11 @@ impl RdbVerifier {
 /// Returns the AUX fields of a file that begins with `head`. A file that is not a snapshot has
 /// none.
 pub(super) fn header_fields(head: &[u8]) -> BTreeMap<String, String> {
-    if is_magic(head) { Header::parse(head).fields } else { BTreeMap::new() }
+    if starts_with_magic(head) { Header::parse(head).fields } else { BTreeMap::new() }
 }
 
 /// Whether the file starts like `REDIS0010` (Redis, and Valkey up to 8) or `VALKEY080`.
-fn is_magic(head: &[u8]) -> bool {
+fn starts_with_magic(head: &[u8]) -> bool {
     let digits = |rest: &[u8], n| rest.len() >= n && rest[..n].iter().all(u8::is_ascii_digit);
     head.strip_prefix(b"REDIS").is_some_and(|rest| digits(rest, 4))
         || head.strip_prefix(b"VALKEY").is_some_and(|rest| digits(rest, 3))
@@ -101,13 +118,13 @@ fn is_magic(head: &[u8]) -> bool {
 pub(super) struct Header {
     pub fields: BTreeMap<String, String>,
     /// The number and key count of the first database that has keys, or `(0, 0)` for an empty file.
-    pub first: Option<(u32, u64)>,
+    pub first_database: Option<(u32, u64)>,
 }
 
 impl Header {
     fn parse(head: &[u8]) -> Header {
         let mut header = Header::default();
-        let mut reader = Reader(&head[9..]);
+        let mut reader = Reader(&head[MAGIC_BYTES..]);
         // At the end of the bytes or at an unknown opcode, the header keeps what was read so far.
         let _ = header.read(&mut reader);
         header
@@ -117,24 +134,21 @@ impl Header {
         let mut db = 0;
         loop {
             match reader.byte()? {
-                // An AUX field.
-                0xfa => {
+                AUX_OPCODE => {
                     let name = reader.string()?;
                     self.fields.insert(name, reader.string()?);
                 }
-                // The code of a function library.
-                0xf5 => drop(reader.string()?),
-                // SELECTDB.
-                0xfe => db = reader.length()?,
-                // The sizes of one hash slot.
-                0xf4 => (0..3).try_for_each(|_| reader.length().map(drop))?,
-                // RESIZEDB, which has the number of keys.
-                0xfb => {
-                    self.first = Some((u32::try_from(db).ok()?, reader.length()?));
+                FUNCTION_OPCODE => drop(reader.string()?),
+                SELECTDB_OPCODE => db = reader.length()?,
+                // The number of a hash slot, and the sizes of its two tables.
+                SLOT_INFO_OPCODE => (0..3).try_for_each(|_| reader.length().map(drop))?,
+                // Its first length is the number of keys.
+                RESIZEDB_OPCODE => {
+                    self.first_database = Some((u32::try_from(db).ok()?, reader.length()?));
                     return Some(());
                 }
                 EOF_OPCODE => {
-                    self.first = Some((0, 0));
+                    self.first_database = Some((0, 0));
                     return Some(());
                 }
                 _ => return None,
@@ -156,13 +170,16 @@ impl<'a> Reader<'a> {
         Some(self.take(1)?[0])
     }
 
+    /// Reads a length. The top two bits of its first byte say whether it has 6 bits, 14, or more.
     fn length(&mut self) -> Option<u64> {
         let first = self.byte()?;
         match (first >> 6, first) {
             (0, _) => Some(u64::from(first)),
             (1, _) => Some(u64::from(first & 0x3f) << 8 | u64::from(self.byte()?)),
-            (_, 0x80) => Some(u64::from(u32::from_be_bytes(self.take(4)?.try_into().ok()?))),
-            (_, 0x81) => Some(u64::from_be_bytes(self.take(8)?.try_into().ok()?)),
+            (_, LENGTH_32_BIT) => {
+                Some(u64::from(u32::from_be_bytes(self.take(4)?.try_into().ok()?)))
+            }
+            (_, LENGTH_64_BIT) => Some(u64::from_be_bytes(self.take(8)?.try_into().ok()?)),
             _ => None,
         }
     }
@@ -171,10 +188,12 @@ impl<'a> Reader<'a> {
     /// returned as empty.
     fn string(&mut self) -> Option<String> {
         match *self.0.first()? {
-            0xc0 => self.take(2).map(|b| i8::from_le_bytes([b[1]]).to_string()),
-            0xc1 => self.take(3).map(|b| i16::from_le_bytes([b[1], b[2]]).to_string()),
-            0xc2 => self.take(5).map(|b| i32::from_le_bytes([b[1], b[2], b[3], b[4]]).to_string()),
-            0xc3 => {
+            INT8_ENCODING => self.take(2).map(|b| i8::from_le_bytes([b[1]]).to_string()),
+            INT16_ENCODING => self.take(3).map(|b| i16::from_le_bytes([b[1], b[2]]).to_string()),
+            INT32_ENCODING => {
+                self.take(5).map(|b| i32::from_le_bytes([b[1], b[2], b[3], b[4]]).to_string())
+            }
+            LZF_ENCODING => {
                 self.byte()?;
                 let compressed = self.length()?;
                 let _ = self.length()?;
@@ -213,7 +232,7 @@ mod tests {
     fn a_whole_file_tells_its_moment_however_it_is_cut() {
         for step in [1, 2, 7, 8, 9, 1000] {
             let header = verify(&snapshot(), step).unwrap();
-            assert_eq!(header.first, Some((3, 100)));
+            assert_eq!(header.first_database, Some((3, 100)));
             assert_eq!(header.fields["redis-ver"], "7.0.15");
             assert_eq!(
                 (header.fields["redis-bits"].as_str(), header.fields["repl-offset"].as_str()),
@@ -237,7 +256,7 @@ mod tests {
     fn an_empty_file_has_no_keys() {
         let mut file = b"REDIS0011\xff".to_vec();
         file.extend(crc64(0, &file).to_le_bytes());
-        assert_eq!(verify(&file, 5).unwrap().first, Some((0, 0)));
+        assert_eq!(verify(&file, 5).unwrap().first_database, Some((0, 0)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use mainstay_drivers::{
 
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     make_directories(node).await?;
-    if files::is_file(role::file(&node.paths.data)) {
+    if files::is_file(role::file_path(&node.paths.data)) {
         return Ok(());
     }
     role::write(node, Role::Primary).await

@@ -8,11 +8,11 @@
 use crate::{
     RedisFamily, aof_manifest,
     capture::capture,
-    config::{isolated_files, service, text},
+    config::{isolated_files, path_text, service},
     connect::{Session, admin_session},
     key_counts::{check_key_counts, hashes_not_loaded},
     keydb,
-    names::DUMP,
+    names::DUMP_FILE,
     replicate::make_directories,
     role::{self, AOF_DIR, Role},
     walk::read_all,
@@ -66,9 +66,9 @@ impl Backups for RedisFamily {
     async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         check_backup_not_newer(node, metadata)?;
         let data = &node.paths.data;
-        if !files::is_file(data.join(DUMP)) {
+        if !files::is_file(data.join(DUMP_FILE)) {
             return Err(Error::integrity(format!(
-                "{} has no {DUMP}, so the backup is not complete",
+                "{} has no {DUMP_FILE}, so the backup is not complete",
                 data.display()
             )));
         }
@@ -97,7 +97,7 @@ impl Backups for RedisFamily {
             hashes_not_loaded(&String::from_utf8_lossy(&log)),
         )];
         if metadata.engine == keydb::NAME && !self.is_keydb() {
-            let lost = keydb::lost_member_expiries(node.paths.data.join(DUMP)).await?;
+            let lost = keydb::member_expiry_warning(node.paths.data.join(DUMP_FILE)).await?;
             checks.push(Check::new(
                 "member_expiry_counts",
                 lost.is_none(),
@@ -146,21 +146,21 @@ impl Backups for RedisFamily {
     }
 
     fn download_file(&self) -> Option<&'static str> {
-        Some(DUMP)
+        Some(DUMP_FILE)
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
-        (captured == Path::new(DUMP)).then(|| DUMP.into())
+        (captured == Path::new(DUMP_FILE)).then(|| DUMP_FILE.into())
     }
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         let name = self.flavour.name;
         vec![
-            format!("# {} {version} or later; DIR is the folder to which {DUMP} was restored", self.flavour.title),
-            format!("{name}-check-rdb DIR/{DUMP}"),
+            format!("# {} {version} or later; DIR is the folder to which {DUMP_FILE} was restored", self.flavour.title),
+            format!("{name}-check-rdb DIR/{DUMP_FILE}"),
             format!("chown -R {name}: DIR"),
             "# With 'appendonly yes' the server ignores this file and starts empty, so load the file first.".into(),
-            format!("{name}-server --dir DIR --dbfilename {DUMP} --appendonly no --save '' --bind 127.0.0.1 --port 6379"),
+            format!("{name}-server --dir DIR --dbfilename {DUMP_FILE} --appendonly no --save '' --bind 127.0.0.1 --port 6379"),
             format!("{name}-cli DBSIZE"),
             format!(
                 "# To turn on the append-only file, run the next command and wait for aof_rewrite_in_progress:0 in '{name}-cli INFO \
@@ -177,7 +177,7 @@ pub(super) async fn run_check_rdb(name: &str, node: &Node) -> Result<Check> {
     let command = ToolCommand {
         env: environment(node),
         timeout: STALL_TIMEOUT,
-        ..node.tool_command(&tool, vec![text(&node.paths.data.join(DUMP))])
+        ..node.tool_command(&tool, vec![path_text(&node.paths.data.join(DUMP_FILE))])
     };
     let output =
         node.runtime.exec(command).await.map_err(|e| e.context(format!("running {tool}")))?;

@@ -34,13 +34,13 @@ impl Role<'_> {
     }
 }
 
-pub(super) fn file(data: &Path) -> PathBuf {
+pub(super) fn file_path(data: &Path) -> PathBuf {
     data.join(AOF_DIR).join("role.conf")
 }
 
 /// Returns the role in the file, or `None` if the file is missing.
-pub(super) fn stored(data: &Path) -> Option<NodeRole> {
-    let text = files::read_to_string(file(data)).ok()?;
+pub(super) fn read_stored(data: &Path) -> Option<NodeRole> {
+    let text = files::read_to_string(file_path(data)).ok()?;
     Some(if text.starts_with("replicaof") { NodeRole::Replica } else { NodeRole::Primary })
 }
 
@@ -48,7 +48,7 @@ pub(super) fn stored(data: &Path) -> Option<NodeRole> {
 /// Until then its data is only in memory, so as a primary it would be empty after a restart. The
 /// incremental part has a temporary name during that time, which an ordinary rewrite never uses.
 pub(super) fn is_writing_first_aof(node: &Node, info: &Info) -> bool {
-    if super::keydb::is(node) {
+    if super::keydb::is_keydb_node(node) {
         let is_empty = files::metadata(node.paths.data.join(super::keydb::AOF_FILE))
             .is_ok_and(|log| log.len() == 0);
         return is_empty
@@ -67,12 +67,12 @@ pub(super) async fn write(node: &Node, role: Role<'_>) -> Result<()> {
 
 /// Returns the content of the file. Passing it to [`write_text`] undoes a [`write`].
 pub(super) async fn read_text(node: &Node) -> Result<String> {
-    let path = file(&node.paths.data);
+    let path = file_path(&node.paths.data);
     unblocked::read_to_string(&path)
         .await
         .map_err(|e| mainstay_model::Error::from(e).context(format!("reading {}", path.display())))
 }
 
 pub(super) async fn write_text(node: &Node, text: String) -> Result<()> {
-    node.put_files(vec![private_file(file(&node.paths.data), text)]).await
+    node.put_files(vec![private_file(file_path(&node.paths.data), text)]).await
 }

@@ -3,6 +3,9 @@
 //! A session is idle when every command has its reply, outside `MULTI` and `WATCH`. The commands
 //! that set it up (`AUTH`, `HELLO`, `SELECT`, some of `CLIENT`) are recorded as they were sent, and
 //! replayed on the new primary, as are its [`scripts`]. Its [`cursors`] cannot move.
+//!
+//! A session that cannot move is *pinned*. Commands are numbered from 1 in the order in which they
+//! were sent.
 
 mod cursors;
 mod frames;
@@ -24,6 +27,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// How many bytes of each command are inspected.
 const HEAD_BYTES: usize = 1024;
 const MAX_SETUP_COMMANDS: usize = 32;
+const MAX_UNCONFIRMED_COMMANDS: usize = 32 * MAX_SETUP_COMMANDS;
 const TOO_MUCH_SETUP: PinReason = "session settings";
 
 #[async_trait]
@@ -45,6 +49,7 @@ enum Effect {
     Resets,
     Multi,
     EndsMulti,
+    /// `WATCH` (true) or `UNWATCH` (false).
     Watches(bool),
     Blocks,
     /// The argument at this index is a script.
@@ -60,7 +65,7 @@ enum Effect {
 }
 
 /// Classifies a command. `None` if not even its name is in `command`.
-fn effect(command: &[u8]) -> Option<Effect> {
+fn classify_command(command: &[u8]) -> Option<Effect> {
     let mut words = words(command);
     let mut name_buffer = [0; 12];
     let mut subcommand_buffer = [0; 12];
@@ -131,8 +136,8 @@ struct Session {
     head: Vec<u8>,
     /// The first byte of the current reply.
     reply_kind: u8,
-    sent: u64,
-    answered: u64,
+    commands_sent: u64,
+    replies_received: u64,
     /// Setup commands that wait for their reply, with their sequence numbers. They count only if
     /// they succeed.
     unconfirmed: VecDeque<(u64, Effect, Vec<u8>)>,
@@ -176,7 +181,10 @@ impl Session {
             bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
         self.head.extend_from_slice(first);
         if !rest.is_empty()
-            && matches!(effect(&self.head), Some(Effect::SendsScript(_) | Effect::Scans(_)))
+            && matches!(
+                classify_command(&self.head),
+                Some(Effect::SendsScript(_) | Effect::Scans(_))
+            )
         {
             self.head.extend_from_slice(
                 &rest[..rest.len().min(scripts::COMMAND_BYTES - self.head.len())],
@@ -187,11 +195,13 @@ impl Session {
     /// Invalidates a cursor that an earlier process issued, by replacing its last digit with a
     /// letter. The server then replies "invalid cursor". `bytes` have just been appended to `head`,
     /// at `offset`.
-    fn check_cursor(&mut self, bytes: &mut [u8], offset: usize) {
-        let Some(Effect::Scans(index)) = effect(&self.head) else { return };
-        let Some((scan, cursor, end)) = cursors::find(&self.head, index) else { return };
+    fn invalidate_stale_cursor(&mut self, bytes: &mut [u8], offset: usize) {
+        let Some(Effect::Scans(index)) = classify_command(&self.head) else { return };
+        let Some((scan, cursor, end)) = cursors::parse_scan_command(&self.head, index) else {
+            return;
+        };
         if let Some(last_digit) = (end - 1).checked_sub(offset).and_then(|at| bytes.get_mut(at))
-            && !self.cursors.admit(scan, cursor)
+            && !self.cursors.try_use(scan, cursor)
         {
             *last_digit = b'x';
         }
@@ -199,39 +209,39 @@ impl Session {
 
     fn record_command(&mut self) {
         // An empty line has no reply.
-        let Some(effect) =
-            effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing))
+        let Some(effect) = classify_command(&self.head)
+            .or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing))
         else {
             return;
         };
-        self.sent += 1;
+        self.commands_sent += 1;
         let scan = if let Effect::Scans(index) = effect {
-            cursors::find(&self.head, index).map(|(scan, ..)| scan)
+            cursors::parse_scan_command(&self.head, index).map(|(scan, ..)| scan)
         } else {
             None
         };
         match effect {
-            _ if !self.is_in_multi => self.cursors.sent(self.sent, scan),
-            Effect::EndsMulti | Effect::Resets => self.cursors.executed(self.sent),
+            _ if !self.is_in_multi => self.cursors.record_command(self.commands_sent, scan),
+            Effect::EndsMulti | Effect::Resets => self.cursors.record_exec(self.commands_sent),
             Effect::Multi | Effect::Watches(true) => {}
-            _ => self.cursors.queued(scan),
+            _ => self.cursors.record_queued(scan),
         }
         match effect {
             Effect::SendsScript(index) => {
                 let body = words(&self.head).nth(index).filter(|_| self.is_logged_in());
-                self.scripts.sent(body);
+                self.scripts.record_body(body);
             }
             Effect::NamesScripts(range) => words(&self.head)
                 .take(range.end)
                 .skip(range.start)
-                .for_each(|sha| self.scripts.named(sha)),
+                .for_each(|sha| self.scripts.record_digest(sha)),
             Effect::Multi => self.is_in_multi = true,
             Effect::EndsMulti if self.is_in_multi => {
                 self.is_in_multi = false;
                 self.is_watching = false;
             }
             Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
-            Effect::Blocks if !self.is_in_multi => self.last_blocking = self.sent,
+            Effect::Blocks if !self.is_in_multi => self.last_blocking = self.commands_sent,
             Effect::EnablesCaching => self.pinned_by = Some("client-side caching"),
             Effect::EndsTracking(reason) => self.untracked_by = Some(reason),
             Effect::Sets(_) | Effect::LogsIn
@@ -240,30 +250,30 @@ impl Session {
                 self.pinned_by = Some(TOO_MUCH_SETUP)
             }
             Effect::Sets(_) | Effect::LogsIn | Effect::Resets
-                if self.unconfirmed.len() >= 32 * MAX_SETUP_COMMANDS =>
+                if self.unconfirmed.len() >= MAX_UNCONFIRMED_COMMANDS =>
             {
                 self.pinned_by = Some(TOO_MUCH_SETUP);
             }
             Effect::Sets(_) | Effect::LogsIn => {
-                self.unconfirmed.push_back((self.sent, effect, self.head.clone()))
+                self.unconfirmed.push_back((self.commands_sent, effect, self.head.clone()))
             }
             Effect::Resets => {
                 self.is_in_multi = false;
                 self.is_watching = false;
-                self.unconfirmed.push_back((self.sent, effect, vec![]));
+                self.unconfirmed.push_back((self.commands_sent, effect, vec![]));
             }
             _ => {}
         }
     }
 
     fn record_reply(&mut self) {
-        self.answered += 1;
-        self.cursors.answered(self.answered);
-        if self.answered > self.sent {
+        self.replies_received += 1;
+        self.cursors.finish_reply(self.replies_received);
+        if self.replies_received > self.commands_sent {
             self.untracked_by = Some(UNKNOWN_PROTOCOL);
         }
         let Some((_, effect, command)) =
-            self.unconfirmed.pop_front_if(|(number, ..)| *number == self.answered)
+            self.unconfirmed.pop_front_if(|(number, ..)| *number == self.replies_received)
         else {
             return;
         };
@@ -288,7 +298,7 @@ fn is_error(kind: u8) -> bool {
 #[async_trait]
 impl SessionTracker for Session {
     fn connected(&mut self, epoch: u64) {
-        self.cursors.connected(epoch);
+        self.cursors.advance_epoch(epoch);
     }
 
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
@@ -303,7 +313,7 @@ impl SessionTracker for Session {
             };
             let head_length = self.head.len();
             self.extend_head(&bytes[position..position + taken]);
-            self.check_cursor(&mut bytes[position..position + taken], head_length);
+            self.invalidate_stale_cursor(&mut bytes[position..position + taken], head_length);
             position += taken;
             if self.commands.is_between_values() {
                 self.record_command();
@@ -324,7 +334,7 @@ impl SessionTracker for Session {
             };
             // A push message of client-side caching is not the reply to a command.
             if self.reply_kind != b'>' || self.pinned_by.is_none() {
-                self.cursors.read_reply(self.answered + 1, &bytes[..taken]);
+                self.cursors.read_reply(self.replies_received + 1, &bytes[..taken]);
                 if self.replies.is_between_values() {
                     self.record_reply();
                 }
@@ -336,10 +346,10 @@ impl SessionTracker for Session {
     fn mobility(&self) -> SessionMobility {
         match self.pinned_by.or(self.untracked_by) {
             Some(reason) => SessionMobility::Pinned(reason),
-            None if self.answered < self.last_blocking => {
+            None if self.replies_received < self.last_blocking => {
                 SessionMobility::Pinned("blocking commands")
             }
-            None if self.answered == self.sent
+            None if self.replies_received == self.commands_sent
                 && self.replies.is_between_values()
                 && self.is_between_transactions() =>
             {
@@ -354,7 +364,7 @@ impl SessionTracker for Session {
         _: &mut dyn Duplex,
         _: &PasswordVerifiers,
     ) -> Result<(), PinReason> {
-        self.scripts.commands().map(|loads| self.script_loads = loads)
+        self.scripts.load_commands().map(|loads| self.script_loads = loads)
     }
 
     async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason> {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const MB: u64 = 1 << 20;
 const MAX_MEMORY: &str = "maxmemory";
 
-pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
+pub(super) fn resource_needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
     let bytes = settings.get(MAX_MEMORY).and_then(|value| parse_size(value));
     bytes
         .map(|bytes| ResourceNeed { bytes, resource: Resource::Memory, settings: vec![MAX_MEMORY] })
@@ -41,7 +41,7 @@ pub(super) fn restore_warning(
 }
 
 /// Warns if these settings lower `maxmemory` to near or below the memory use in `info`.
-pub(super) fn lowered_limit(
+pub(super) fn lowered_limit_warning(
     info: &Info,
     settings: &BTreeMap<String, String>,
     evicts: bool,
@@ -119,7 +119,7 @@ mod tests {
         ] {
             let info =
                 Info::parse(&format!("used_memory:{}\r\nmaxmemory:{}\r\n", 100 * MB, now * MB));
-            let warning = lowered_limit(
+            let warning = lowered_limit_warning(
                 &info,
                 &BTreeMap::from([(MAX_MEMORY.to_string(), wanted.to_string())]),
                 evicts,
@@ -136,7 +136,7 @@ mod tests {
     fn a_server_leaves_room_for_others() {
         let chosen = recommended(&ResourceShare { memory_bytes: 4 << 30, disk_bytes: 1, cpus: 1 });
         assert_eq!((chosen[0].name.as_str(), chosen[0].value.as_str()), ("maxmemory", "3GB"));
-        let needs = needs(&chosen.into_iter().map(|r| (r.name, r.value)).collect());
+        let needs = resource_needs(&chosen.into_iter().map(|r| (r.name, r.value)).collect());
         assert_eq!((needs[0].bytes, needs[0].resource), (3 << 30, Resource::Memory));
     }
 }

@@ -28,7 +28,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const MAX_LINE_BYTES: usize = 1024;
 
 /// Receives the header when the snapshot has been read to its end and is intact.
-pub(super) type Outcome = Arc<OnceLock<Header>>;
+pub(super) type VerifiedHeader = Arc<OnceLock<Header>>;
 
 /// How the end of the snapshot is recognized.
 enum Framing {
@@ -37,16 +37,18 @@ enum Framing {
     Length(u64),
 }
 
+/// Reads the RDB file from a replication connection, and verifies it on the way.
 pub(super) struct SnapshotStream {
     connection: KeepAliveReader,
     buffer: Box<[u8]>,
+    /// `buffer[start..end]` has the bytes that were received and not consumed yet.
     start: usize,
     end: usize,
     framing: Framing,
     /// Whether the last byte of the file has been received.
     is_complete: bool,
     verifier: RdbVerifier,
-    outcome: Outcome,
+    verified_header: VerifiedHeader,
     progress: Progress,
 }
 
@@ -58,7 +60,7 @@ impl SnapshotStream {
         (user, password): (&str, &Secret),
         keep_alive_interval: Duration,
         progress: Progress,
-        outcome: Outcome,
+        verified_header: VerifiedHeader,
     ) -> io::Result<SnapshotStream> {
         let connection = UnixStream::connect(socket)?;
         connection.set_read_timeout(Some(SILENCE_TIMEOUT))?;
@@ -71,7 +73,7 @@ impl SnapshotStream {
             framing: Framing::Length(0),
             is_complete: false,
             verifier: RdbVerifier::default(),
-            outcome,
+            verified_header,
             progress,
         };
         stream.run_command(&["AUTH", user, password.reveal()])?;
@@ -90,7 +92,7 @@ impl SnapshotStream {
     pub fn begin(mut self) -> io::Result<SnapshotStream> {
         self.send(&["SYNC"])?;
         self.framing = self.read_announcement()?;
-        self.take_early_bytes();
+        self.account_for_buffered_bytes();
         Ok(self)
     }
 
@@ -106,7 +108,7 @@ impl SnapshotStream {
     fn run_command(&mut self, words: &[&str]) -> io::Result<()> {
         self.send(words)?;
         let reply = self.read_line()?;
-        if reply.starts_with('+') { Ok(()) } else { Err(refused(words[0], &reply)) }
+        if reply.starts_with('+') { Ok(()) } else { Err(rejection_error(words[0], &reply)) }
     }
 
     fn read_line(&mut self) -> io::Result<String> {
@@ -140,12 +142,12 @@ impl SnapshotStream {
             Some(marker) => marker.as_bytes().try_into().ok().map(Framing::Marker),
             None => line.strip_prefix('$').and_then(|n| n.parse().ok()).map(Framing::Length),
         };
-        framing.ok_or_else(|| refused("SYNC", &line))
+        framing.ok_or_else(|| rejection_error("SYNC", &line))
     }
 
     /// Accounts for the bytes after the announcement that are in the buffer already. They may be
     /// the whole file.
-    fn take_early_bytes(&mut self) {
+    fn account_for_buffered_bytes(&mut self) {
         let early = (self.end - self.start) as u64;
         if let Framing::Length(announced) = &mut self.framing {
             self.end -= early.saturating_sub(*announced) as usize;
@@ -204,7 +206,7 @@ impl SnapshotStream {
         }
     }
 
-    fn advance(&mut self) -> io::Result<()> {
+    fn receive_more(&mut self) -> io::Result<()> {
         match self.framing {
             Framing::Marker(_) => {
                 self.fill(BUFFER_BYTES)?;
@@ -229,12 +231,12 @@ impl SnapshotStream {
         };
         let header = self.verifier.verdict().map_err(damaged)?;
         // A repeated read at the end would set the same header.
-        let _ = self.outcome.set(header);
+        let _ = self.verified_header.set(header);
         Ok(0)
     }
 }
 
-fn refused(command: &str, reply: &str) -> io::Error {
+fn rejection_error(command: &str, reply: &str) -> io::Error {
     io::Error::other(format!(
         "the server rejected {command}: {}",
         mainstay_model::error::sanitize(reply)
@@ -247,7 +249,7 @@ impl Read for SnapshotStream {
             if self.is_complete {
                 return self.finish();
             }
-            self.advance()?;
+            self.receive_more()?;
         }
         let n = self.available_bytes().min(out.len());
         let chunk = &self.buffer[self.start..self.start + n];
@@ -275,7 +277,10 @@ mod tests {
 
     /// Acts as a server that accepts a login and two `REPLCONF`s, sends `bytes` in pieces, and
     /// closes the connection.
-    fn read_from_server_that_sends(bytes: Vec<u8>, piece: usize) -> (io::Result<Vec<u8>>, Outcome) {
+    fn read_from_server_that_sends(
+        bytes: Vec<u8>,
+        piece: usize,
+    ) -> (io::Result<Vec<u8>>, VerifiedHeader) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("s");
         let listener = UnixListener::bind(&path).unwrap();
@@ -290,13 +295,13 @@ mod tests {
                 let _ = connection.write_all(chunk);
             }
         });
-        let outcome = Outcome::default();
+        let verified_header = VerifiedHeader::default();
         let stream = SnapshotStream::connect(
             &path,
             ("u", &Secret::new("p")),
             Duration::from_secs(20),
             Progress::default(),
-            outcome.clone(),
+            verified_header.clone(),
         );
         let stream = stream.and_then(SnapshotStream::begin);
         let read = stream.and_then(|mut stream| {
@@ -304,7 +309,7 @@ mod tests {
             stream.read_to_end(&mut all).map(|_| all)
         });
         server.join().unwrap();
-        (read, outcome)
+        (read, verified_header)
     }
 
     const MARKER: &[u8] = b"0123456789abcdef0123456789abcdef01234567";
@@ -316,9 +321,9 @@ mod tests {
     #[test]
     fn the_mark_is_no_part_of_the_file() {
         for piece in [1 << 20, 65_536, 4_099] {
-            let (read, outcome) = read_from_server_that_sends(marked(&file()), piece);
+            let (read, verified_header) = read_from_server_that_sends(marked(&file()), piece);
             assert!(read.unwrap() == file(), "{piece}");
-            assert_eq!(outcome.get().unwrap().first, Some((0, 2)));
+            assert_eq!(verified_header.get().unwrap().first_database, Some((0, 2)));
         }
         let (read, _) = read_from_server_that_sends(marked(&file()[600_000..]), 7);
         let message = read.unwrap_err().to_string();
@@ -329,18 +334,19 @@ mod tests {
     fn a_length_ends_the_file_too() {
         let sent = [format!("${}\r\n", file().len()).as_bytes(), &file(), b"*1\r\n$4\r\nPING\r\n"]
             .concat();
-        let (read, outcome) = read_from_server_that_sends(sent, 10_000);
+        let (read, verified_header) = read_from_server_that_sends(sent, 10_000);
         assert!(read.unwrap() == file());
-        assert!(outcome.get().is_some());
+        assert!(verified_header.get().is_some());
     }
 
     #[test]
     fn a_connection_that_ends_early_is_no_end_of_the_file() {
         let whole = marked(&file());
         for cut in [3, 47, 60, 1000, whole.len() / 2, whole.len() - MARKER_BYTES, whole.len() - 1] {
-            let (read, outcome) = read_from_server_that_sends(whole[..cut].to_vec(), 1 << 20);
+            let (read, verified_header) =
+                read_from_server_that_sends(whole[..cut].to_vec(), 1 << 20);
             assert_eq!(read.unwrap_err().kind(), io::ErrorKind::UnexpectedEof, "{cut}");
-            assert!(outcome.get().is_none());
+            assert!(verified_header.get().is_none());
         }
     }
 
@@ -348,9 +354,9 @@ mod tests {
     fn a_flipped_bit_and_a_refusal_are_told() {
         let mut flipped = file();
         flipped[300_000] ^= 1;
-        let (read, outcome) = read_from_server_that_sends(marked(&flipped), 1 << 20);
+        let (read, verified_header) = read_from_server_that_sends(marked(&flipped), 1 << 20);
         assert!(read.unwrap_err().to_string().contains("checksum"));
-        assert!(outcome.get().is_none());
+        assert!(verified_header.get().is_none());
         let (read, _) = read_from_server_that_sends(
             b"-NOMASTERLINK Can't SYNC while not connected with my master\r\n".to_vec(),
             100,

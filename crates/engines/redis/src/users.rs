@@ -2,8 +2,8 @@
 //! gets them from its plan.
 
 use crate::{
-    RedisFamily, accounts::apply_acl, config::access_spec, connect::admin_session_if_running,
-    names::USER,
+    RedisFamily, accounts::apply_acl, config::acl_file, connect::admin_session_if_running,
+    names::DEFAULT_USER,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
@@ -23,7 +23,7 @@ impl UserManager for RedisFamily {
                 && text.len() <= 255
                 && !text.contains(|c: char| c.is_whitespace() || c.is_control())
         };
-        if is_mainstay_name(&user.name) || user.name == USER {
+        if is_mainstay_name(&user.name) || user.name == DEFAULT_USER {
             return Err(reserved(&user.name));
         }
         if !is_one_word(&user.name) {
@@ -80,7 +80,7 @@ impl UserManager for RedisFamily {
 
     /// Writes the file first, so that a restart in between cannot bring an old password back.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
-        node.put_files(vec![access_spec(node)]).await?;
+        node.put_files(vec![acl_file(node)]).await?;
         let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         apply_acl(&mut session, node).await?;
         match node.plan.accounts.find(name) {

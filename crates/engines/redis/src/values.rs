@@ -6,6 +6,9 @@ use mainstay_engine_support::{migrating::sanitize_server_message, version_key};
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use redis::{RedisResult, Value, cmd, pipe};
 
+/// The reply of `PEXPIRETIME` and `PTTL` for a key that does not exist.
+const NO_SUCH_KEY: i64 = -2;
+
 pub(super) type Key = Vec<u8>;
 
 pub(super) struct StoredValue {
@@ -29,9 +32,9 @@ pub(super) struct Server {
 
 impl Server {
     pub async fn new(mut session: Session) -> Result<Server> {
-        let before = now();
+        let before = now_millis();
         let info = session.info().await?;
-        let after = now();
+        let after = now_millis();
         let clock = info.number::<i64>("server_time_usec").map_or(before, |micros| micros / 1000);
         Ok(Server {
             session,
@@ -51,7 +54,7 @@ impl Server {
     /// that no TTL is delayed by a large value.
     pub async fn read(&mut self, keys: &[Key]) -> Result<Vec<Option<StoredValue>>> {
         let (expiry_command, base_time) =
-            if self.is_7_or_later { ("PEXPIRETIME", 0) } else { ("PTTL", now()) };
+            if self.is_7_or_later { ("PEXPIRETIME", 0) } else { ("PTTL", now_millis()) };
         let mut pipeline = pipe();
         for key in keys {
             pipeline.cmd(expiry_command).arg(key);
@@ -63,7 +66,7 @@ impl Server {
             self.session.query_pipeline("reading the keys", &pipeline).await?;
         let mut rest = times.split_off(keys.len()).into_iter();
         let stored = |time| match (time, rest.next(), rest.next()) {
-            (Value::Int(-2), ..) | (_, _, Some(Value::Nil)) => Ok(None),
+            (Value::Int(NO_SUCH_KEY), ..) | (_, _, Some(Value::Nil)) => Ok(None),
             (Value::Int(time), Some(Value::SimpleString(kind)), Some(Value::BulkString(dump))) => {
                 Ok(Some(StoredValue {
                     kind,
@@ -105,8 +108,8 @@ impl Server {
         let key = shown_key(&keys[i]);
         let kind = values[i].as_ref().map_or("none".into(), |value| sanitize(&value.kind));
         Err(match e.code() {
-            Some("OOM") => no_room(),
-            _ if self.is_dragonfly && e.detail() == Some("Out of memory") => no_room(),
+            Some("OOM") => out_of_memory_error(),
+            _ if self.is_dragonfly && e.detail() == Some("Out of memory") => out_of_memory_error(),
             _ => Error::failed(
                 ErrorCode::EngineRefused,
                 format!("the cluster refuses the key {key} of type {kind}: {}", sanitize_server_message(&e.to_string())),
@@ -120,7 +123,7 @@ pub(super) fn is_7_or_later(info: &Info) -> bool {
     info.text("redis_version").is_none_or(|version| version_key(version) >= vec![7])
 }
 
-pub(super) fn no_room() -> Error {
+pub(super) fn out_of_memory_error() -> Error {
     Error::conflict(
         ErrorCode::NoRoom,
         "the keys do not fit into the memory of the cluster; raise its setting maxmemory",
@@ -132,6 +135,6 @@ pub(super) fn shown_key(key: &[u8]) -> String {
 }
 
 /// Returns the current time in milliseconds since 1970.
-pub(super) fn now() -> i64 {
+pub(super) fn now_millis() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }

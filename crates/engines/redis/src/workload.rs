@@ -2,10 +2,10 @@
 
 use crate::{
     RedisFamily,
-    browse::describe,
+    browse::describe_keys,
     connect::admin_session,
     info::Info,
-    names::{ADMIN, REPLICATION},
+    names::{ADMIN_USER, REPLICATION_USER},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -49,7 +49,7 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
     };
     let flags = text("flags")?;
     let user = text("user")
-        .filter(|user| ![ADMIN, REPLICATION, "(superuser)"].contains(&user.as_str()))?;
+        .filter(|user| ![ADMIN_USER, REPLICATION_USER, "(superuser)"].contains(&user.as_str()))?;
     Some(DbSession {
         node: node.plan.name.clone(),
         id: text("id")?.parse().ok()?,
@@ -62,7 +62,8 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
             _ if flags.contains('b') => DbSessionState::Active,
             _ if flags.contains('x') => DbSessionState::IdleInTransaction,
             _ => DbSessionState::Idle,
-        }.into(),
+        }
+        .into(),
         wait: flags.contains('b').then(|| "blocking command".into()),
         seconds: text("idle")?.parse().ok()?,
         transaction_seconds: None,
@@ -136,16 +137,18 @@ impl WorkloadInspector for RedisFamily {
                     .await?;
                 cursor = next;
                 scanned += keys.len() as u64;
-                largest.items.extend(describe(&mut session, &keys).await?.into_iter().map(|key| {
-                    let size_bytes = key.size_bytes.unwrap_or_default();
-                    LargeItem {
-                        database: database.to_string(),
-                        name: Some(key.name),
-                        kind: key.kind,
-                        size_bytes,
-                        rows: None,
-                    }
-                }));
+                largest.items.extend(describe_keys(&mut session, &keys).await?.into_iter().map(
+                    |key| {
+                        let size_bytes = key.size_bytes.unwrap_or_default();
+                        LargeItem {
+                            database: database.to_string(),
+                            name: Some(key.name),
+                            kind: key.kind,
+                            size_bytes,
+                            rows: None,
+                        }
+                    },
+                ));
                 // `SCAN` can return a key twice.
                 let mut listed = HashSet::new();
                 largest

@@ -20,8 +20,8 @@ use std::{
 };
 
 /// A copy of the file from before the last repair, in the data directory.
-const COPY: &str = "appendonly.before-repair";
-const UNFINISHED_COPY: &str = "appendonly.before-repair.part";
+const COPY_FILE: &str = "appendonly.before-repair";
+const UNFINISHED_COPY_FILE: &str = "appendonly.before-repair.part";
 /// KeyDB's file begins with a snapshot, and may end with its checksum, which can have zeros.
 const CHECKSUM_BYTES: u64 = 8;
 const BLOCK_BYTES: u64 = 64 << 10;
@@ -47,7 +47,7 @@ pub(super) async fn repair(node: &Node) -> Result<()> {
 
 /// Returns a notice about the last repair, for as long as its copy exists.
 pub(super) fn repair_notice(node: &Node) -> Option<String> {
-    let copy = node.paths.data.join(COPY);
+    let copy = node.paths.data.join(COPY_FILE);
     files::is_file(&copy).then(|| {
         format!(
             "its append-only file ended with zero bytes, as after a power failure, and Mainstay removed them; the last writes before \
@@ -77,12 +77,12 @@ fn truncate_zeros(aof: &Path, data: &Path) -> io::Result<()> {
     if length - end <= tolerated {
         return Ok(());
     }
-    let unfinished = data.join(UNFINISHED_COPY);
+    let unfinished = data.join(UNFINISHED_COPY_FILE);
     if let Err(e) = write_copy(&mut file, &unfinished) {
         files::remove_file(&unfinished).ok();
         return Err(e);
     }
-    files::rename(&unfinished, data.join(COPY))?;
+    files::rename(&unfinished, data.join(COPY_FILE))?;
     files::open(data)?.sync_all()?;
     let writable = files::open_rw(aof)?;
     writable.set_len(end)?;
@@ -135,7 +135,7 @@ mod tests {
             let expected = if is_cut { content.as_bytes() } else { before.as_slice() };
             assert_eq!(std::fs::read(&aof).unwrap(), expected, "{content:?} {zeros}");
             assert_eq!(
-                std::fs::read(directory.path().join(COPY)).ok(),
+                std::fs::read(directory.path().join(COPY_FILE)).ok(),
                 is_cut.then_some(before),
                 "{content:?} {zeros}"
             );

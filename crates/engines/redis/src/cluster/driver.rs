@@ -14,7 +14,7 @@ use mainstay_model::{backup::Check, shard::HashSlots};
 #[async_trait]
 impl Sharding for RedisFamily {
     async fn check_conversion(&self, node: &Node) -> Result<()> {
-        merge::check_only_database_0(&admin_session(node).await?.info().await?, "the cluster")
+        merge::require_only_database_0(&admin_session(node).await?.info().await?, "the cluster")
     }
 
     async fn prepare_conversion(&self, node: &Node) -> Result<()> {
@@ -23,7 +23,7 @@ impl Sharding for RedisFamily {
     }
 
     async fn assign_slots(&self, node: &Node, slots: &HashSlots) -> Result<()> {
-        membership::claim(node, slots).await
+        membership::assign_slots(node, slots).await
     }
 
     async fn meet(&self, node: &Node) -> Result<()> {
@@ -43,7 +43,7 @@ impl Sharding for RedisFamily {
     }
 
     async fn incoming_slots(&self, node: &Node) -> Result<HashSlots> {
-        moving::incoming(node).await
+        moving::incoming_slots(node).await
     }
 
     async fn move_slots(
@@ -57,7 +57,7 @@ impl Sharding for RedisFamily {
     }
 
     async fn close_slots(&self, node: &Node) -> Result<()> {
-        moving::close(node).await
+        moving::close_open_slots(node).await
     }
 
     async fn end_move(&self, node: &Node) -> Result<()> {
@@ -78,6 +78,7 @@ impl Sharding for RedisFamily {
     }
 
     async fn query_slot(&self, node: &Node, query: &str) -> Result<Option<u16>> {
-        slot::of_command(&mut admin_session(node).await?, &crate::command::words(query)?).await
+        slot::of_command(&mut admin_session(node).await?, &crate::command::split_words(query)?)
+            .await
     }
 }

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 /// The prefix of the key that keeps the older of two conflicting values.
 const CONFLICT_PREFIX: &str = "mainstay-conflict:";
-const NAMED_CONFLICTS: usize = 5;
+const MAX_LISTED_CONFLICTS: usize = 5;
 
 /// A key with its value, as `DUMP` returns it.
 pub(super) struct DumpedKey {
@@ -50,18 +50,22 @@ async fn query_importing<T: FromRedisValue>(target: &mut Session, command: &Cmd)
 }
 
 /// Returns the memory that the key takes, or `None` if the target does not have it.
-pub(super) async fn size(target: &mut Session, key: &Key) -> Result<Option<u64>> {
+pub(super) async fn memory_usage(target: &mut Session, key: &Key) -> Result<Option<u64>> {
     query_importing(target, cmd("MEMORY").arg("USAGE").arg(key)).await
 }
 
-pub(super) async fn dump(target: &mut Session, key: &Key) -> Result<Option<DumpedKey>> {
+pub(super) async fn dump_at_target(target: &mut Session, key: &Key) -> Result<Option<DumpedKey>> {
     let expires: i64 = query_importing(target, cmd("PEXPIRETIME").arg(key)).await?;
     let value: Option<Vec<u8>> = query_importing(target, cmd("DUMP").arg(key)).await?;
     Ok(value.map(|value| DumpedKey { key: key.clone(), expires: expires.max(0), value }))
 }
 
 /// Writes the value under `name`, unless that key exists. Returns whether it was written.
-pub(super) async fn restore(target: &mut Session, name: &Key, dumped: &DumpedKey) -> Result<bool> {
+pub(super) async fn restore_if_absent(
+    target: &mut Session,
+    name: &Key,
+    dumped: &DumpedKey,
+) -> Result<bool> {
     let mut restore = cmd("RESTORE-ASKING");
     restore.arg(name).arg(dumped.expires).arg(&dumped.value).arg("ABSTTL");
     let replies = target.query_each("writing a key", vec![restore], &["BUSYKEY"]).await?;
@@ -69,7 +73,7 @@ pub(super) async fn restore(target: &mut Session, name: &Key, dumped: &DumpedKey
 }
 
 /// Whether the source's value of the key contains all of `older`, the target's value.
-pub(super) async fn is_contained(
+pub(super) async fn is_contained_in_source(
     source: &mut Session,
     target: &mut Session,
     older: &DumpedKey,
@@ -123,7 +127,7 @@ async fn has_elements(
 
 /// Stores the value under another name in the same slot, so that it moves with its key.
 pub(super) async fn save_conflicting_value(target: &mut Session, older: &DumpedKey) -> Result<()> {
-    restore(target, &conflict_name(older), older).await.map(drop)
+    restore_if_absent(target, &conflict_name(older), older).await.map(drop)
 }
 
 /// Returns a key name in the same slot. The same value gets the same name, so a repeated attempt
@@ -141,12 +145,13 @@ fn conflict_name(older: &DumpedKey) -> Key {
 
 /// Fails with a report of the `keys` whose older values were saved under other names, if there are
 /// any.
-pub(super) fn report_conflicts(keys: &[Key]) -> Result<()> {
+pub(super) fn require_no_conflicts(keys: &[Key]) -> Result<()> {
     if keys.is_empty() {
         return Ok(());
     }
-    let names: Vec<String> = keys.iter().take(NAMED_CONFLICTS).map(|key| shown_key(key)).collect();
-    let more = if keys.len() > NAMED_CONFLICTS { ", …" } else { "" };
+    let names: Vec<String> =
+        keys.iter().take(MAX_LISTED_CONFLICTS).map(|key| shown_key(key)).collect();
+    let more = if keys.len() > MAX_LISTED_CONFLICTS { ", …" } else { "" };
     let message = format!(
         "{} had two different values after a move of slots was interrupted: {}{more}. The value that clients used last has kept the \
          name. The other value is in a key named {CONFLICT_PREFIX}*:NAME; compare the two, then delete that key",

@@ -1,6 +1,6 @@
 //! Adds nodes to a cluster, changes their roles, and removes them.
 
-use super::{BUS_OFFSET, NODES_FILE, others, peer_with_port, table::Table};
+use super::{BUS_OFFSET, NODES_FILE, peer_with_port, peers, table::Table};
 use crate::{
     connect::{Session, admin_session, peer_admin_session},
     restore::{has_aof, wait_for_aof_rewrite},
@@ -32,7 +32,7 @@ fn nodes_file(node: &Node) -> PathBuf {
 
 /// Fails if the node has slots but no append-only file. It would start as an empty primary, and its
 /// replicas would copy that.
-pub(crate) async fn refuse_without_aof(node: &Node) -> Result<()> {
+pub(crate) async fn require_aof_if_slots_owned(node: &Node) -> Result<()> {
     let Ok(nodes) = unblocked::read_to_string(nodes_file(node)).await else { return Ok(()) };
     let has_slots = Table::parse(&nodes).is_ok_and(|table| !table.myself().slots.is_empty());
     if has_slots && !has_aof(&node.paths.data) {
@@ -58,7 +58,7 @@ pub(super) async fn prepare_conversion(node: &Node) -> Result<()> {
 
 /// Assigns the slots to the node. At its first start, the server has claimed the slots of its keys
 /// already.
-pub(super) async fn claim(node: &Node, slots: &HashSlots) -> Result<()> {
+pub(super) async fn assign_slots(node: &Node, slots: &HashSlots) -> Result<()> {
     let mut session = admin_session(node).await?;
     let table = Table::read(&mut session).await?;
     let foreign = table.myself().slots.without(slots);
@@ -108,7 +108,7 @@ pub(super) async fn meet(node: &Node, session: &mut Session) -> Result<()> {
     session
         .query_each(
             "meeting the other nodes",
-            others(node).iter().filter(|peer| !is_known(peer)).map(meet_command).collect(),
+            peers(node).iter().filter(|peer| !is_known(peer)).map(meet_command).collect(),
             &[],
         )
         .await
@@ -163,6 +163,7 @@ pub(super) async fn follow(node: &Node, primary: &ClusterPeer) -> Result<()> {
 /// so only it can give a slot back to a shard that has lost it.
 pub(super) async fn take_over(node: &Node, force: bool) -> Result<()> {
     let mut session = admin_session(node).await?;
+    // Each element is one attempt, with its option of `CLUSTER FAILOVER`.
     let options: Vec<Option<&str>> = if force {
         vec![Some("FORCE"), Some("TAKEOVER")]
     } else {

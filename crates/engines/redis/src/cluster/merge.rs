@@ -8,7 +8,7 @@ use crate::{
     flavour::Flavour,
     info::Info,
     key_counts::hashes_not_loaded,
-    names::DUMP,
+    names::DUMP_FILE,
     restore::run_check_rdb,
 };
 use mainstay_drivers::{Result, engine::Node, files::unblocked, sharding::RestoredShard};
@@ -21,6 +21,8 @@ use std::time::Duration;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 const KEYS_AT_ONCE: usize = 2000;
 
+/// Loads the snapshots of `parts`, and keeps the keys of `slots`, or all keys for `None`. The
+/// server has loaded the first part at its start.
 pub(super) async fn merge(
     flavour: &Flavour,
     node: &Node,
@@ -28,17 +30,17 @@ pub(super) async fn merge(
     slots: Option<&HashSlots>,
 ) -> Result<Vec<Check>> {
     let mut session = admin_session_with_timeout(node, LOAD_TIMEOUT).await?;
-    let dump = node.paths.data.join(DUMP);
+    let dump = node.paths.data.join(DUMP_FILE);
     let mut problems = vec![];
     for (i, RestoredShard { directory, facts: backup }) in parts.iter().enumerate() {
         if i > 0 {
             let incomplete = |_| {
                 Error::integrity(format!(
-                    "the backup has no {DUMP} of {}, so it is not complete",
+                    "the backup has no {DUMP_FILE} of {}, so it is not complete",
                     backup.node
                 ))
             };
-            unblocked::rename(directory.join(DUMP), &dump).await.map_err(incomplete)?;
+            unblocked::rename(directory.join(DUMP_FILE), &dump).await.map_err(incomplete)?;
             remove_dir(directory).await?;
             let file_check = run_check_rdb(flavour.name, node).await?;
             if file_check.failed() {
@@ -59,7 +61,7 @@ pub(super) async fn merge(
             + hashes_not_loaded(&String::from_utf8_lossy(&log));
         problems.extend(count_mismatch(&backup.node, loaded, backup.exact.get("keys.db0")));
         let Some(slots) = slots else { continue };
-        check_only_database_0(&info, "the backup")?;
+        require_only_database_0(&info, "the backup")?;
         if backup.slots.as_ref().is_none_or(|backup_slots| !backup_slots.without(slots).is_empty())
         {
             delete_keys_outside(&mut session, slots).await?;
@@ -90,7 +92,7 @@ fn count_mismatch(source: &str, loaded: u64, counted: Option<&u64>) -> Option<St
 }
 
 /// Fails if the server has keys outside database 0. `subject` names their owner in the error.
-pub(super) fn check_only_database_0(info: &Info, subject: &str) -> Result<()> {
+pub(super) fn require_only_database_0(info: &Info, subject: &str) -> Result<()> {
     let Some((db, keys)) = info.keyspace().into_iter().find(|(db, _)| *db != 0) else {
         return Ok(());
     };

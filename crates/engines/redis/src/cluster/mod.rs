@@ -40,17 +40,17 @@ pub(crate) fn is_member(node: &Node) -> bool {
     node.plan.shard.is_some() && node.exposure == Exposure::Served
 }
 
-fn others(node: &Node) -> &[ClusterPeer] {
+fn peers(node: &Node) -> &[ClusterPeer] {
     node.plan.shard.as_ref().map_or(&[], |shard| &shard.others)
 }
 
 /// Returns the peer with this port. No two nodes of a cluster have the same port.
 pub(crate) fn peer_with_port(node: &Node, port: u16) -> Option<&ClusterPeer> {
-    others(node).iter().find(|other| other.port == port)
+    peers(node).iter().find(|other| other.port == port)
 }
 
 /// Returns the configuration lines for cluster mode.
-pub(crate) fn lines(node: &Node) -> Vec<Line> {
+pub(crate) fn config_lines(node: &Node) -> Vec<Line> {
     let address = node.plan.address.to_string();
     let for_clients =
         node.plan.endpoint.as_ref().map_or(address.clone(), |endpoint| endpoint.host.clone());
@@ -86,7 +86,7 @@ pub(crate) async fn observe(
         .arg("NODES")
         .cmd("CONFIG")
         .arg("GET")
-        .arg(move_settings::NAMES.as_slice());
+        .arg(move_settings::PROBED_SETTINGS.as_slice());
     let (state, nodes, settings): (String, String, BTreeMap<String, String>) =
         pipeline.query_async(connection).await.ok()?;
     let table = Table::parse(&nodes).ok()?;
@@ -106,11 +106,11 @@ pub(crate) async fn observe(
         memory_bytes: used.next_multiple_of(1 << 20),
         memory_limit_bytes: info.number("maxmemory").filter(|limit| *limit > 0),
         is_up: Info::parse(&state).is("cluster_state", "ok"),
-        view: table.view(),
+        view: table.topology_digest(),
         knows_former_nodes: table
             .former_nodes(|port| peer_with_port(node, port).is_some())
             .next()
             .is_some(),
-        has_move_settings: move_settings::are_set(&settings),
+        has_move_settings: move_settings::has_move_settings(&settings),
     })
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const NODE_TIMEOUT_SETTING: &str = "cluster-node-timeout";
 const MIN_REPLICAS_SETTING: &str = "min-replicas-to-write";
-pub(super) const NAMES: [&str; 2] = [NODE_TIMEOUT_SETTING, MIN_REPLICAS_SETTING];
+pub(super) const PROBED_SETTINGS: [&str; 2] = [NODE_TIMEOUT_SETTING, MIN_REPLICAS_SETTING];
 /// A key arrives as one command, which these settings limit.
 const SIZE_LIMITS: [&str; 2] = ["client-query-buffer-limit", "proto-max-bulk-len"];
 const NO_SIZE_LIMIT: u64 = 1 << 40;
@@ -22,8 +22,9 @@ const NO_SIZE_LIMIT: u64 = 1 << 40;
 const TOO_MANY_REPLICAS: u32 = 1000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether a node still has the settings of a move. `settings` are its values of [`NAMES`].
-pub(super) fn are_set(settings: &BTreeMap<String, String>) -> bool {
+/// Whether a node still has the settings of a move. `settings` are its values of
+/// [`PROBED_SETTINGS`].
+pub(super) fn has_move_settings(settings: &BTreeMap<String, String>) -> bool {
     let differs = |name: &str, usual: &str| settings.get(name).is_some_and(|value| value != usual);
     differs(NODE_TIMEOUT_SETTING, &NODE_TIMEOUT.as_millis().to_string())
         || differs(MIN_REPLICAS_SETTING, "0")
@@ -58,7 +59,7 @@ pub(super) async fn allow_large_key(node: &Node, extra: Duration) {
     send_to_all(node, &change).await;
 }
 
-pub(super) async fn end_large_key(node: &Node) -> Result<()> {
+pub(super) async fn reset_large_key_limits(node: &Node) -> Result<()> {
     send_to_all(node, &reset_limits_command(node)?).await;
     Ok(())
 }
@@ -73,7 +74,7 @@ pub(super) async fn reset_all(node: &Node) -> Result<()> {
 fn reset_limits_command(node: &Node) -> Result<Cmd> {
     let mut change = cmd("CONFIG");
     change.arg("SET").arg(NODE_TIMEOUT_SETTING).arg(NODE_TIMEOUT.as_millis().to_string());
-    for setting in parameters::wanted("no", &node.plan.settings)?
+    for setting in parameters::desired_settings("no", &node.plan.settings)?
         .iter()
         .filter(|setting| SIZE_LIMITS.contains(&setting.name))
     {
@@ -112,7 +113,7 @@ mod tests {
                 (NODE_TIMEOUT_SETTING.into(), node_timeout.into()),
                 (MIN_REPLICAS_SETTING.into(), min_replicas.into()),
             ]);
-            assert_eq!(are_set(&settings), expected, "{node_timeout} {min_replicas}");
+            assert_eq!(has_move_settings(&settings), expected, "{node_timeout} {min_replicas}");
         }
     }
 }

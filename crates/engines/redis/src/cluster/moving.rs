@@ -1,6 +1,9 @@
 //! Moves slots between primaries, key by key. While a slot is open, the source redirects clients to
 //! the target for each key that it does not have, so a move can be interrupted and continued at any
 //! point.
+//!
+//! A slot is *open* while it is in the state `MIGRATING` at the source or `IMPORTING` at the
+//! target.
 
 use super::{
     move_settings,
@@ -20,7 +23,7 @@ use redis::cmd;
 const SLOTS_AT_ONCE: usize = 16;
 
 /// Returns the slots that the node imports, or has keys of without owning them.
-pub(super) async fn incoming(node: &Node) -> Result<HashSlots> {
+pub(super) async fn incoming_slots(node: &Node) -> Result<HashSlots> {
     let mut session = admin_session(node).await?;
     let table = Table::read(&mut session).await?;
     let foreign = HashSlots::all().without(&table.myself().slots);
@@ -37,7 +40,7 @@ pub(super) async fn incoming(node: &Node) -> Result<HashSlots> {
 }
 
 /// Ends the importing or migrating state of all slots of the node.
-pub(super) async fn close(node: &Node) -> Result<()> {
+pub(super) async fn close_open_slots(node: &Node) -> Result<()> {
     let mut session = admin_session(node).await?;
     let open: Vec<u16> = Table::read(&mut session).await?.myself().open_slots().iter().collect();
     set_slots(&mut session, &open, &["STABLE"]).await.map_err(classify_refusal)

@@ -1,6 +1,6 @@
 //! One side of a move of slots: a primary and its replicas.
 
-use super::{move_settings, others, peer_with_port, table::Table};
+use super::{move_settings, peer_with_port, peers, table::Table};
 use crate::{
     connect::{Session, peer_admin_session},
     info::Info,
@@ -42,7 +42,7 @@ impl Primary {
     pub async fn new(name: &str, mut session: Session) -> Result<Primary> {
         let table = Table::read(&mut session).await?;
         if !table.myself().is_primary() {
-            return Err(demoted(name));
+            return Err(not_primary_error(name));
         }
         let run_id = session.info().await?.text("run_id").map(String::from);
         Ok(Primary {
@@ -74,13 +74,13 @@ impl Primary {
     /// on, a replica that is promoted refuses writes.
     pub async fn wait_for_replicas(&mut self, node: &Node) -> Result<()> {
         let info = replication_info(&mut self.session).await?;
-        let wanted = info
+        let primary_position = info
             .position()
             .filter(|_| info.role() == Some(NodeRole::Primary))
-            .ok_or_else(|| demoted(&self.name))?;
+            .ok_or_else(|| not_primary_error(&self.name))?;
         let connected = info.replicas();
         let stall_timeout = STALL_TIMEOUT + self.extra_time;
-        for replica in others(node)
+        for replica in peers(node)
             .iter()
             .filter(|peer| connected.contains(&format!("{}:{}", peer.address, peer.port)))
         {
@@ -98,9 +98,12 @@ impl Primary {
             loop {
                 let replica_info = replication_info(session).await?;
                 if replica_info.role() == Some(NodeRole::Primary) {
-                    return Err(demoted(&self.name));
+                    return Err(not_primary_error(&self.name));
                 }
-                match replica_info.position().and_then(|position| position.bytes_behind(&wanted)) {
+                match replica_info
+                    .position()
+                    .and_then(|position| position.bytes_behind(&primary_position))
+                {
                     Some(0) => break,
                     behind if behind != last_behind => {
                         last_behind = behind;
@@ -126,7 +129,11 @@ impl Primary {
 
     /// Waits until the shard has a primary, and returns a session with it. Returns `None` if that
     /// is still the same process. `own_peer` is the address of this primary.
-    pub async fn successor(&self, node: &Node, own_peer: &ClusterPeer) -> Result<Option<Session>> {
+    pub async fn wait_for_successor(
+        &self,
+        node: &Node,
+        own_peer: &ClusterPeer,
+    ) -> Result<Option<Session>> {
         // Try the replicas first, because a primary that was replaced learns of that only later.
         let mut candidates: Vec<&ClusterPeer> =
             self.replicas.keys().filter_map(|port| peer_with_port(node, *port)).collect();
@@ -176,7 +183,7 @@ async fn replication_info(session: &mut Session) -> Result<Info> {
     ))
 }
 
-fn demoted(name: &str) -> Error {
+fn not_primary_error(name: &str) -> Error {
     Error::unavailable(
         ErrorCode::NotAPrimary,
         format!("{name} is not the primary of its shard any more"),

@@ -5,11 +5,13 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode, error::sanitize, shard::HashSlots};
 use sha2::{Digest, Sha256};
 
+/// One node, as a line of `CLUSTER NODES` describes it.
 pub(crate) struct Entry {
     pub id: String,
     /// The port is 0 if another node has taken over this node's address.
     pub port: u16,
     flags: Vec<String>,
+    /// The ID of the node's primary, or `-` if it is a primary itself.
     primary: String,
     pub epoch: u64,
     pub slots: HashSlots,
@@ -114,6 +116,7 @@ impl Table {
         &self.0[1..]
     }
 
+    /// Returns the nodes that own slots.
     pub fn owners(&self) -> impl Iterator<Item = &Entry> {
         self.0.iter().filter(|entry| !entry.slots.is_empty())
     }
@@ -144,7 +147,7 @@ impl Table {
 
     /// Returns a digest of the owners of all slots and the roles of the reachable nodes. Nodes that
     /// agree have the same digest.
-    pub fn view(&self) -> String {
+    pub fn topology_digest(&self) -> String {
         let relevant =
             self.0.iter().filter(|entry| entry.is_reachable() || !entry.slots.is_empty());
         let mut lines: Vec<_> = relevant
@@ -195,7 +198,7 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
 
     #[test]
     fn nodes_that_agree_have_the_same_view() {
-        let view = |text: &str| Table::parse(text).unwrap().view();
+        let view = |text: &str| Table::parse(text).unwrap().topology_digest();
         let of_replica = NODES.replace("myself,", "").replace("slave a", "myself,slave a");
         assert_eq!(view(NODES), view(&of_replica));
         assert_eq!(Table::parse(&of_replica).unwrap().slots_of_own_shard().len(), 8192);
@@ -212,7 +215,7 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
                 text[rng.random_range(0..NODES.len())] = b" \n-[]9:@,x"[rng.random_range(0..10)]
             });
             read += Table::parse(&String::from_utf8_lossy(&text))
-                .map_or(0, |table| usize::from(!table.view().is_empty()));
+                .map_or(0, |table| usize::from(!table.topology_digest().is_empty()));
         }
         assert!((1..2000).contains(&read), "{read}");
     }

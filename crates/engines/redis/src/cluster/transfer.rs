@@ -2,6 +2,9 @@
 //!
 //! The source deletes a key as soon as the target's primary has it. Therefore a copy of each batch
 //! stays in memory here until the target's replicas have it too.
+//!
+//! A slot is *open* while it migrates. A *conflict* is a key that has different values at the
+//! source and at the target, after an interrupted move.
 
 use super::{
     importing::{self, DumpedKey},
@@ -12,7 +15,7 @@ use super::{
 };
 use crate::{
     connect::Session,
-    names::ADMIN,
+    names::ADMIN_USER,
     values::{Key, shown_key},
 };
 use mainstay_drivers::{
@@ -28,6 +31,13 @@ use std::time::Duration;
 const KEYS_AT_ONCE: usize = 64;
 /// How long the source waits for the target to accept more data of a small key.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What `MIGRATE` does if the target has a key already.
+#[derive(Clone, Copy, PartialEq)]
+enum IfKeyExists {
+    Fail,
+    Replace,
+}
 
 pub(super) struct Transfer<'a> {
     pub node: &'a Node,
@@ -54,21 +64,21 @@ impl Transfer<'_> {
         let sizes = large_keys::sizes(&mut self.source.session, &keys).await?;
         keys.truncate(batch_length(&sizes));
         let bytes: u64 = sizes.iter().take(keys.len()).sum();
-        self.allow_time(&keys[0], bytes).await;
+        self.extend_timeouts(&keys[0], bytes).await;
         let mut copies = vec![];
         let mut conflicts = vec![];
         let sent = self.send(&keys, &mut copies, &mut conflicts).await;
-        self.end_extra_time().await?;
+        self.reset_timeouts().await?;
         let resent = if sent.is_err() {
-            self.resend(slots, copies, bytes, &mut conflicts).await
+            self.resend_after_failure(slots, copies, bytes, &mut conflicts).await
         } else {
             Ok(())
         };
-        resent.and(importing::report_conflicts(&conflicts)).and(sent).map(|()| keys.len())
+        resent.and(importing::require_no_conflicts(&conflicts)).and(sent).map(|()| keys.len())
     }
 
     /// Moves the keys, and waits for the target's replicas. `copies` receives the values for
-    /// [`Self::resend`].
+    /// [`Self::resend_after_failure`].
     async fn send(
         &mut self,
         keys: &[Key],
@@ -83,9 +93,9 @@ impl Transfer<'_> {
         // This is no pipeline, because the source would block once for each command if the target
         // is down.
         for slot_keys in by_slot {
-            match self.migrate(slot_keys, false).await {
+            match self.migrate(slot_keys, IfKeyExists::Fail).await {
                 Err(e) if e.code == ErrorCode::EngineRefused && e.message.contains("BUSYKEY") => {
-                    self.replace(slot_keys, conflicts).await?
+                    self.move_conflicting_keys(slot_keys, conflicts).await?
                 }
                 moved => moved?,
             }
@@ -98,8 +108,9 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    async fn migrate(&mut self, keys: &[Key], replaces: bool) -> Result<()> {
+    async fn migrate(&mut self, keys: &[Key], if_exists: IfKeyExists) -> Result<()> {
         let idle_timeout = IDLE_TIMEOUT + self.source.extra_time();
+        // The empty key name announces the `KEYS` list, and 0 is the database.
         let mut migrate = cmd("MIGRATE");
         migrate
             .arg(self.target_peer.address.to_string())
@@ -107,10 +118,11 @@ impl Transfer<'_> {
             .arg("")
             .arg(0)
             .arg(idle_timeout.as_millis().to_string());
-        migrate.arg(replaces.then_some("REPLACE"));
+        // `None` adds no argument.
+        migrate.arg((if_exists == IfKeyExists::Replace).then_some("REPLACE"));
         migrate
             .arg("AUTH2")
-            .arg(ADMIN)
+            .arg(ADMIN_USER)
             .arg(self.node.plan.accounts.admin.reveal())
             .arg("KEYS")
             .arg(keys);
@@ -119,20 +131,25 @@ impl Transfer<'_> {
 
     /// Moves the keys that both sides have. Clients use the source's value, so that one keeps the
     /// name.
-    async fn replace(&mut self, keys: &[Key], conflicts: &mut Vec<Key>) -> Result<()> {
+    async fn move_conflicting_keys(
+        &mut self,
+        keys: &[Key],
+        conflicts: &mut Vec<Key>,
+    ) -> Result<()> {
         let at_source = keys_exist(&mut self.source.session, keys).await?;
         for (key, is_at_source) in keys.iter().zip(at_source) {
             if !is_at_source {
                 continue;
             }
-            let Some(bytes) = importing::size(&mut self.target.session, key).await? else {
+            let Some(bytes) = importing::memory_usage(&mut self.target.session, key).await? else {
                 continue;
             };
-            self.allow_time(key, bytes).await;
-            let Some(older) = importing::dump(&mut self.target.session, key).await? else {
+            self.extend_timeouts(key, bytes).await;
+            let Some(older) = importing::dump_at_target(&mut self.target.session, key).await?
+            else {
                 continue;
             };
-            let differs = !importing::is_contained(
+            let differs = !importing::is_contained_in_source(
                 &mut self.source.session,
                 &mut self.target.session,
                 &older,
@@ -141,7 +158,7 @@ impl Transfer<'_> {
             if differs {
                 importing::save_conflicting_value(&mut self.target.session, &older).await?;
             }
-            self.migrate(std::slice::from_ref(key), true).await?;
+            self.migrate(std::slice::from_ref(key), IfKeyExists::Replace).await?;
             conflicts.extend(differs.then(|| key.clone()));
         }
         Ok(())
@@ -149,7 +166,7 @@ impl Transfer<'_> {
 
     /// Recovers from a failure of the target: the process that has replaced it gets the keys that
     /// have left the source and that it lacks.
-    async fn resend(
+    async fn resend_after_failure(
         &mut self,
         slots: &[u16],
         copies: Vec<DumpedKey>,
@@ -182,7 +199,7 @@ impl Transfer<'_> {
             Error::failed(ErrorCode::KeysInDoubt, message).with_action(extract)
         };
         let Some(mut successor) =
-            self.target.successor(self.node, self.target_peer).await.map_err(in_doubt)?
+            self.target.wait_for_successor(self.node, self.target_peer).await.map_err(in_doubt)?
         else {
             return Ok(());
         };
@@ -193,7 +210,7 @@ impl Transfer<'_> {
     }
 
     /// Extends the timeouts of all nodes if the key is large.
-    async fn allow_time(&mut self, key: &[u8], bytes: u64) {
+    async fn extend_timeouts(&mut self, key: &[u8], bytes: u64) {
         let extra = large_keys::extra_time(bytes);
         if extra > self.source.extra_time() {
             self.progress.start_phase(&format!(
@@ -209,13 +226,13 @@ impl Transfer<'_> {
         }
     }
 
-    async fn end_extra_time(&mut self) -> Result<()> {
+    async fn reset_timeouts(&mut self) -> Result<()> {
         if self.source.extra_time().is_zero() {
             return Ok(());
         }
         self.source.set_extra_time(Duration::ZERO);
         self.target.set_extra_time(Duration::ZERO);
-        move_settings::end_large_key(self.node).await
+        move_settings::reset_large_key_limits(self.node).await
     }
 }
 
@@ -230,7 +247,7 @@ async fn restore_missing(
 ) -> Result<()> {
     let mut missing = vec![];
     for copy in moved {
-        if importing::size(successor, &copy.key).await?.is_none() {
+        if importing::memory_usage(successor, &copy.key).await?.is_none() {
             missing.push(copy);
         }
     }
@@ -242,7 +259,7 @@ async fn restore_missing(
     }
     move_settings::allow_writes(successor).await?;
     for copy in missing {
-        if !importing::restore(successor, &copy.key, copy).await? {
+        if !importing::restore_if_absent(successor, &copy.key, copy).await? {
             importing::save_conflicting_value(successor, copy).await?;
             conflicts.push(copy.key.clone());
         }

@@ -169,7 +169,7 @@ impl Connection {
     async fn exchange(
         &mut self,
         words: &[Vec<u8>],
-        is_full: bool,
+        wants_full_output: bool,
     ) -> Result<(ConsoleValue, Option<String>)> {
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
@@ -178,7 +178,7 @@ impl Connection {
             request.extend(b"\r\n");
         }
         self.writer.write_all(&request).await.map_err(reply::connection_lost)?;
-        self.reader.read(is_full).await
+        self.reader.read(wants_full_output).await
     }
 }
 
@@ -238,7 +238,7 @@ impl ConsoleSession for RedisConsole {
         self.interrupter.runs_script.store(guard::is_script(&name), Ordering::Release);
         let result = self.send(&words, sink.wants_full_output()).await;
         self.interrupter.runs_script.store(false, Ordering::Release);
-        let (value, cut) = result?;
+        let (value, truncation_notice) = result?;
         self.update_prompt_state(&name, &words, &value);
         if let ConsoleValue::Error(message) = value {
             let code = message.split_whitespace().next().map(String::from);
@@ -261,7 +261,7 @@ impl ConsoleSession for RedisConsole {
         }
         sink.send(ConsoleOutput::Reply { value }).await?;
         sink.send(ConsoleOutput::Done(ConsoleDone {
-            cut,
+            cut: truncation_notice,
             seconds: started.elapsed().as_secs_f64(),
             ..ConsoleDone::default()
         }))
@@ -285,9 +285,9 @@ impl RedisConsole {
     async fn send(
         &mut self,
         words: &[Vec<u8>],
-        is_full: bool,
+        wants_full_output: bool,
     ) -> Result<(ConsoleValue, Option<String>)> {
-        let mut result = self.connection.exchange(words, is_full).await?;
+        let mut result = self.connection.exchange(words, wants_full_output).await?;
         let node = self.interrupter.node.clone();
         for _ in 0..MAX_REDIRECTS {
             let ConsoleValue::Error(message) = &result.0 else { break };
@@ -315,7 +315,7 @@ impl RedisConsole {
             *self.interrupter.client.lock() = (peer.cloned(), id);
             self.connection = connection;
             self.opened.node = peer.map_or(&node.plan.name, |peer| &peer.name).clone();
-            result = self.connection.exchange(words, is_full).await?;
+            result = self.connection.exchange(words, wants_full_output).await?;
         }
         Ok(result)
     }

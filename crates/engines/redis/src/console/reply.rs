@@ -21,25 +21,26 @@ const MAX_LINE_BYTES: usize = 64 << 10;
 
 pub(super) struct Reader<R> {
     stream: R,
-    budget: Budget,
+    budget: DisplayBudget,
 }
 
 /// How much of one reply may still be shown.
 #[derive(Default)]
-struct Budget {
+struct DisplayBudget {
+    /// How many more values, and how many more bytes, may be shown.
     values: usize,
     bytes: usize,
     /// The most bytes of one value.
     value_bytes: usize,
     shown: u64,
-    seen: u64,
+    values_read: u64,
     is_truncated: bool,
 }
 
-impl Budget {
+impl DisplayBudget {
     /// Counts a value of this size, and returns whether it may be shown.
     fn take(&mut self, bytes: usize) -> bool {
-        self.seen += 1;
+        self.values_read += 1;
         if self.is_truncated || self.values == 0 || bytes > self.bytes {
             self.is_truncated = true;
             return false;
@@ -51,11 +52,11 @@ impl Budget {
     }
 
     fn truncation_notice(&self) -> Option<String> {
-        self.is_truncated.then(|| match self.shown == self.seen {
+        self.is_truncated.then(|| match self.shown == self.values_read {
             true => format!("truncated: a value is larger than {} KiB", self.value_bytes >> 10),
             false => format!(
                 "truncated: {} of {} values are shown; request fewer",
-                self.shown, self.seen
+                self.shown, self.values_read
             ),
         })
     }
@@ -79,18 +80,26 @@ type ValueFuture<'a> = Pin<Box<dyn Future<Output = Result<Option<ConsoleValue>>>
 
 impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
     pub fn new(stream: R) -> Self {
-        Reader { stream, budget: Budget::default() }
+        Reader { stream, budget: DisplayBudget::default() }
     }
 
-    /// Reads one reply. Returns it, and a notice if it is truncated. With `is_full`, no value is
-    /// shortened without that notice.
-    pub async fn read(&mut self, is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
-        let (values, value_bytes) = if is_full {
+    /// Reads one reply. Returns it, and a notice if it is truncated. With `wants_full_output`,
+    /// no value is shortened without that notice.
+    pub async fn read(
+        &mut self,
+        wants_full_output: bool,
+    ) -> Result<(ConsoleValue, Option<String>)> {
+        let (values, value_bytes) = if wants_full_output {
             (MAX_FULL_VALUES, MAX_SHOWN_BYTES)
         } else {
             (MAX_SHOWN_ROWS, MAX_VALUE_CHARS)
         };
-        self.budget = Budget { values, bytes: MAX_SHOWN_BYTES, value_bytes, ..Budget::default() };
+        self.budget = DisplayBudget {
+            values,
+            bytes: MAX_SHOWN_BYTES,
+            value_bytes,
+            ..DisplayBudget::default()
+        };
         let value = self.read_value(0).await?.unwrap_or(ConsoleValue::Nil);
         Ok((value, self.budget.truncation_notice()))
     }

@@ -3,6 +3,8 @@
 
 /// The most words that a command can have.
 const MAX_WORDS: usize = 4096;
+const BELL: u8 = 0x07;
+const BACKSPACE: u8 = 0x08;
 
 pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, &'static str> {
     let mut words = Vec::new();
@@ -70,8 +72,8 @@ fn read_quoted<'a>(
                     b'n' => b'\n',
                     b'r' => b'\r',
                     b't' => b'\t',
-                    b'b' => 8,
-                    b'a' => 7,
+                    b'b' => BACKSPACE,
+                    b'a' => BELL,
                     c => *c,
                 });
                 tail

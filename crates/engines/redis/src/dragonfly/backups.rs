@@ -3,7 +3,7 @@
 
 use super::{
     Dragonfly,
-    config::{self, BACKUP, SNAPSHOT},
+    config::{self, BACKUP_PREFIX, SNAPSHOT_PREFIX},
     failover::position,
     memory,
     server::{info, keys_read, save},
@@ -51,7 +51,7 @@ impl Backups for Dragonfly {
         metadata.role = before.role();
         metadata.start = position(&mut session, &before).await?;
         let log_before = read_log(node).await;
-        run_while_dir_grows(save(node, BACKUP), &node.paths.data, progress).await?;
+        run_while_dir_grows(save(node, BACKUP_PREFIX), &node.paths.data, progress).await?;
         for file in backup_files(node)? {
             unblocked::rename(node.paths.data.join(&file), staged.0.join(&file)).await?;
         }
@@ -96,9 +96,9 @@ impl Backups for Dragonfly {
         // Data above the memory limit is only a warning: the backup is intact, and the node starts
         // with it.
         let used = restored.number("used_memory").unwrap_or(0);
-        let excess = memory::excess(used, &node.plan.settings);
+        let excess = memory::excess_warning(used, &node.plan.settings);
         checks.extend(excess.map(|excess| Check::new("memory", true, excess)));
-        save(node, SNAPSHOT).await.map(|()| checks)
+        save(node, SNAPSHOT_PREFIX).await.map(|()| checks)
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
@@ -122,7 +122,7 @@ impl Backups for Dragonfly {
                 "# Dragonfly {version} or later; DIR is the folder to which the backup was restored"
             ),
             format!("env -C DIR sha256sum --check --quiet {CHECKSUMS_FILE}"),
-            format!("dragonfly --dir DIR --dbfilename {BACKUP} --bind 127.0.0.1"),
+            format!("dragonfly --dir DIR --dbfilename {BACKUP_PREFIX} --bind 127.0.0.1"),
         ]
     }
 }
@@ -136,7 +136,8 @@ async fn read_log(node: &Node) -> Option<String> {
 /// Returns the number of keys in the backup, from the server's counts by type. `None` if a
 /// scheduled snapshot has followed the backup already, or if the log was rotated during the backup.
 fn saved_keys(info: &Info, log_before: &str, log_after: &str) -> Option<u64> {
-    let is_backup = info.text("last_saved_file")?.ends_with(&format!("{BACKUP}-summary.dfs"));
+    let is_backup =
+        info.text("last_saved_file")?.ends_with(&format!("{BACKUP_PREFIX}-summary.dfs"));
     let skipped = log_after.strip_prefix(log_before)?.matches(SKIPPED_KEY_MESSAGE).count() as u64;
     let total: u64 = ["string", "list", "set", "zset", "hash", "stream", "other"]
         .into_iter()
@@ -159,7 +160,7 @@ fn backup_files(node: &Node) -> Result<Vec<String>> {
     let names = files::read_dir(&node.paths.data)?
         .flatten()
         .filter_map(|entry| entry.file_name().into_string().ok());
-    Ok(names.filter(|name| name.starts_with(&format!("{BACKUP}-"))).collect())
+    Ok(names.filter(|name| name.starts_with(&format!("{BACKUP_PREFIX}-"))).collect())
 }
 
 async fn remove_backup_files(node: &Node) -> Result<()> {

@@ -2,8 +2,8 @@
 
 use super::memory::{self, MAX_MEMORY};
 use crate::{
-    access_list::hashed,
-    names::{ADMIN, REPLICATION, USER, socket},
+    access_list::password_hash_rule,
+    names::{ADMIN_USER, DEFAULT_USER, REPLICATION_USER, socket},
 };
 use mainstay_drivers::{
     Result,
@@ -18,9 +18,9 @@ use mainstay_model::engine::{Parameter, ParameterKind};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 /// The prefix of the files of a node's own snapshot.
-pub(crate) const SNAPSHOT: &str = "dump";
+pub(crate) const SNAPSHOT_PREFIX: &str = "dump";
 /// The prefix of the files of a backup.
-pub(crate) const BACKUP: &str = "backup";
+pub(crate) const BACKUP_PREFIX: &str = "backup";
 /// A flag file in the data directory, so that it is lost together with the data. The server does
 /// not start without it.
 pub(super) const ROLE_FILE: &str = "role.flags";
@@ -34,7 +34,7 @@ pub(super) const SCHEDULE_FLAG: &str = "snapshot_cron";
 const SNAPSHOT_MINUTES: &str = "snapshot_minutes";
 const DEFAULT_MINUTES: &str = "1";
 /// The value of a setting that stands for an empty flag.
-const NONE: &str = "none";
+const EMPTY_FLAG_VALUE: &str = "none";
 /// No parameter begins with this, so it marks the settings that [`with_flags`] adds.
 const FLAG_PREFIX: &str = "--";
 
@@ -49,8 +49,8 @@ pub(super) fn parameters() -> Vec<Parameter> {
         ),
         parameter(
             "default_lua_flags",
-            OneOf { values: vec![NONE.into(), "allow-undeclared-keys".into()] },
-            NONE,
+            OneOf { values: vec![EMPTY_FLAG_VALUE.into(), "allow-undeclared-keys".into()] },
+            EMPTY_FLAG_VALUE,
             "allow-undeclared-keys lets scripts use keys that they do not declare, which BullMQ needs. Each script then blocks all other commands.",
         ),
         parameter(
@@ -75,7 +75,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
 }
 
 /// Returns the path of the summary file of the snapshot with this prefix.
-pub(super) fn summary(node: &Node, name: &str) -> PathBuf {
+pub(super) fn summary_path(node: &Node, name: &str) -> PathBuf {
     node.paths.data.join(format!("{name}-summary.dfs"))
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn init_empty_primary(node: &Node) -> Result<()> {
 }
 
 /// Returns the value of [`SCHEDULE_FLAG`] for these settings.
-pub(super) fn schedule(settings: &BTreeMap<String, String>) -> String {
+pub(super) fn snapshot_cron(settings: &BTreeMap<String, String>) -> String {
     format!("*/{} * * * *", settings.get(SNAPSHOT_MINUTES).map_or(DEFAULT_MINUTES, String::as_str))
 }
 
@@ -113,14 +113,16 @@ pub(crate) async fn write_role(node: &Node, upstream: Option<&ClusterPeer>) -> R
 pub(super) fn access_file(node: &Node) -> FileSpec {
     let accounts = &node.plan.accounts;
     let users = [
-        (USER, &accounts.user.password, format!("~* &* {USER_RULES}")),
-        (ADMIN, &accounts.admin, "~* &* +@ALL".into()),
-        (REPLICATION, &accounts.replication, "+DFLY +PING +REPLCONF".into()),
+        (DEFAULT_USER, &accounts.user.password, format!("~* &* {USER_RULES}")),
+        (ADMIN_USER, &accounts.admin, "~* &* +@ALL".into()),
+        (REPLICATION_USER, &accounts.replication, "+DFLY +PING +REPLCONF".into()),
     ];
     private_file(
         node.paths.run.join("users.acl"),
         users
-            .map(|(name, password, rules)| format!("USER {name} ON {} {rules}\n", hashed(password)))
+            .map(|(name, password, rules)| {
+                format!("USER {name} ON {} {rules}\n", password_hash_rule(password))
+            })
             .concat(),
     )
 }
@@ -132,18 +134,18 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
     let served = node.exposure == Exposure::Served;
     let mut flags: BTreeMap<&str, String> = BTreeMap::from([
         ("dir", arg(&node.paths.data)),
-        ("dbfilename", if served { SNAPSHOT } else { BACKUP }.into()),
+        ("dbfilename", if served { SNAPSHOT_PREFIX } else { BACKUP_PREFIX }.into()),
         ("unixsocket", arg(&socket(node))),
         ("unixsocketperm", "700".into()),
         ("bind", plan.address.to_string()),
         ("port", if served { plan.port } else { 0 }.to_string()),
-        ("proactor_threads", memory::threads(node).to_string()),
+        ("proactor_threads", memory::thread_count(node).to_string()),
         // Otherwise the primary lists the address that the connection comes from.
         ("replica_announce_ip", plan.address.to_string()),
         ("aclfile", arg(&access.path)),
         // Otherwise a server that cannot read its ACL file would accept any client.
         ("requirepass", hex::encode(derive_secret(node, "nobody"))),
-        ("masteruser", REPLICATION.into()),
+        ("masteruser", REPLICATION_USER.into()),
         ("masterauth", plan.accounts.replication.reveal().into()),
         ("break_replication_on_master_restart", "true".into()),
         ("primary_port_http_enabled", "false".into()),
@@ -155,9 +157,9 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         start_parameters::planned_values(&known_parameters, node).filter(|_| served)
     {
         let (name, value) = match (&*parameter.name, &parameter.kind) {
-            (SNAPSHOT_MINUTES, _) => (SCHEDULE_FLAG, schedule(&plan.settings)),
+            (SNAPSHOT_MINUTES, _) => (SCHEDULE_FLAG, snapshot_cron(&plan.settings)),
             (name, ParameterKind::Boolean) => (name, (value == "on").to_string()),
-            (name, _) if value == NONE => (name, String::new()),
+            (name, _) if value == EMPTY_FLAG_VALUE => (name, String::new()),
             (name, _) => (name, start_parameters::in_base_units(parameter, value)),
         };
         flags.insert(name, value);

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     RedisFamily, WIRE,
     connect::{admin_session, admin_session_if_running},
-    names::USER,
+    names::DEFAULT_USER,
     sizing,
 };
 use async_trait::async_trait;
@@ -82,9 +82,9 @@ impl Engine for Dragonfly {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        startup::finish(node).await?;
+        startup::apply_pending_flags(node).await?;
         if files::exists(node.paths.data.join(config::NEW_MARKER)) {
-            save(node, config::SNAPSHOT).await?;
+            save(node, config::SNAPSHOT_PREFIX).await?;
         }
         remove_file(&node.paths.data.join(config::NEW_MARKER)).await
     }
@@ -115,7 +115,7 @@ impl SettingsManager for Dragonfly {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        sizing::needs(settings)
+        sizing::resource_needs(settings)
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
@@ -133,22 +133,22 @@ impl SettingsManager for Dragonfly {
     async fn settings_warning(&self, node: &Node) -> Result<Option<String>> {
         let settings = &node.plan.settings;
         let in_force = start_parameters::in_force(node).await?;
-        let Some(limit) = memory::lowered(&in_force, settings) else { return Ok(None) };
+        let Some(limit) = memory::lowered_limit(&in_force, settings) else { return Ok(None) };
         let info = info(&mut admin_session(node).await?).await?;
-        if let Err(refusal) = memory::check_lowered(&info, limit) {
+        if let Err(refusal) = memory::require_data_fits(&info, limit) {
             return Ok(Some(refusal.message));
         }
-        let warning = sizing::lowered_limit(&info, settings, memory::evicts(settings));
+        let warning = sizing::lowered_limit_warning(&info, settings, memory::evicts_keys(settings));
         Ok(warning.map(|warning| format!("after the next restart: {warning}")))
     }
 
     /// Only a lower limit needs the server, so a higher one can be set while the server is down.
     async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         let in_force = start_parameters::in_force(node).await?;
-        if let Some(limit) = memory::lowered(&in_force, &node.plan.settings)
+        if let Some(limit) = memory::lowered_limit(&in_force, &node.plan.settings)
             && let Some(mut session) = admin_session_if_running(node).await?
         {
-            memory::check_lowered(&info(&mut session).await?, limit)?;
+            memory::require_data_fits(&info(&mut session).await?, limit)?;
         }
         start_parameters::configure(&config::parameters(), node).await
     }
@@ -164,12 +164,12 @@ impl ManagedServer for Dragonfly {
     /// without an error.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let data = &node.paths.data;
-        let summary = config::summary(node, config::SNAPSHOT);
+        let summary = config::summary_path(node, config::SNAPSHOT_PREFIX);
         let role = files::read_to_string(data.join(config::ROLE_FILE))
             .map_err(|_| data_lost(node, &data.join(config::ROLE_FILE)))?;
         let is_served = node.exposure == Exposure::Served;
         if is_served {
-            snapshot_files::complete(node).await?;
+            snapshot_files::repair(node).await?;
         }
         let role = if role.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
         if role == NodeRole::Primary
@@ -178,7 +178,7 @@ impl ManagedServer for Dragonfly {
         {
             return Err(data_lost(node, &summary));
         }
-        Ok(if is_served { startup::adjusted(node, role) } else { node.clone() })
+        Ok(if is_served { startup::with_startup_flags(node, role) } else { node.clone() })
     }
 
     fn service(&self, node: &Node) -> ServiceSpec {
@@ -209,7 +209,7 @@ impl Replicas for Dragonfly {
 #[async_trait]
 impl AccountManager for Dragonfly {
     fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
-        Credentials { user: USER.into(), password, database: None }
+        Credentials { user: DEFAULT_USER.into(), password, database: None }
     }
 
     /// Writes the file first, so that a restart in between cannot bring an old password back. `ACL
@@ -236,7 +236,7 @@ impl AccountManager for Dragonfly {
 async fn set_user(node: &Node, rules: Vec<&str>) -> Result<()> {
     admin_session(node)
         .await?
-        .query("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules))
+        .query("setting up its accounts", cmd("ACL").arg("SETUSER").arg(DEFAULT_USER).arg(rules))
         .await
 }
 

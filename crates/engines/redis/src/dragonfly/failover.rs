@@ -54,7 +54,7 @@ fn replica_position(info: &Info) -> Option<WalPosition> {
     info.position().map(|position| WalPosition { unit: PositionUnit::Changes, ..position })
 }
 
-fn incomplete(node: &Node) -> Error {
+fn replica_incomplete_error(node: &Node) -> Error {
     Error::conflict(
         ErrorCode::ReplicaIncomplete,
         format!("{} is still receiving its data; choose another replica or wait", node.plan.name),
@@ -73,7 +73,7 @@ impl FailoverControl for Dragonfly {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
         let mut session = admin_session(node).await?;
         let info = info(&mut session).await?;
-        position(&mut session, &info).await?.ok_or_else(|| incomplete(node))
+        position(&mut session, &info).await?.ok_or_else(|| replica_incomplete_error(node))
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
@@ -124,7 +124,7 @@ impl FailoverControl for Dragonfly {
         let mut session = admin_session_with_timeout(node, SERVER_STALL_TIMEOUT).await?;
         let info = info(&mut session).await?;
         if info.role() == Some(NodeRole::Replica) {
-            info.position().ok_or_else(|| incomplete(node))?;
+            info.position().ok_or_else(|| replica_incomplete_error(node))?;
             let takeover = cmd("REPLTAKEOVER").arg(TAKEOVER_SECONDS).arg("SAVE").clone();
             // The old primary accepts no more writes, so a promotion without it loses nothing.
             if !info.is("master_link_status", "up")
@@ -135,8 +135,8 @@ impl FailoverControl for Dragonfly {
                     .await?;
             }
         }
-        startup::finish(node).await?;
-        save(node, config::SNAPSHOT).await?;
+        startup::apply_pending_flags(node).await?;
+        save(node, config::SNAPSHOT_PREFIX).await?;
         config::write_role(node, None).await
     }
 

@@ -23,7 +23,7 @@ const THREAD_BYTES: u64 = 256 << 20;
 type Settings = BTreeMap<String, String>;
 
 /// Returns `maxmemory` in bytes, or `None` if the server chooses its limit.
-pub(super) fn limit(settings: &Settings) -> Option<u64> {
+pub(super) fn memory_limit(settings: &Settings) -> Option<u64> {
     parse_size(settings.get(MAX_MEMORY)?).filter(|limit| *limit > 0)
 }
 
@@ -35,15 +35,15 @@ pub(super) fn replica_limit(limit: u64) -> u64 {
 }
 
 /// Returns the number of threads: one for each processor of the plan, as far as `maxmemory` allows.
-pub(super) fn threads(node: &Node) -> u64 {
+pub(super) fn thread_count(node: &Node) -> u64 {
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
     let planned = node.plan.limits.map_or(u64::MAX, |limits| limits.cpus);
-    let fitting = limit(&node.plan.settings).map_or(u64::MAX, |limit| limit / THREAD_BYTES);
+    let fitting = memory_limit(&node.plan.settings).map_or(u64::MAX, |limit| limit / THREAD_BYTES);
     processors.min(planned).min(fitting).max(1)
 }
 
 pub(super) fn validate(settings: &Settings) -> Result<()> {
-    if limit(settings).is_some_and(|limit| limit < THREAD_BYTES) {
+    if memory_limit(settings).is_some_and(|limit| limit < THREAD_BYTES) {
         let message = "maxmemory must be 0 or at least 256MB: Dragonfly does not start with less";
         return Err(Error::invalid("settings.maxmemory", message));
     }
@@ -62,12 +62,13 @@ pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
 }
 
 /// Returns the limit of `wanted`, if it is lower than the one in force.
-pub(super) fn lowered(in_force: &Settings, wanted: &Settings) -> Option<u64> {
-    limit(wanted).filter(|wanted| limit(in_force).is_none_or(|current| *wanted < current))
+pub(super) fn lowered_limit(in_force: &Settings, wanted: &Settings) -> Option<u64> {
+    memory_limit(wanted)
+        .filter(|wanted| memory_limit(in_force).is_none_or(|current| *wanted < current))
 }
 
 /// Fails if the data of the server with this `INFO` does not fit the new limit.
-pub(super) fn check_lowered(info: &Info, limit: u64) -> Result<()> {
+pub(super) fn require_data_fits(info: &Info, limit: u64) -> Result<()> {
     let Some(used) = info.number::<u64>("used_memory").filter(|used| *used > limit) else {
         return Ok(());
     };
@@ -80,9 +81,9 @@ pub(super) fn check_lowered(info: &Info, limit: u64) -> Result<()> {
 }
 
 /// Returns a warning if restored data of this size exceeds the limit.
-pub(super) fn excess(used: u64, settings: &Settings) -> Option<String> {
-    let limit = limit(settings).filter(|limit| used > *limit)?;
-    let effect = if evicts(settings) {
+pub(super) fn excess_warning(used: u64, settings: &Settings) -> Option<String> {
+    let limit = memory_limit(settings).filter(|limit| used > *limit)?;
+    let effect = if evicts_keys(settings) {
         "keys are evicted until the rest fits"
     } else {
         "writes are refused until keys are deleted or maxmemory is raised"
@@ -96,7 +97,7 @@ pub(super) fn excess(used: u64, settings: &Settings) -> Option<String> {
 
 /// Returns warnings, or an error if no replica could copy data of this size.
 pub(super) fn check_restore_target(used: u64, settings: &Settings) -> Result<Vec<String>> {
-    if let Some(limit) = limit(settings).filter(|limit| used > replica_limit(*limit)) {
+    if let Some(limit) = memory_limit(settings).filter(|limit| used > replica_limit(*limit)) {
         let message = format!(
             "the backup needs {} of memory, but the cluster's maxmemory is {}; raise it, or choose a larger plan",
             approximate_size(used),
@@ -104,10 +105,10 @@ pub(super) fn check_restore_target(used: u64, settings: &Settings) -> Result<Vec
         );
         return Err(Error::conflict(ErrorCode::DoesNotFit, message));
     }
-    Ok(excess(used, settings).into_iter().collect())
+    Ok(excess_warning(used, settings).into_iter().collect())
 }
 
-pub(super) fn evicts(settings: &Settings) -> bool {
+pub(super) fn evicts_keys(settings: &Settings) -> bool {
     settings.get("cache_mode").is_some_and(|mode| mode == "on")
 }
 

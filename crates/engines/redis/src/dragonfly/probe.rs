@@ -41,16 +41,16 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
         ),
         _ => (EngineState::Ready, None),
     };
-    let pending = startup::pending(node, &mut session, &info).await?;
+    let pending = startup::pending_flags(node, &mut session, &info).await?;
     let unfinished = pending.first().map(|(name, _)| format!("{name} is not set since its start"));
-    let problem = failed_snapshot(&info).or(unfinished);
+    let problem = snapshot_failure(&info).or(unfinished);
     Ok(NodeObservation {
         state,
         position,
         link_up,
         detail: detail.map(Into::into),
         post_start_problem: problem.map(|problem| format!("{}: {problem}", node.plan.name)),
-        connections: clients(&info),
+        connections: count_clients(&info),
         replicas: info.replicas(),
         health: HealthFindings {
             limits: all_limits(&info, &node.plan.cluster_name),
@@ -65,7 +65,7 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
 
 /// Describes the last snapshot if it has failed. This compares times, in whole seconds, because
 /// only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success.
-fn failed_snapshot(info: &Info) -> Option<String> {
+fn snapshot_failure(info: &Info) -> Option<String> {
     let failed_at = info.number::<u64>("last_failed_save").filter(|time| *time > 0)?;
     let error = sanitize_server_message(info.text("last_error").unwrap_or_default());
     let message =
@@ -74,29 +74,29 @@ fn failed_snapshot(info: &Info) -> Option<String> {
 }
 
 /// Counts all connections except the probe's own.
-fn connections(info: &Info) -> Option<u64> {
+fn count_connections(info: &Info) -> Option<u64> {
     Some(info.number::<u64>("connected_clients")?.saturating_sub(1))
 }
 
 /// Counts the connections of clients. A replica has one connection for each thread of its primary,
 /// and one for commands.
-fn clients(info: &Info) -> Option<u64> {
+fn count_clients(info: &Info) -> Option<u64> {
     let number = |name: &str| info.number::<u64>(name).unwrap_or(0);
     let replica_connections = number("connected_slaves") * (number("thread_count") + 1);
-    Some(connections(info)?.saturating_sub(replica_connections))
+    Some(count_connections(info)?.saturating_sub(replica_connections))
 }
 
 fn all_limits(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
-    let connections = connections(info)
+    let connections = count_connections(info)
         .zip(info.number::<u64>("max_clients"))
-        .map(|(used, max)| limits::connections(used, max, cluster));
+        .map(|(used, max)| limits::connection_limit(used, max, cluster));
     connections.into_iter().chain(memory_limit(info, cluster)).collect()
 }
 
 /// Returns the memory limit. The server also refuses writes, even as a cache, while its process
 /// takes over 1.25 times the limit.
 fn memory_limit(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
-    let limit = limits::memory(info, cluster)?;
+    let limit = limits::memory_limit_usage(info, cluster)?;
     let resident = info.number::<u64>("used_memory_rss").unwrap_or(0);
     // `limit` already has this action.
     let settings = ActionKind::ChangeSettings.on(cluster);

@@ -39,7 +39,7 @@ pub(crate) async fn save(node: &Node, name: &str) -> Result<()> {
                     return Err(e);
                 }
             }
-            Ok(()) if !files::is_file(config::summary(node, name)) => {
+            Ok(()) if !files::is_file(config::summary_path(node, name)) => {
                 return Err(Error::failed(
                     ErrorCode::SnapshotFailed,
                     format!("{} reported a snapshot, but wrote none", node.plan.name),

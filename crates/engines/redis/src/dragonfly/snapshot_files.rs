@@ -4,7 +4,7 @@
 //! last. After a crash in between, it would load only the files that have the ID of the summary,
 //! and ignore the others without an error.
 
-use super::config::{self, SNAPSHOT};
+use super::config::{self, SNAPSHOT_PREFIX};
 use crate::rdb::header_fields;
 use mainstay_drivers::{Result, engine::Node, files, runtime::InstanceState};
 use mainstay_engine_support::served_instance;
@@ -25,14 +25,14 @@ const SUMMARY_BYTES: u64 = 256 << 20;
 
 /// Finishes an interrupted renaming, and fails if the files still belong to different snapshots.
 /// Does nothing while the server runs.
-pub(super) async fn complete(node: &Node) -> Result<()> {
+pub(super) async fn repair(node: &Node) -> Result<()> {
     if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
         return Ok(());
     }
     let data = &node.paths.data;
     finish_renaming(data)?;
-    remove_surplus(node)?;
-    let Some(foreign) = foreign_file(data)? else { return Ok(()) };
+    remove_surplus_files(node)?;
+    let Some(foreign) = find_file_of_other_snapshot(data)? else { return Ok(()) };
     let message = format!(
         "{} is not started, because {} belongs to another snapshot than the summary and its keys would be missing; promote a replica \
          or restore a backup",
@@ -49,18 +49,18 @@ pub(super) fn recorded_memory(node: &Node) -> Option<u64> {
 
 fn summary_number(node: &Node, field: &str) -> Option<u64> {
     let mut summary = vec![];
-    let file = files::open(config::summary(node, SNAPSHOT)).ok()?;
+    let file = files::open(config::summary_path(node, SNAPSHOT_PREFIX)).ok()?;
     file.take(SUMMARY_BYTES).read_to_end(&mut summary).ok()?;
     header_fields(&summary).get(field)?.parse().ok()
 }
 
 /// Removes the files of an older snapshot that had more threads. Each thread writes one file, so a
 /// server with fewer threads does not replace them all.
-fn remove_surplus(node: &Node) -> Result<()> {
+fn remove_surplus_files(node: &Node) -> Result<()> {
     let Some(threads) = summary_number(node, "shard-count") else { return Ok(()) };
-    let summary = snapshot_id(&config::summary(node, SNAPSHOT));
+    let summary = snapshot_id(&config::summary_path(node, SNAPSHOT_PREFIX));
     let thread = |file: &Path| file.file_stem()?.to_str()?.rsplit_once('-')?.1.parse::<u64>().ok();
-    let first = snapshot_id(&node.paths.data.join(format!("{SNAPSHOT}-0000.dfs")));
+    let first = snapshot_id(&node.paths.data.join(format!("{SNAPSHOT_PREFIX}-0000.dfs")));
     // If the summary is the older file, its count says nothing about the others.
     if summary != first {
         return Ok(());
@@ -76,7 +76,7 @@ fn remove_surplus(node: &Node) -> Result<()> {
 /// Renames the temporary files of the newest snapshot. The server renames the file of the first
 /// thread first, and only when all files are complete.
 fn finish_renaming(data: &Path) -> Result<()> {
-    let Some(newest) = snapshot_id(&data.join(format!("{SNAPSHOT}-0000.dfs"))) else {
+    let Some(newest) = snapshot_id(&data.join(format!("{SNAPSHOT_PREFIX}-0000.dfs"))) else {
         return Ok(());
     };
     for temporary in snapshot_files(data, ".dfs.tmp")? {
@@ -88,8 +88,8 @@ fn finish_renaming(data: &Path) -> Result<()> {
 }
 
 /// Returns a file that belongs to another snapshot than the summary.
-fn foreign_file(data: &Path) -> Result<Option<PathBuf>> {
-    let Some(summary) = snapshot_id(&data.join(format!("{SNAPSHOT}-summary.dfs"))) else {
+fn find_file_of_other_snapshot(data: &Path) -> Result<Option<PathBuf>> {
+    let Some(summary) = snapshot_id(&data.join(format!("{SNAPSHOT_PREFIX}-summary.dfs"))) else {
         return Ok(None);
     };
     Ok(snapshot_files(data, ".dfs")?
@@ -99,7 +99,7 @@ fn foreign_file(data: &Path) -> Result<Option<PathBuf>> {
 
 /// Lists the snapshot's files that have this ending, with the summary last.
 fn snapshot_files(data: &Path, ending: &str) -> Result<Vec<PathBuf>> {
-    let prefix = format!("{SNAPSHOT}-");
+    let prefix = format!("{SNAPSHOT_PREFIX}-");
     let names =
         files::read_dir(data)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let mut found: Vec<PathBuf> = names
@@ -150,7 +150,7 @@ mod tests {
             let ids = parts.map(|part| snapshot_id(&path(part, "dfs")).unwrap()[0]);
             assert_eq!(ids.as_slice(), expected.as_bytes(), "{named} {temporary}");
             assert_eq!(
-                foreign_file(directory.path()).unwrap().is_some(),
+                find_file_of_other_snapshot(directory.path()).unwrap().is_some(),
                 is_mixed,
                 "{named} {temporary}"
             );

@@ -4,7 +4,7 @@
 //! writes no snapshot before its first copy: that would replace the data of a former primary.
 
 use super::{
-    config::{self, SNAPSHOT},
+    config::{self, SNAPSHOT_PREFIX},
     memory::{self, MAX_MEMORY},
     server::info,
     snapshot_files,
@@ -25,8 +25,8 @@ use redis::cmd;
 const FILE_NAME_FLAG: &str = "dbfilename";
 
 /// Returns the served node with the flags for its start.
-pub(super) fn adjusted(node: &Node, role: NodeRole) -> Node {
-    let limit = memory::limit(&node.plan.settings);
+pub(super) fn with_startup_flags(node: &Node, role: NodeRole) -> Node {
+    let limit = memory::memory_limit(&node.plan.settings);
     let mut flags = vec![];
     let raised = match role {
         NodeRole::Primary => {
@@ -43,7 +43,7 @@ pub(super) fn adjusted(node: &Node, role: NodeRole) -> Node {
 
 /// Returns the flags that the server still has from its start, each with the value that it should
 /// have now.
-pub(super) async fn pending(
+pub(super) async fn pending_flags(
     node: &Node,
     session: &mut Session,
     info: &Info,
@@ -56,7 +56,7 @@ pub(super) async fn pending(
     // Settings of the plan may be waiting for a restart.
     let in_force = start_parameters::in_force(node).await?;
     let mut flags = vec![];
-    if let Some(limit) = memory::limit(&in_force)
+    if let Some(limit) = memory::memory_limit(&in_force)
         && is_primary
         && info.number::<u64>(MAX_MEMORY) > Some(limit)
     {
@@ -66,18 +66,18 @@ pub(super) async fn pending(
         session.query("reading its settings", cmd("CONFIG").arg("GET").arg(FILE_NAME_FLAG)).await?;
     if name.last().is_some_and(String::is_empty) {
         // The name comes last, because it shows that both were set.
-        flags.push((config::SCHEDULE_FLAG, config::schedule(&in_force)));
-        flags.push((FILE_NAME_FLAG, SNAPSHOT.into()));
+        flags.push((config::SCHEDULE_FLAG, config::snapshot_cron(&in_force)));
+        flags.push((FILE_NAME_FLAG, SNAPSHOT_PREFIX.into()));
     }
     Ok(flags)
 }
 
 /// Gives a server that has its data the flags for serving it.
-pub(super) async fn finish(node: &Node) -> Result<()> {
+pub(super) async fn apply_pending_flags(node: &Node) -> Result<()> {
     // A change of the schedule waits for a snapshot that is being written.
     let mut session = admin_session_with_timeout(node, SERVER_STALL_TIMEOUT).await?;
     let info = info(&mut session).await?;
-    for (name, value) in pending(node, &mut session, &info).await? {
+    for (name, value) in pending_flags(node, &mut session, &info).await? {
         let action = format!("setting {name}");
         session.query::<()>(&action, cmd("CONFIG").arg("SET").arg(name).arg(value)).await?;
     }

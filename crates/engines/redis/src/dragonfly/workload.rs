@@ -2,7 +2,7 @@
 //! names neither users nor commands.
 
 use super::Dragonfly;
-use crate::{RedisFamily, connect::admin_session, names::USER};
+use crate::{RedisFamily, connect::admin_session, names::DEFAULT_USER};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -36,7 +36,7 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
     Some(DbSession {
         node: node.plan.name.clone(),
         id: text("id")?.parse().ok()?,
-        user: USER.into(),
+        user: DEFAULT_USER.into(),
         database: text("db"),
         application,
         client: None,

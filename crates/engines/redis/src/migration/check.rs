@@ -1,8 +1,8 @@
 //! Preflight checks for a migration. Each check that finds a problem says how to fix it.
 
 use super::{
-    MIN_REPLICAS_SETTING, copy::used_memory, left_out::extensions, login, set_min_replicas,
-    setting, to_dragonfly, tracking::Tracking,
+    MIN_REPLICAS_SETTING, copy::used_memory, left_out::missing_extension_notes, login,
+    read_setting, set_min_replicas, to_dragonfly, tracking::Tracking,
 };
 use crate::{
     connect::{Session, admin_session},
@@ -88,9 +88,10 @@ async fn check_source(
     if !is_from_dragonfly {
         checks.push(check_version(&mut source, target, &source_info).await?);
     }
-    let mut lacking = extensions(&source_info, &target_info);
+    let mut lacking = missing_extension_notes(&source_info, &target_info);
     if target_info.is_dragonfly() {
-        lacking.extend(to_dragonfly::left_out(&mut source, &source_info, &target_info).await?);
+        lacking
+            .extend(to_dragonfly::left_out_notes(&mut source, &source_info, &target_info).await?);
     }
     checks.extend(lacking.into_iter().map(|detail| {
         MigrationCheck::warning(
@@ -148,13 +149,13 @@ async fn check_source(
 
 /// Checks that the source's writes can be stopped, and returns its current `min-replicas-to-write`.
 async fn check_writes_can_stop(source: &mut Session) -> Result<String> {
-    if setting(source, "min-replicas-max-lag").await? == "0" {
+    if read_setting(source, "min-replicas-max-lag").await? == "0" {
         return Err(mainstay_model::Error::failed(
             ErrorCode::SourceRefused,
             "min-replicas-max-lag is 0; set it to 10",
         ));
     }
-    let current = setting(source, MIN_REPLICAS_SETTING).await?;
+    let current = read_setting(source, MIN_REPLICAS_SETTING).await?;
     set_min_replicas(source, &current).await?;
     Ok(current)
 }
@@ -230,6 +231,7 @@ async fn check_version(
 /// Checks that the target has enough memory and databases.
 async fn check_capacity(target: &mut Session, source: &Info) -> Result<Vec<MigrationCheck>> {
     let limit = target.info().await?.number::<u64>("maxmemory").unwrap_or_default();
+    // Leave a margin of 20 %.
     let needed = used_memory(source) / 10 * 12;
     let detail = format!("{} MB are needed", needed.div_ceil(1 << 20));
     let mut checks = vec![match limit == 0 || needed <= limit {
@@ -240,7 +242,7 @@ async fn check_capacity(target: &mut Session, source: &Info) -> Result<Vec<Migra
             "raise its setting maxmemory",
         ),
     }];
-    let databases: u32 = setting(target, "databases").await?.parse().unwrap_or_default();
+    let databases: u32 = read_setting(target, "databases").await?.parse().unwrap_or_default();
     if let Some(last) = source.keyspace().into_keys().next_back().filter(|last| *last >= databases)
     {
         let detail =

@@ -25,20 +25,23 @@ const FAR_BEHIND_BYTES: u64 = 64 << 20;
 /// The size from which a dump counts as large.
 const LARGE_DUMP_BYTES: usize = 16 << 10;
 
+/// A running copy from a source server to the target node. Its *first pass* scans all keys.
 pub(super) struct Copy {
     pub source: Server,
     pub target: Server,
+    /// Reports the keys that change at the source. `None` for a one-time copy.
     pub tracking: Option<Tracking>,
     /// The keys that were copied since the last comparison. `None` if there has been none.
     pub unverified: Option<HashSet<Key>>,
     /// The sizes of large dumps, by database and key.
-    pub large: HashMap<(u32, Key), usize>,
+    pub large_dump_sizes: HashMap<(u32, Key), usize>,
+    /// The keys that are streams, by database.
     pub streams: BTreeMap<u32, HashSet<Key>>,
     /// The database that is selected on both servers.
     pub database: u32,
     /// The databases that the first pass has not finished. `cursor` is its position in the first of
     /// them.
-    unread: BTreeSet<u32>,
+    unscanned_databases: BTreeSet<u32>,
     cursor: u64,
 }
 
@@ -52,10 +55,10 @@ impl Copy {
             target,
             tracking: None,
             unverified: None,
-            large: HashMap::new(),
+            large_dump_sizes: HashMap::new(),
             streams: BTreeMap::new(),
             database: 0,
-            unread: BTreeSet::new(),
+            unscanned_databases: BTreeSet::new(),
             cursor: 0,
         })
     }
@@ -65,23 +68,23 @@ impl Copy {
         let tracking = Some(Tracking::open(source).await?);
         let mut copy =
             Copy { tracking, ..Copy::connect(login::session(source).await?, node).await? };
-        copy.begin().await.map(|()| copy)
+        copy.restart_from_empty().await.map(|()| copy)
     }
 
     /// Copies everything from a source that accepts no writes.
     pub async fn copy_once(&mut self, progress: &Progress) -> Result<()> {
-        self.begin().await?;
+        self.restart_from_empty().await?;
         self.catch_up(None, progress).await?;
         self.copy_functions().await
     }
 
     /// Empties the target, and starts the first pass again.
-    async fn begin(&mut self) -> Result<()> {
+    async fn restart_from_empty(&mut self) -> Result<()> {
         flush(&mut self.target.session).await?;
         self.unverified = None;
-        self.large = HashMap::new();
+        self.large_dump_sizes = HashMap::new();
         self.streams = BTreeMap::new();
-        self.unread = databases(&mut self.source).await?;
+        self.unscanned_databases = databases(&mut self.source).await?;
         Ok(())
     }
 
@@ -94,7 +97,7 @@ impl Copy {
     ) -> Result<u64> {
         let started = Instant::now();
         loop {
-            while let Some(&database) = self.unread.first() {
+            while let Some(&database) = self.unscanned_databases.first() {
                 if time_limit.is_some_and(|time_limit| started.elapsed() > time_limit) {
                     let source_bytes = used_memory(&self.source.session.info().await?);
                     let target_bytes = used_memory(&self.target.session.info().await?);
@@ -105,7 +108,7 @@ impl Copy {
                 progress.add(self.copy(&keys).await?);
                 self.cursor = cursor;
                 if cursor == 0 {
-                    self.unread.remove(&database);
+                    self.unscanned_databases.remove(&database);
                 }
             }
             let Some(tracking) = &mut self.tracking else { return Ok(0) };
@@ -113,26 +116,26 @@ impl Copy {
             if !changes.is_everything {
                 // If this copy takes long, as many keys may have changed again by its end.
                 let copy_started = Instant::now();
-                let bytes = self.copy_everywhere(changes.keys.into_iter().collect()).await?;
+                let bytes = self.copy_in_all_databases(changes.keys.into_iter().collect()).await?;
                 return Ok(if copy_started.elapsed() < Duration::from_secs(1) {
                     0
                 } else {
                     bytes.max(FAR_BEHIND_BYTES)
                 });
             }
-            self.begin().await?;
+            self.restart_from_empty().await?;
         }
     }
 
     /// Copies what changes without an invalidation message, consumer groups and functions, from a
     /// source that accepts no more writes. Copying a small stream again is faster than comparing
     /// its groups.
-    pub async fn copy_unreported(&mut self) -> Result<()> {
+    pub async fn copy_untracked_state(&mut self) -> Result<()> {
         for (database, streams) in self.streams.clone() {
             self.select(database).await?;
             let mut changed = vec![];
             for key in streams {
-                if self.large.contains_key(&(database, key.clone())) {
+                if self.large_dump_sizes.contains_key(&(database, key.clone())) {
                     let source = &mut self.source.session;
                     let target = &mut self.target.session;
                     let (source_state, target_state) =
@@ -150,7 +153,7 @@ impl Copy {
     }
 
     /// Copies the keys in every database, because invalidation messages do not name the database.
-    async fn copy_everywhere(&mut self, keys: Vec<Key>) -> Result<u64> {
+    async fn copy_in_all_databases(&mut self, keys: Vec<Key>) -> Result<u64> {
         let mut bytes = 0;
         for database in self.databases().await? {
             self.select(database).await?;
@@ -194,9 +197,9 @@ impl Copy {
                 }
                 let database_and_key = (self.database, key.clone());
                 if size >= LARGE_DUMP_BYTES {
-                    self.large.insert(database_and_key, size);
+                    self.large_dump_sizes.insert(database_and_key, size);
                 } else {
-                    self.large.remove(&database_and_key);
+                    self.large_dump_sizes.remove(&database_and_key);
                 }
                 bytes += size as u64;
             }

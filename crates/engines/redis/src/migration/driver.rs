@@ -1,13 +1,17 @@
 //! Implements `Migrator` and `LiveMigration` with the modules beside this one.
+//!
+//! `source_state` comes from the preflight check and says how to allow writes at the source again:
+//! it is the former `min-replicas-to-write`, or `PAUSED_STATE` for Dragonfly. A *mark* is a
+//! [`WriteStopMark`] as JSON, which the caller stores between steps.
 
 use super::{
     MIN_REPLICAS_SETTING, check,
     copy::{self, Copy},
     file,
-    left_out::left_out,
-    login, set_min_replicas, setting,
-    to_dragonfly::{self, PAUSED, UNPAUSE, persist},
-    verify::{Pass, compare_counts, refuse_evictions},
+    left_out::left_out_notes,
+    login, read_setting, set_min_replicas,
+    to_dragonfly::{self, PAUSED_STATE, UNPAUSE_COMMAND, save_if_dragonfly},
+    verify::{ComparisonPass, compare_counts, require_no_evictions},
 };
 use crate::{
     RedisFamily,
@@ -53,7 +57,7 @@ struct WriteStopMark {
 
 impl WriteStopMark {
     async fn stop_writes(node: &Node, source: &mut Session) -> Result<WriteStopMark> {
-        if to_dragonfly::is_source(node, source).await? {
+        if to_dragonfly::is_dragonfly_source(node, source).await? {
             to_dragonfly::pause(source).await?;
         } else {
             set_min_replicas(source, TOO_MANY_REPLICAS).await?;
@@ -88,8 +92,8 @@ impl Migrator for RedisFamily {
     ) -> Result<Vec<String>> {
         let mut copy = Copy::connect(login::session(source).await?, node).await?;
         cancellable(progress, "copying the keys", copy.copy_once(progress)).await?;
-        refuse_evictions(&copy.target.session.info().await?)?;
-        persist(node, progress).await.map(|()| vec![])
+        require_no_evictions(&copy.target.session.info().await?)?;
+        save_if_dragonfly(node, progress).await.map(|()| vec![])
     }
 
     async fn load_dump(
@@ -104,9 +108,9 @@ impl Migrator for RedisFamily {
             file::load(self.flavour, node, dump, progress),
         )
         .await;
-        file::remove(node).await?;
+        file::remove_reader(node).await?;
         let notes = loaded?;
-        persist(node, progress).await.map(|()| notes)
+        save_if_dragonfly(node, progress).await.map(|()| notes)
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
@@ -114,9 +118,9 @@ impl Migrator for RedisFamily {
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
-        file::remove(node).await?;
+        file::remove_reader(node).await?;
         copy::flush(&mut admin_session_with_timeout(node, login::REPLY_TIMEOUT).await?).await?;
-        persist(node, &Progress::default()).await
+        save_if_dragonfly(node, &Progress::default()).await
     }
 
     async fn compare(
@@ -127,10 +131,10 @@ impl Migrator for RedisFamily {
         quickly: bool,
     ) -> Result<MigratedData> {
         let mut session = login::session(source).await?;
-        let is_read_only = if to_dragonfly::is_source(node, &mut session).await? {
+        let is_read_only = if to_dragonfly::is_dragonfly_source(node, &mut session).await? {
             to_dragonfly::is_paused(source).await?
         } else {
-            setting(&mut session, MIN_REPLICAS_SETTING).await? == TOO_MANY_REPLICAS
+            read_setting(&mut session, MIN_REPLICAS_SETTING).await? == TOO_MANY_REPLICAS
         };
         if !is_read_only {
             return Err(source_changed());
@@ -139,11 +143,12 @@ impl Migrator for RedisFamily {
         let WriteStopMark { evicted, mut notes } = serde_json::from_str(mark).unwrap_or_default();
         let mut copy = Copy::connect(session, node).await?;
         if !quickly {
-            let mut pass = Pass::since(evicted);
+            let mut pass = ComparisonPass::with_evictions_before(evicted);
             copy.compare_all(&mut pass, &Progress::default()).await?;
             notes = pass.notes();
             notes.extend(
-                left_out(&mut copy.source.session, &mut copy.target.session, &source.user).await?,
+                left_out_notes(&mut copy.source.session, &mut copy.target.session, &source.user)
+                    .await?,
             );
         }
         compare_counts(
@@ -165,15 +170,15 @@ impl AllowSourceWrites for RedisFamily {
         &self,
         node: &Node,
         source: &SourceDatabase,
-        before: Option<&str>,
+        source_state: Option<&str>,
     ) -> Result<()> {
-        let command = self.allow_writes_command(node, source, before);
+        let command = self.allow_writes_command(node, source, source_state);
         let allowed = async {
             let mut session = login::session(source).await?;
-            if before == Some(PAUSED) {
+            if source_state == Some(PAUSED_STATE) {
                 to_dragonfly::unpause(&mut session).await
             } else {
-                set_min_replicas(&mut session, before.unwrap_or("0")).await
+                set_min_replicas(&mut session, source_state.unwrap_or("0")).await
             }
         };
         allowed.await.map_err(|e| {
@@ -187,12 +192,12 @@ impl AllowSourceWrites for RedisFamily {
         &self,
         _node: &Node,
         _source: &SourceDatabase,
-        before: Option<&str>,
+        source_state: Option<&str>,
     ) -> String {
-        if before == Some(PAUSED) {
-            return UNPAUSE.into();
+        if source_state == Some(PAUSED_STATE) {
+            return UNPAUSE_COMMAND.into();
         }
-        format!("CONFIG SET {MIN_REPLICAS_SETTING} {}", before.unwrap_or("0"))
+        format!("CONFIG SET {MIN_REPLICAS_SETTING} {}", source_state.unwrap_or("0"))
     }
 }
 
@@ -203,7 +208,7 @@ impl LiveMigration for RedisFamily {
         node: &Node,
         source: &SourceDatabase,
         name: &str,
-        _before: Option<&str>,
+        _source_state: Option<&str>,
         progress: &Progress,
     ) -> Result<Vec<String>> {
         let copying =
@@ -229,7 +234,8 @@ impl LiveMigration for RedisFamily {
         let verifying = with_copy(node, source, name, async |copy| {
             let mut notes = copy.verify(progress).await?;
             notes.extend(
-                left_out(&mut copy.source.session, &mut copy.target.session, &source.user).await?,
+                left_out_notes(&mut copy.source.session, &mut copy.target.session, &source.user)
+                    .await?,
             );
             count_migrated(&mut copy.target.session, notes).await
         });
@@ -268,9 +274,9 @@ impl LiveMigration for RedisFamily {
         node: &Node,
         _source: &SourceDatabase,
         _name: &str,
-        _before: Option<&str>,
+        _source_state: Option<&str>,
     ) -> Result<()> {
-        persist(node, &Progress::default()).await
+        save_if_dragonfly(node, &Progress::default()).await
     }
 }
 

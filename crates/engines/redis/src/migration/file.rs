@@ -1,19 +1,21 @@
 //! Migrates from an RDB file: a temporary isolated server loads it, and its keys are then copied as
 //! from any other source.
+//!
+//! That temporary server is called the *reader*.
 
 use super::{
     copy::Copy,
     login::REPLY_TIMEOUT,
     to_dragonfly,
-    verify::{Pass, compare_counts},
+    verify::{ComparisonPass, compare_counts},
 };
 use crate::{
     config::{isolated_files, service},
     connect::{Session, admin_session_with_timeout},
     flavour::Flavour,
     key_counts::hashes_not_loaded,
-    keydb::lost_member_expiries,
-    names::DUMP,
+    keydb::member_expiry_warning,
+    names::DUMP_FILE,
     rdb::{NO_CHECKSUM, RdbVerifier},
 };
 use mainstay_drivers::{
@@ -49,12 +51,15 @@ pub(super) async fn load(
     dump: &Path,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    remove(node).await?;
+    remove_reader(node).await?;
     let (reader, instance) = reader_instance(node);
     node.put_dir(&reader.paths.data).await?;
-    let is_dragonfly = to_dragonfly::is_target(node);
-    let snapshot =
-        if is_dragonfly { to_dragonfly::file(&reader) } else { reader.paths.data.join(DUMP) };
+    let is_dragonfly = to_dragonfly::is_dragonfly_target(node);
+    let snapshot = if is_dragonfly {
+        to_dragonfly::rdb_path(&reader)
+    } else {
+        reader.paths.data.join(DUMP_FILE)
+    };
     let dump_path = dump.to_owned();
     let snapshot_path = snapshot.clone();
     let unpack_progress = progress.clone();
@@ -63,7 +68,7 @@ pub(super) async fn load(
     })
     .await
     .map_err(Error::internal)??;
-    notes.extend(lost_member_expiries(snapshot).await?);
+    notes.extend(member_expiry_warning(snapshot).await?);
     chown_to_node_user(node, &reader.paths.data).await?;
     let (session, expired) = if is_dragonfly {
         to_dragonfly::start_reader(&reader, &instance, progress, &mut notes).await?
@@ -71,7 +76,7 @@ pub(super) async fn load(
         start_reader(flavour, &reader, &instance, progress).await?
     };
     let mut copy = Copy::connect(session, node).await?;
-    let mut pass = Pass::default();
+    let mut pass = ComparisonPass::default();
     notes.extend(
         (expired > 0).then(|| format!("{} of the file had expired", pluralize(expired, "key"))),
     );
@@ -128,7 +133,7 @@ fn unpack(
         progress.add(piece.len() as u64);
     }
     if is_for_dragonfly {
-        to_dragonfly::check_file(&verifier)?;
+        to_dragonfly::validate_file(&verifier)?;
     }
     let note = match verifier.verdict() {
         Err(_) if verifier.is_aof_base() => {
@@ -187,7 +192,7 @@ async fn wait_until_loaded(
 }
 
 /// Removes the temporary server and its files, also those that a crash has left.
-pub(super) async fn remove(node: &Node) -> Result<()> {
+pub(super) async fn remove_reader(node: &Node) -> Result<()> {
     let (reader, instance) = reader_instance(node);
     node.runtime.remove(&instance).await?;
     for file in isolated_files(&reader) {

@@ -1,7 +1,7 @@
 //! Lists what a migration does not copy, as it copies only keys and functions: users, settings,
 //! cached scripts and modules.
 
-use super::{setting, to_dragonfly};
+use super::{read_setting, to_dragonfly};
 use crate::{connect::Session, info::Info};
 use mainstay_drivers::Result;
 use mainstay_model::{error::sanitize, text::pluralize};
@@ -12,7 +12,7 @@ const SETTINGS: [&str; 2] = ["maxmemory-policy", "notify-keyspace-events"];
 
 /// Returns one note for each thing that is not copied. `user` is the migration's own user at the
 /// source.
-pub(super) async fn left_out(
+pub(super) async fn left_out_notes(
     source: &mut Session,
     target: &mut Session,
     user: &str,
@@ -39,12 +39,12 @@ pub(super) async fn left_out(
         ),
     }
     if target_info.is_dragonfly() {
-        notes.extend(to_dragonfly::left_out(source, &source_info, &target_info).await?);
+        notes.extend(to_dragonfly::left_out_notes(source, &source_info, &target_info).await?);
     }
     // Dragonfly has these settings under other names, or not at all.
     let settings: &[&str] = if target_info.is_dragonfly() { &[] } else { &SETTINGS };
     for name in settings {
-        match (setting(source, name).await, setting(target, name).await?) {
+        match (read_setting(source, name).await, read_setting(target, name).await?) {
             (Ok(source_value), target_value) if source_value == target_value => {}
             (Ok(source_value), target_value) => notes.push(format!(
                 "the setting {name} is \"{}\" at the source, \"{target_value}\" in the cluster",
@@ -64,12 +64,12 @@ pub(super) async fn left_out(
             pluralize(scripts, "script")
         ));
     }
-    notes.extend(extensions(&source_info, &target_info));
+    notes.extend(missing_extension_notes(&source_info, &target_info));
     Ok(notes)
 }
 
 /// Returns notes on what the source's server can store and the target's cannot.
-pub(super) fn extensions(source: &Info, target: &Info) -> Vec<String> {
+pub(super) fn missing_extension_notes(source: &Info, target: &Info) -> Vec<String> {
     let modules: Vec<_> = source
         .modules()
         .filter(|name| target.modules().all(|present| present != *name))
@@ -94,9 +94,9 @@ mod tests {
         let source = Info::parse(
             "module:name=search,ver=8\r\nmodule:name=lua,ver=1\r\nmodule:name=ReJSON,ver=2\r\nmvcc_depth:0\r\n",
         );
-        let found = extensions(&source, &target);
+        let found = missing_extension_notes(&source, &target);
         assert!(found[0].contains("modules search, ReJSON:"), "{found:?}");
         assert!(found[1].contains("EXPIREMEMBER"), "{found:?}");
-        assert!(extensions(&target, &source).is_empty());
+        assert!(missing_extension_notes(&target, &source).is_empty());
     }
 }

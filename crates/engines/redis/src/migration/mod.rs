@@ -35,7 +35,7 @@ pub(crate) fn profile() -> MigrationProfile {
 }
 
 /// Reads one setting with `CONFIG GET`.
-pub(crate) async fn setting(session: &mut Session, name: &str) -> Result<String> {
+pub(crate) async fn read_setting(session: &mut Session, name: &str) -> Result<String> {
     let mut found: BTreeMap<String, String> =
         session.query(&format!("reading {name}"), cmd("CONFIG").arg("GET").arg(name)).await?;
     found.remove(name).ok_or_else(|| {

@@ -30,21 +30,21 @@ use std::{path::PathBuf, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// The state of a source whose writers are stopped by a pause.
-pub(super) const PAUSED: &str = "paused";
-pub(super) const UNPAUSE: &str = "CLIENT UNPAUSE";
+pub(super) const PAUSED_STATE: &str = "paused";
+pub(super) const UNPAUSE_COMMAND: &str = "CLIENT UNPAUSE";
 /// `CLIENT PAUSE` needs a timeout, so it gets ten years.
 const PAUSE_MILLISECONDS: u64 = 10 * 365 * 24 * 3600 * 1000;
 /// A write that has no reply after this time is taken to be blocked by a pause.
 const PAUSE_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) fn is_target(node: &Node) -> bool {
+pub(super) fn is_dragonfly_target(node: &Node) -> bool {
     node.plan.engine == dragonfly::NAME
 }
 
 /// Whether the source is Dragonfly. That needs a Dragonfly target: other engines cannot read its
 /// values, and their checks refuse such a source.
-pub(super) async fn is_source(node: &Node, source: &mut Session) -> Result<bool> {
-    Ok(is_target(node) && source.info().await?.is_dragonfly())
+pub(super) async fn is_dragonfly_source(node: &Node, source: &mut Session) -> Result<bool> {
+    Ok(is_dragonfly_target(node) && source.info().await?.is_dragonfly())
 }
 
 /// Whether the source has one shard with all keys, as in Dragonfly's emulated cluster mode.
@@ -70,7 +70,7 @@ pub(super) async fn check_source(
         },
     );
     match pause_for(source, 0).await {
-        Ok(()) => preflight.source_state = Some(PAUSED.into()),
+        Ok(()) => preflight.source_state = Some(PAUSED_STATE.into()),
         Err(e) if e.is_transient() => return Err(e),
         Err(e) => preflight.checks.push(MigrationCheck::stop(
             "privileges",
@@ -115,7 +115,7 @@ pub(super) async fn is_paused(source: &SourceDatabase) -> Result<bool> {
 }
 
 /// Returns one note for each thing that the source has and Dragonfly does not get.
-pub(super) async fn left_out(
+pub(super) async fn left_out_notes(
     source: &mut Session,
     source_info: &Info,
     target_info: &Info,
@@ -156,20 +156,20 @@ async fn query_list(source: &mut Session, command: &redis::Cmd) -> Result<Vec<St
 
 /// Saves a snapshot, because Dragonfly has no append-only file and a crash would undo the
 /// migration. Does nothing for other engines.
-pub(super) async fn persist(node: &Node, progress: &Progress) -> Result<()> {
-    if !is_target(node) {
+pub(super) async fn save_if_dragonfly(node: &Node, progress: &Progress) -> Result<()> {
+    if !is_dragonfly_target(node) {
         return Ok(());
     }
-    run_while_dir_grows(save(node, config::SNAPSHOT), &node.paths.data, progress).await
+    run_while_dir_grows(save(node, config::SNAPSHOT_PREFIX), &node.paths.data, progress).await
 }
 
 /// Returns the path at which the temporary server looks for an RDB file.
-pub(super) fn file(reader: &Node) -> PathBuf {
-    reader.paths.data.join(format!("{}.rdb", config::BACKUP))
+pub(super) fn rdb_path(reader: &Node) -> PathBuf {
+    reader.paths.data.join(format!("{}.rdb", config::BACKUP_PREFIX))
 }
 
 /// Refuses the files of which Dragonfly would load a part, or damaged values, without an error.
-pub(super) fn check_file(verifier: &RdbVerifier) -> Result<()> {
+pub(super) fn validate_file(verifier: &RdbVerifier) -> Result<()> {
     let message = if verifier.has_field("shard-id") {
         "the file is one of several .dfs files of a snapshot; make a single file with SAVE RDB"
     } else if verifier.is_damaged_before_marker() {
@@ -203,7 +203,7 @@ pub(super) async fn start_reader(
         let log = unblocked::read(&service.spec.log_file).await.unwrap_or_default();
         let log = String::from_utf8_lossy(&log).into_owned();
         if !is_running {
-            return Err(not_loaded(reader, &log));
+            return Err(load_error(reader, &log));
         }
         if let Ok(mut session) = admin_session_with_timeout(reader, REPLY_TIMEOUT).await
             && let Ok(info) = info(&mut session).await
@@ -221,7 +221,7 @@ pub(super) async fn start_reader(
     }
 }
 
-fn not_loaded(reader: &Node, log: &str) -> Error {
+fn load_error(reader: &Node, log: &str) -> Error {
     let reason =
         log.lines().rfind(|line| line.contains("Rdb load failed")).or(log.lines().next_back());
     let message = format!(

@@ -8,7 +8,7 @@ use super::copy::{BATCH_KEYS, Copy, scan};
 use crate::{
     comparison::Comparison,
     info::{Info, KeyCounts},
-    values::{Key, no_room},
+    values::{Key, out_of_memory_error},
 };
 use mainstay_drivers::{Result, progress::Progress};
 use mainstay_model::{Error, ErrorCode, text::pluralize};
@@ -21,14 +21,14 @@ use std::{
 /// How often a comparison starts over, and how often it continues with the keys that have changed
 /// during it.
 const MAX_ROUNDS: usize = 3;
-/// The time that the last comparison may add to the pause of a cutover. `PAUSE_BYTES` limits the
-/// large values that it reads.
-const PAUSE_TIME: Duration = Duration::from_millis(400);
-const PAUSE_BYTES: usize = 1 << 20;
+/// The time that the last comparison may add to the pause of a cutover. `MAX_PAUSE_BYTES` limits
+/// the large values that it reads.
+const MAX_PAUSE_TIME: Duration = Duration::from_millis(400);
+const MAX_PAUSE_BYTES: usize = 1 << 20;
 
 /// One comparison of all keys, or of some.
 #[derive(Default)]
-pub(super) struct Pass {
+pub(super) struct ComparisonPass {
     comparison: Comparison,
     /// How many keys the source had evicted when it stopped accepting writes. It continues to
     /// evict.
@@ -37,9 +37,9 @@ pub(super) struct Pass {
     evicted: u64,
 }
 
-impl Pass {
-    pub fn since(evicted_before: Option<u64>) -> Pass {
-        Pass { evicted_before, ..Pass::default() }
+impl ComparisonPass {
+    pub fn with_evictions_before(evicted_before: Option<u64>) -> ComparisonPass {
+        ComparisonPass { evicted_before, ..ComparisonPass::default() }
     }
 
     pub fn notes(&self) -> Vec<String> {
@@ -56,7 +56,7 @@ impl Copy {
     /// compared.
     pub async fn verify(&mut self, progress: &Progress) -> Result<Vec<String>> {
         let live_pass = || {
-            let mut pass = Pass::default();
+            let mut pass = ComparisonPass::default();
             pass.comparison.skips_groups = true;
             pass
         };
@@ -69,7 +69,7 @@ impl Copy {
             for _ in 0..MAX_ROUNDS {
                 self.catch_up(None, progress).await?;
                 let Some(changed) = self.unverified.as_mut().map(std::mem::take) else { break };
-                self.compare_everywhere(&mut live_pass(), &Vec::from_iter(changed)).await?;
+                self.compare_in_all_databases(&mut live_pass(), &Vec::from_iter(changed)).await?;
             }
             if self.unverified.is_some() {
                 return Ok(pass.notes());
@@ -85,10 +85,10 @@ impl Copy {
     /// Copies and compares the last changes of a source that accepts no more writes. Returns notes
     /// on what could not be compared.
     pub async fn finish(&mut self) -> Result<Vec<String>> {
-        let mut pass = Pass::default();
+        let mut pass = ComparisonPass::default();
         let progress = Progress::default();
         self.catch_up(None, &progress).await?;
-        self.copy_unreported().await?;
+        self.copy_untracked_state().await?;
         let Some(changed) = self.unverified.take() else {
             return self.compare_all(&mut pass, &progress).await.map(|()| pass.notes());
         };
@@ -98,23 +98,24 @@ impl Copy {
         let size = |key: &Key| {
             databases
                 .iter()
-                .filter_map(|database| self.large.get(&(*database, key.clone())))
+                .filter_map(|database| self.large_dump_sizes.get(&(*database, key.clone())))
                 .sum::<usize>()
         };
+        // Compare the smallest keys first, as many as the limits of the pause allow.
         let mut sized: Vec<_> = changed.into_iter().map(|key| (size(&key), key)).collect();
         sized.sort_unstable_by_key(|(size, _)| *size);
         let mut bytes = 0;
         let mut compared = 0;
         let fits = |(size, key)| {
             bytes += size;
-            (bytes <= PAUSE_BYTES).then_some(key)
+            (bytes <= MAX_PAUSE_BYTES).then_some(key)
         };
         let keys: Vec<Key> = sized.into_iter().map_while(fits).collect();
         for batch in keys.chunks(BATCH_KEYS) {
-            if started.elapsed() > PAUSE_TIME {
+            if started.elapsed() > MAX_PAUSE_TIME {
                 break;
             }
-            self.compare_everywhere(&mut pass, batch).await?;
+            self.compare_in_all_databases(&mut pass, batch).await?;
             compared += batch.len();
         }
         let rest = pluralize(changed_count - compared, "key");
@@ -125,7 +126,11 @@ impl Copy {
     }
 
     /// Compares all keys of the source, and then those that only the target has.
-    pub async fn compare_all(&mut self, pass: &mut Pass, progress: &Progress) -> Result<()> {
+    pub async fn compare_all(
+        &mut self,
+        pass: &mut ComparisonPass,
+        progress: &Progress,
+    ) -> Result<()> {
         progress.start_phase("comparing the keys");
         for database in self.databases().await? {
             self.select(database).await?;
@@ -137,7 +142,8 @@ impl Copy {
                         cursor,
                     )
                     .await?;
-                    let keys = if scans_target { self.not_at_source(keys).await? } else { keys };
+                    let keys =
+                        if scans_target { self.keys_missing_at_source(keys).await? } else { keys };
                     self.compare(pass, &keys).await?;
                     progress.add(keys.iter().map(|key| key.len() as u64).sum());
                     cursor = next;
@@ -150,7 +156,7 @@ impl Copy {
         Ok(())
     }
 
-    async fn not_at_source(&mut self, keys: Vec<Key>) -> Result<Vec<Key>> {
+    async fn keys_missing_at_source(&mut self, keys: Vec<Key>) -> Result<Vec<Key>> {
         let mut pipeline = pipe();
         for key in &keys {
             pipeline.cmd("EXISTS").arg(key);
@@ -168,7 +174,11 @@ impl Copy {
             .collect())
     }
 
-    async fn compare_everywhere(&mut self, pass: &mut Pass, keys: &[Key]) -> Result<()> {
+    async fn compare_in_all_databases(
+        &mut self,
+        pass: &mut ComparisonPass,
+        keys: &[Key],
+    ) -> Result<()> {
         for database in self.databases().await? {
             self.select(database).await?;
             self.compare(pass, keys).await?;
@@ -176,7 +186,7 @@ impl Copy {
         Ok(())
     }
 
-    async fn compare(&mut self, pass: &mut Pass, keys: &[Key]) -> Result<()> {
+    async fn compare(&mut self, pass: &mut ComparisonPass, keys: &[Key]) -> Result<()> {
         for batch in keys.chunks(BATCH_KEYS) {
             let mut differences = pass
                 .comparison
@@ -202,7 +212,7 @@ impl Copy {
                 }
             }
             if let Some(first) = differences.first() {
-                refuse_evictions(&self.target.session.info().await?)?;
+                require_no_evictions(&self.target.session.info().await?)?;
                 let message = format!(
                     "the copy is not complete or differs from the source: in database {}, {first}",
                     self.database
@@ -223,9 +233,9 @@ fn evicted_since(source: &Info, before: Option<u64>) -> u64 {
 }
 
 /// Fails if the target has evicted keys since it was flushed.
-pub(super) fn refuse_evictions(target: &Info) -> Result<()> {
+pub(super) fn require_no_evictions(target: &Info) -> Result<()> {
     if target.number::<u64>("evicted_keys").is_some_and(|evicted| evicted > 0) {
-        Err(no_room())
+        Err(out_of_memory_error())
     } else {
         Ok(())
     }
@@ -239,7 +249,7 @@ pub(super) fn compare_counts(
     target: &Info,
     evicted_before: Option<u64>,
 ) -> Result<()> {
-    refuse_evictions(target)?;
+    require_no_evictions(target)?;
     let incomplete =
         |detail: String| Err(Error::integrity(format!("the copy is not complete: {detail}")));
     let source_functions = source.number::<u64>("number_of_functions");

@@ -1,6 +1,9 @@
 //! Tracks the cursors of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`. A new server process accepts any
 //! number as a cursor, and then skips keys. A connection pool continues a scan on any of its
 //! connections, so the cursors that a process has issued are recorded for the whole cluster.
+//!
+//! The *epoch* increases whenever the sessions get a new server process, so a cursor of an earlier
+//! epoch is stale.
 
 use super::frames::{Frames, words};
 use parking_lot::{Mutex, MutexGuard};
@@ -17,11 +20,11 @@ const MAX_CURSORS: usize = 100_000;
 const REPLY_HEAD_BYTES: usize = 40;
 
 /// A hash of a command's name and key.
-pub(super) type Scan = u64;
+pub(super) type ScanId = u64;
 
 /// Returns the scan of a command, its cursor, and the offset at which the cursor ends, as soon as
 /// `head` has the last digit. `index` is the cursor's position among the arguments.
-pub(super) fn find(head: &[u8], index: usize) -> Option<(Scan, u64, usize)> {
+pub(super) fn parse_scan_command(head: &[u8], index: usize) -> Option<(ScanId, u64, usize)> {
     let command = [head, if head.starts_with(b"*") { &b"\r\n"[..] } else { &[] }].concat();
     let mut words = words(&command);
     let mut scan = DefaultHasher::new();
@@ -30,12 +33,12 @@ pub(super) fn find(head: &[u8], index: usize) -> Option<(Scan, u64, usize)> {
     let cursor = words.next()?;
     Some((
         scan.finish(),
-        number(cursor)?,
+        parse_number(cursor)?,
         cursor.as_ptr_range().end.addr() - command.as_ptr().addr(),
     ))
 }
 
-fn number(word: &[u8]) -> Option<u64> {
+fn parse_number(word: &[u8]) -> Option<u64> {
     str::from_utf8(word).ok()?.parse().ok()
 }
 
@@ -43,9 +46,10 @@ fn number(word: &[u8]) -> Option<u64> {
 struct Cursor {
     /// The epoch in which the cursor was last issued.
     epoch: u64,
+    /// The order in which the cursors were issued, to drop the oldest first.
     serial: u64,
     /// How many scans of that epoch are to continue with it.
-    waiting: u32,
+    waiting_scans: u32,
     /// Whether a scan of an earlier epoch stopped at this cursor.
     was_interrupted: bool,
 }
@@ -54,7 +58,7 @@ struct Cursor {
 struct CursorTable {
     epoch: u64,
     serial: u64,
-    cursors: HashMap<(Scan, u64), Cursor>,
+    cursors: HashMap<(ScanId, u64), Cursor>,
 }
 
 /// The cursors that were issued to all sessions of a cluster.
@@ -66,10 +70,10 @@ impl IssuedCursors {
         self.0.lock()
     }
 
-    fn add(&self, scan: Scan, number: u64) {
+    fn add(&self, scan: ScanId, number: u64) {
         let CursorTable { epoch, serial, cursors } = &mut *self.lock();
         if cursors.len() >= MAX_CURSORS {
-            cursors.retain(|_, cursor| cursor.waiting > 0 || cursor.was_interrupted);
+            cursors.retain(|_, cursor| cursor.waiting_scans > 0 || cursor.was_interrupted);
             let mut serials: Vec<_> = cursors.values().map(|cursor| cursor.serial).collect();
             if let Some(excess) = serials.len().checked_sub(MAX_CURSORS / 2) {
                 let oldest = *serials.select_nth_unstable(excess).1;
@@ -79,11 +83,11 @@ impl IssuedCursors {
         *serial += 1;
         let cursor = cursors.entry((scan, number)).or_default();
         if cursor.epoch != *epoch {
-            cursor.was_interrupted |= std::mem::take(&mut cursor.waiting) > 0;
+            cursor.was_interrupted |= std::mem::take(&mut cursor.waiting_scans) > 0;
         }
         cursor.epoch = *epoch;
         cursor.serial = *serial;
-        cursor.waiting = cursor.waiting.saturating_add(1);
+        cursor.waiting_scans = cursor.waiting_scans.saturating_add(1);
     }
 }
 
@@ -91,7 +95,7 @@ impl IssuedCursors {
 struct AwaitedScanReply {
     command: u64,
     /// The scans, each with its index in the reply of `EXEC`, or else with 0.
-    scans: VecDeque<(u64, Scan)>,
+    scans: VecDeque<(u64, ScanId)>,
     /// Whether the first line of the reply of `EXEC` is still to come.
     has_header: bool,
 }
@@ -104,7 +108,7 @@ pub(super) struct Cursors {
     /// How many commands `MULTI` has queued.
     queued_commands: u64,
     /// The scans among the queued commands, with their indexes.
-    queued_scans: VecDeque<(u64, Scan)>,
+    queued_scans: VecDeque<(u64, ScanId)>,
     reply: PartialReply,
 }
 /// The progress of reading the first awaited reply.
@@ -122,25 +126,25 @@ impl Cursors {
         Cursors { issued: issued.clone(), ..Cursors::default() }
     }
 
-    pub(super) fn connected(&self, epoch: u64) {
+    pub(super) fn advance_epoch(&self, epoch: u64) {
         let mut table = self.issued.lock();
         table.epoch = table.epoch.max(epoch);
     }
 
     /// Whether a command may use this cursor. Two processes issue the same numbers, so a cursor at
     /// which an old scan stopped is accepted only while a new scan is at it.
-    pub(super) fn admit(&self, scan: Scan, number: u64) -> bool {
+    pub(super) fn try_use(&self, scan: ScanId, number: u64) -> bool {
         let CursorTable { epoch, cursors, .. } = &mut *self.issued.lock();
         let Some(cursor) = cursors.get_mut(&(scan, number)) else { return true };
-        if cursor.epoch != *epoch || (cursor.was_interrupted && cursor.waiting == 0) {
+        if cursor.epoch != *epoch || (cursor.was_interrupted && cursor.waiting_scans == 0) {
             return false;
         }
-        cursor.waiting = cursor.waiting.saturating_sub(1);
+        cursor.waiting_scans = cursor.waiting_scans.saturating_sub(1);
         true
     }
 
     /// Records a command outside `MULTI`, by its sequence number.
-    pub(super) fn sent(&mut self, command: u64, scan: Option<Scan>) {
+    pub(super) fn record_command(&mut self, command: u64, scan: Option<ScanId>) {
         self.await_reply(AwaitedScanReply {
             command,
             scans: scan.map(|scan| (0, scan)).into_iter().collect(),
@@ -149,7 +153,7 @@ impl Cursors {
     }
 
     /// Records a command inside `MULTI`.
-    pub(super) fn queued(&mut self, scan: Option<Scan>) {
+    pub(super) fn record_queued(&mut self, scan: Option<ScanId>) {
         if let Some(scan) = scan.filter(|_| self.queued_scans.len() < MAX_CURSORS) {
             self.queued_scans.push_back((self.queued_commands, scan));
         }
@@ -157,7 +161,7 @@ impl Cursors {
     }
 
     /// Records the command that ends `MULTI`.
-    pub(super) fn executed(&mut self, command: u64) {
+    pub(super) fn record_exec(&mut self, command: u64) {
         self.queued_commands = 0;
         let scans = std::mem::take(&mut self.queued_scans);
         self.await_reply(AwaitedScanReply { command, scans, has_header: true });
@@ -189,7 +193,7 @@ impl Cursors {
                 if let Some((_, scan)) =
                     awaited.scans.pop_front_if(|(scan_index, _)| scan_index == index)
                     && let Some(cursor @ 1..) =
-                        words(head).next().and_then(number).filter(|_| head.starts_with(b"*"))
+                        words(head).next().and_then(parse_number).filter(|_| head.starts_with(b"*"))
                 {
                     self.issued.add(scan, cursor);
                 }
@@ -199,7 +203,7 @@ impl Cursors {
         }
     }
 
-    pub(super) fn answered(&mut self, command: u64) {
+    pub(super) fn finish_reply(&mut self, command: u64) {
         if self.awaited.pop_front_if(|awaited| awaited.command == command).is_some() {
             self.reply = Default::default();
         }
@@ -216,10 +220,10 @@ mod tests {
         cursors.issued.add(1, 7);
         for number in 1..3 * MAX_CURSORS as u64 {
             cursors.issued.add(2, number);
-            assert!(cursors.admit(2, number));
+            assert!(cursors.try_use(2, number));
         }
-        cursors.connected(1);
-        assert!(!cursors.admit(1, 7));
+        cursors.advance_epoch(1);
+        assert!(!cursors.try_use(1, 7));
         (1..3 * MAX_CURSORS as u64).for_each(|number| cursors.issued.add(3, number));
         assert!(cursors.issued.lock().cursors.len() <= MAX_CURSORS);
     }

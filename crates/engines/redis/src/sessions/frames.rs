@@ -9,7 +9,7 @@ pub(super) struct Frames {
     /// Whether this parses a client's bytes: arrays of strings, or inline commands.
     is_client: bool,
     /// How many values are needed to complete the current one, including nested values.
-    missing: u64,
+    missing_values: u64,
     is_nested: bool,
     header: Vec<u8>,
     /// The remaining bytes of the current string, including its line end.
@@ -25,26 +25,26 @@ impl Frames {
 
     /// Whether the last value is complete and the next one has not begun.
     pub(super) fn is_between_values(&self) -> bool {
-        self.missing == 0
+        self.missing_values == 0
     }
 
     /// Consumes the bytes that belong to the current value, or else to the next one, and returns
     /// their number.
     pub(super) fn take(&mut self, bytes: &[u8]) -> Result<usize, Unreadable> {
         if self.is_between_values() {
-            self.missing = 1;
+            self.missing_values = 1;
             self.is_nested = false;
         }
         let mut position = 0;
-        while position < bytes.len() && self.missing > 0 {
+        while position < bytes.len() && self.missing_values > 0 {
             if self.is_nested && self.string_left == 0 && self.header.is_empty() {
-                while self.missing > 0
-                    && let Some(length) = whole_string(&bytes[position..])
+                while self.missing_values > 0
+                    && let Some(length) = complete_string_length(&bytes[position..])
                 {
                     position += length;
-                    self.missing -= 1;
+                    self.missing_values -= 1;
                 }
-                if position == bytes.len() || self.missing == 0 {
+                if position == bytes.len() || self.missing_values == 0 {
                     break;
                 }
             }
@@ -60,7 +60,7 @@ impl Frames {
     fn take_string(&mut self, available: usize) -> usize {
         let taken = available.min(self.string_left);
         self.string_left -= taken;
-        self.missing -= u64::from(self.string_left == 0);
+        self.missing_values -= u64::from(self.string_left == 0);
         taken
     }
 
@@ -76,6 +76,8 @@ impl Frames {
                 .and_then(|n| n.trim_end().parse::<i32>().ok())
                 .ok_or(Unreadable)
         };
+        // The first byte is the type: `$`, `=` and `!` are strings, `*`, `~` and `>` lists, and `%`
+        // is a map. Any other line, and a client's inline command, is a whole value.
         let nested_values = match self
             .header
             .first()
@@ -91,7 +93,7 @@ impl Frames {
             Some(b'|') => 2 * u64::try_from(count()?).unwrap_or(0) + 1,
             _ => 0,
         };
-        self.missing = self.missing.saturating_add(nested_values) - 1;
+        self.missing_values = self.missing_values.saturating_add(nested_values) - 1;
         self.is_nested = true;
         self.header.clear();
         Ok(end + 1)
@@ -101,7 +103,8 @@ impl Frames {
 /// Returns the length of the string that `bytes` begin with, if it is short and complete. This is
 /// the fast path, as most traffic is arrays of such strings.
 #[inline(always)]
-fn whole_string(bytes: &[u8]) -> Option<usize> {
+fn complete_string_length(bytes: &[u8]) -> Option<usize> {
+    // The header is `$`, one to three digits and CRLF. Another CRLF follows the content.
     let digit = |byte: u8| usize::from(byte - b'0');
     let length = match *bytes {
         [b'$', a @ b'0'..=b'9', b'\r', b'\n', ..] => 4 + digit(a),
@@ -118,10 +121,10 @@ fn whole_string(bytes: &[u8]) -> Option<usize> {
 pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_array = command.starts_with(b"*");
     let mut rest =
-        if is_array { after_line(command).map_or(&[][..], |(_, rest)| rest) } else { command };
+        if is_array { split_line(command).map_or(&[][..], |(_, rest)| rest) } else { command };
     std::iter::from_fn(move || {
         let (length, word_start) = if is_array {
-            let (header, word_start) = after_line(rest)?;
+            let (header, word_start) = split_line(rest)?;
             (str::from_utf8(header.get(1..)?).ok()?.trim_end().parse().ok()?, word_start)
         } else {
             let word_start = rest.trim_ascii_start();
@@ -132,7 +135,7 @@ pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn after_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     bytes.iter().position(|byte| *byte == b'\n').map(|end| (&bytes[..end], &bytes[end + 1..]))
 }
 

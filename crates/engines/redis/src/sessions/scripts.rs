@@ -51,7 +51,7 @@ impl Scripts {
 
     /// Records a script that the client has sent. `body` is `None` if it is too long, or if the
     /// client has not logged in.
-    pub(super) fn sent(&mut self, body: Option<&[u8]>) {
+    pub(super) fn record_body(&mut self, body: Option<&[u8]>) {
         let Some(body) = body else { return self.has_untracked = true };
         let sha = Sha1::digest(body).into();
         let mut cache = self.cache.lock();
@@ -67,7 +67,7 @@ impl Scripts {
     }
 
     /// Records a script that the client has named by its SHA-1.
-    pub(super) fn named(&mut self, sha: &[u8]) {
+    pub(super) fn record_digest(&mut self, sha: &[u8]) {
         let mut bytes = [0; 20];
         if hex::decode_to_slice(sha, &mut bytes).is_ok() {
             self.calls_by_sha = true;
@@ -84,7 +84,7 @@ impl Scripts {
 
     /// Returns a `SCRIPT LOAD` command for each script. Fails if the session may call a script
     /// whose body is unknown.
-    pub(super) fn commands(&self) -> Result<Vec<Vec<u8>>, PinReason> {
+    pub(super) fn load_commands(&self) -> Result<Vec<Vec<u8>>, PinReason> {
         let bodies: Vec<Option<Arc<[u8]>>> =
             self.used.iter().map(|sha| self.cache.lock().scripts.get(sha).cloned()).collect();
         if self.calls_by_sha && (self.has_untracked || bodies.contains(&None)) {
