@@ -5,7 +5,7 @@ use crate::{
     Postgres,
     access::{ADMIN, REPLICATION, RESERVED_DATABASES},
     cells::Cells,
-    config::{RESERVED_SINCE, hba_file, pass_file_spec},
+    config::{ClientAccess, RESERVED_CONNECTIONS_SINCE, hba_file, pass_file_spec},
     connect::{Session, connect_admin, ident, sql},
     login_role::{ensure_role, role_statement},
     monitoring, privileges, user_logins,
@@ -44,7 +44,7 @@ impl AccountManager for Postgres {
     /// WAL.
     async fn ensure(&self, node: &Node) -> Result<()> {
         if node.exposure == Exposure::Served {
-            let files = vec![pass_file_spec(node), hba_file(node, true)];
+            let files = vec![pass_file_spec(node), hba_file(node, ClientAccess::Allowed)];
             node.put_files(files).await?;
             node.runtime.reload(&served_instance(node)).await?;
         }
@@ -60,7 +60,7 @@ impl AccountManager for Postgres {
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        node.put_files(vec![hba_file(node, false)]).await?;
+        node.put_files(vec![hba_file(node, ClientAccess::Refused)]).await?;
         reload_access_rules(node).await?;
         let session = connect_admin(node).await?;
         // The first sleep lets logins that began under the old rules appear among the sessions.
@@ -126,12 +126,13 @@ pub(super) async fn initial_statements(node: &Node) -> Result<Vec<String>> {
             .await?,
         role_statement("CREATE", user, USER_ATTRIBUTES, &accounts.user.password).await?,
     ];
-    statements
-        .extend(accounts.user.database.iter().map(|database| create_database(database, user)));
+    statements.extend(
+        accounts.user.database.iter().map(|database| create_database_statement(database, user)),
+    );
     Ok(statements)
 }
 
-pub(super) fn create_database(name: &str, owner: &str) -> String {
+pub(super) fn create_database_statement(name: &str, owner: &str) -> String {
     format!("CREATE DATABASE {} OWNER {}", ident(name), ident(owner))
 }
 
@@ -139,7 +140,10 @@ async fn ensure_roles_and_database(session: &Session, node: &Node) -> Result<()>
     let accounts = &node.plan.accounts;
     restrict_host_roles(session, &node.plan.version).await?;
     ensure_role(session, REPLICATION, REPLICATION_ATTRIBUTES, &accounts.replication).await?;
-    if version_key(&node.plan.version).first().is_some_and(|major| *major >= RESERVED_SINCE) {
+    if version_key(&node.plan.version)
+        .first()
+        .is_some_and(|major| *major >= RESERVED_CONNECTIONS_SINCE)
+    {
         let grant = format!("GRANT pg_use_reserved_connections TO {REPLICATION}");
         session.batch_execute(&grant).await.map_err(sql("reserving connections for replicas"))?;
     }
@@ -181,7 +185,7 @@ async fn ensure_database(session: &Session, name: &str, owner: &str) -> Result<(
     let statement = match (is_owned_by_mainstay, has_user_database) {
         (Some(false), _) => return Ok(()),
         (Some(true), _) => format!("ALTER DATABASE {} OWNER TO {}", ident(name), ident(owner)),
-        (None, false) => create_database(name, owner),
+        (None, false) => create_database_statement(name, owner),
         (None, true) => {
             tracing::warn!(
                 database = name,

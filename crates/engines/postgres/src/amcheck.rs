@@ -20,10 +20,12 @@ const CHECK_NAME: &str = "amcheck";
 /// The maximum number of findings that a check reports.
 const MAX_FINDINGS: usize = 4;
 
+/// The connection limit -2 marks a database whose `DROP` was interrupted.
 const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
 
 /// Lists the tables, and then the B-tree indexes. `path` is the search path of the owner's
-/// sessions, followed by the relation's own schema.
+/// sessions, followed by the relation's own schema. The access methods 2 and 403 are heap and
+/// B-tree.
 const RELATIONS: &str = r#"
 SELECT c.oid, textsend(n.nspname::text || '.' || c.relname::text) AS name, c.relkind = 'i' AS is_index, c.relam = 2 AS is_heap,
        textsend(concat_ws(', ', coalesce(nullif((
@@ -53,7 +55,7 @@ struct AmcheckReport {
     intact: usize,
     damaged: Vec<String>,
     /// The relations that could not be checked, each with the reason.
-    unknown: Vec<String>,
+    unchecked: Vec<String>,
 }
 
 /// Checks every database. It creates the extension where that is missing, so `node` must be an
@@ -186,6 +188,7 @@ async fn check_index(
     let query = format!(
         "SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2::pg_catalog.bool)"
     );
+    // The second argument is `heapallindexed`.
     let Err(e) = session.query(&query, &[&oid, &true]).await else {
         report.intact += 1;
         return Ok(());
@@ -201,7 +204,7 @@ async fn check_index(
 }
 
 impl AmcheckReport {
-    /// Records a failed check as damage or as unknown. A lost connection is returned as an error,
+    /// Records a failed check as damage or as unchecked. A lost connection is returned as an error,
     /// and the caller then searches the server's log.
     fn record_error(
         &mut self,
@@ -216,7 +219,7 @@ impl AmcheckReport {
         if is_damage(db_error.code().code(), db_error.message(), calls_functions) {
             self.damaged.push(finding)
         } else {
-            self.unknown.push(finding)
+            self.unchecked.push(finding)
         }
         Ok(())
     }
@@ -225,7 +228,7 @@ impl AmcheckReport {
         let summary = |findings: &[String]| {
             findings.iter().take(MAX_FINDINGS).cloned().collect::<Vec<_>>().join("; ")
         };
-        match (self.damaged.as_slice(), self.unknown.as_slice()) {
+        match (self.damaged.as_slice(), self.unchecked.as_slice()) {
             ([], []) => Check::new(
                 CHECK_NAME,
                 true,
@@ -234,12 +237,12 @@ impl AmcheckReport {
                     self.intact
                 ),
             ),
-            ([], unknown) => Check::skipped(
+            ([], unchecked) => Check::skipped(
                 CHECK_NAME,
                 format!(
                     "amcheck checked {} tables and indexes and found no damage; not fully checked: {}",
                     self.intact,
-                    summary(unknown)
+                    summary(unchecked)
                 ),
             ),
             (damaged, _) => {
@@ -255,16 +258,18 @@ mod tests {
 
     #[test]
     fn what_could_not_be_evaluated_fails_nothing() {
-        let unknown = AmcheckReport {
+        let unchecked = AmcheckReport {
             intact: 2,
-            unknown: vec!["a.b: function f(text) does not exist".into()],
+            unchecked: vec!["a.b: function f(text) does not exist".into()],
             ..AmcheckReport::default()
         };
-        assert!(!unknown.to_check().failed());
-        assert!(!unknown.to_check().ok);
-        assert!(unknown.to_check().detail.contains("does not exist"));
-        let damaged =
-            AmcheckReport { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
+        assert!(!unchecked.to_check().failed());
+        assert!(!unchecked.to_check().ok);
+        assert!(unchecked.to_check().detail.contains("does not exist"));
+        let damaged = AmcheckReport {
+            damaged: vec!["a.c: item order invariant violated".into()],
+            ..unchecked
+        };
         assert!(damaged.to_check().failed());
         assert!(damaged.to_check().detail.ends_with("item order invariant violated"));
         assert!(AmcheckReport::default().to_check().ok);

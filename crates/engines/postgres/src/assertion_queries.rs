@@ -6,7 +6,7 @@
 use crate::{
     Postgres,
     cells::Cells,
-    connect::{Session, as_user, sql},
+    connect::{Session, connect_read_only, sql},
     error_classes::is_damage,
 };
 use async_trait::async_trait;
@@ -29,7 +29,7 @@ impl AssertionQueries for Postgres {
     }
 
     async fn run_query(&self, node: &Node, query: &str, time_limit: Duration) -> Result<String> {
-        let session = as_user(node, time_limit).await?;
+        let session = connect_read_only(node, time_limit).await?;
         session.query(DISABLE_TIMEOUTS, &[]).await.map_err(sql("preparing the query"))?;
         session
             .batch_execute("START TRANSACTION READ ONLY")

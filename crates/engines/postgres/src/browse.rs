@@ -5,8 +5,8 @@ use crate::{
     Postgres,
     cells::Cells,
     connect::{
-        as_user_in, cluster_database, connect_admin, connect_admin_by_name, ident, list_databases,
-        literal, sql,
+        cluster_database, connect_admin, connect_admin_by_name, connect_read_only_to, ident,
+        list_databases, literal, sql,
     },
     workload::TABLE_BYTES,
 };
@@ -112,7 +112,7 @@ impl DataBrowser for Postgres {
         let columns = columns.iter().map(PageColumn::from_row).collect::<Result<Vec<_>>>()?;
         let chars = max_value_chars(columns.len());
         let query = page_query(table.cell(1)?, &columns, &request.selection, chars, offset)?;
-        let result = as_user_in(node, database, TIMEOUT)
+        let result = connect_read_only_to(node, database, TIMEOUT)
             .await?
             .query(&query, &[])
             .await

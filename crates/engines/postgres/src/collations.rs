@@ -85,7 +85,7 @@ const MAX_NAMED_INDEXES: usize = 5;
 
 /// Selects the indexes that are rebuilt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum ReindexScope {
     Changed,
     /// `pg_upgrade` does not keep the versions of PostgreSQL's own named collations, so all of them
     /// count as changed.
@@ -145,7 +145,7 @@ pub(super) async fn check_restored(node: &Node) -> Result<Option<Check>> {
 
 /// Rebuilds the affected indexes, and returns their number. An index that fails does not stop the
 /// others, but its database keeps the old collation version.
-pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> Result<u64> {
+pub(super) async fn reindex(node: &Node, scope: ReindexScope, progress: &Progress) -> Result<u64> {
     let mut rebuilt = 0;
     let mut failures = vec![];
     for database in databases_and_templates(node).await? {
@@ -157,7 +157,7 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
         let affected = format!("{WITH_CHANGED} {AFFECTED_INDEXES}");
         let failed_before = failures.len();
         for row in session
-            .query(&affected, &[&(scope == Scope::AfterUpgrade)])
+            .query(&affected, &[&(scope == ReindexScope::AfterUpgrade)])
             .await
             .map_err(sql("listing the indexes of text"))?
         {

@@ -32,9 +32,9 @@ use std::{
 const SUMMARIES_SINCE: u32 = 17;
 
 /// The first version that can reserve connections for a role that is not a superuser.
-pub(super) const RESERVED_SINCE: u32 = 16;
+pub(super) const RESERVED_CONNECTIONS_SINCE: u32 = 16;
 
-const INCLUDE: &str = "include_if_exists";
+const INCLUDE_DIRECTIVE: &str = "include_if_exists";
 
 /// The paths of the configuration files. An isolated instance has its own, so that it overwrites
 /// none of the served node's.
@@ -101,7 +101,7 @@ pub(super) fn config_files(node: &Node) -> Vec<FileSpec> {
     let paths = ConfigPaths::for_node(node);
     let mut specs = vec![
         private_file(paths.main.clone(), main_file_content(node, &paths)),
-        hba_file(node, true),
+        hba_file(node, ClientAccess::Allowed),
         private_file(paths.ident, String::new()),
     ];
     if node.exposure == Exposure::Served {
@@ -190,14 +190,14 @@ fn served_lines(node: &Node) -> Vec<Line> {
     lines.push((PRELOAD_SETTING, preload_libraries(node)));
     lines.extend(disk_limit_lines(node));
     // This line comes last, where `with_trusted_extensions` also appends it.
-    lines.extend(trusted::setting(node));
+    lines.extend(trusted::config_line(node));
     lines
 }
 
 /// Returns the main file with the path of the trusted extensions appended, or `None` if it needs no
 /// change.
 pub(super) async fn with_trusted_extensions(node: &Node) -> Result<Option<FileSpec>> {
-    let Some(setting) = trusted::setting(node) else { return Ok(None) };
+    let Some(setting) = trusted::config_line(node) else { return Ok(None) };
     let path = ConfigPaths::for_node(node).main;
     let content = unblocked::read_to_string(&path).await?;
     let is_set = content.lines().any(|line| line.starts_with(setting.0));
@@ -216,7 +216,7 @@ fn disk_limit_lines(node: &Node) -> Vec<Line> {
         node.plan.settings.contains_key(name)
             && parameters::DISK_DEFAULTS.iter().any(|(limit, _)| *limit == name)
     };
-    let mut lines = vec![(INCLUDE, path_text(&disk_limits_file(node)))];
+    let mut lines = vec![(INCLUDE_DIRECTIVE, path_text(&disk_limits_file(node)))];
     lines.extend(
         parameters::config_lines(&node.plan).into_iter().filter(|(name, _)| is_chosen_limit(name)),
     );
@@ -228,7 +228,7 @@ fn disk_limit_lines(node: &Node) -> Vec<Line> {
 pub(super) async fn with_disk_limits(node: &Node) -> Result<Option<FileSpec>> {
     let path = ConfigPaths::for_node(node).main;
     let content = unblocked::read_to_string(&path).await?;
-    if content.lines().any(|line| line.starts_with(INCLUDE)) {
+    if content.lines().any(|line| line.starts_with(INCLUDE_DIRECTIVE)) {
         return Ok(None);
     }
     Ok(Some(private_file(path, append_lines(content, &disk_limit_lines(node)))))
@@ -241,7 +241,7 @@ fn reserved_lines(settings: &BTreeMap<String, String>, major: u32) -> Vec<Line> 
         settings.get("max_connections").and_then(|n| n.parse().ok()).unwrap_or(100);
     let mut lines =
         vec![("superuser_reserved_connections", (max_connections / 5).clamp(3, 8).to_string())];
-    if major >= RESERVED_SINCE {
+    if major >= RESERVED_CONNECTIONS_SINCE {
         // These are for the replication role, which is no superuser. Replicas use it to manage
         // their slots on the primary.
         lines.push(("reserved_connections", "2".into()));
@@ -284,9 +284,16 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
     ]
 }
 
+/// Whether `pg_hba.conf` admits other roles than Mainstay's own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClientAccess {
+    Allowed,
+    Refused,
+}
+
 /// Returns `pg_hba.conf`. Every TCP connection needs a password, and the administrator cannot use
 /// TCP at all.
-pub(super) fn hba_file(node: &Node, admits_clients: bool) -> FileSpec {
+pub(super) fn hba_file(node: &Node, clients: ClientAccess) -> FileSpec {
     let rules = match node.exposure {
         Exposure::Isolated => "local all mainstay trust\nlocal all all scram-sha-256\n",
         Exposure::Served => {
@@ -298,7 +305,7 @@ pub(super) fn hba_file(node: &Node, admits_clients: bool) -> FileSpec {
              host replication all all reject\n"
         }
     };
-    let client_rules = match admits_clients && node.exposure == Exposure::Served {
+    let client_rules = match clients == ClientAccess::Allowed && node.exposure == Exposure::Served {
         true => grants::access_rules(node) + "host all all all scram-sha-256\n",
         false => String::new(),
     };

@@ -9,7 +9,7 @@ use crate::{
     edition,
     replicate::drop_stale_slots,
     standby_limits::with_required_limits,
-    trusted::{self, Compare},
+    trusted::{self, CompareFiles},
 };
 use mainstay_drivers::{
     Result,
@@ -76,7 +76,7 @@ SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file
 }
 
 /// Sets up the trusted extensions on a running server. Writes only what is missing.
-pub(super) async fn trust_extensions(node: &Node, compare: Compare) -> Result<()> {
+pub(super) async fn trust_extensions(node: &Node, compare: CompareFiles) -> Result<()> {
     trusted::copy_files(node, compare).await?;
     let Some(main) = with_trusted_extensions(node).await? else { return Ok(()) };
     node.put_files(vec![main]).await?;
@@ -118,7 +118,7 @@ pub(super) async fn read_settings(node: &Node) -> Result<BTreeMap<String, String
 /// extension of its edition, and replicas get that update with the WAL.
 pub(super) async fn after_start(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Served
-        && let Err(e) = trust_extensions(node, Compare::All).await
+        && let Err(e) = trust_extensions(node, CompareFiles::All).await
     {
         tracing::warn!("owners cannot create all extensions on {} yet: {e}", node.plan.name);
     }

@@ -174,8 +174,8 @@ async fn open_in(
 /// Connects read-only as the cluster's user to the cluster's database. A served node is reached
 /// over the network, as its private socket admits only the administrator. An isolated instance has
 /// only that socket.
-pub(super) async fn as_user(node: &Node, timeout: Duration) -> Result<Session> {
-    as_user_in(node, cluster_database(node), timeout).await
+pub(super) async fn connect_read_only(node: &Node, timeout: Duration) -> Result<Session> {
+    connect_read_only_to(node, cluster_database(node), timeout).await
 }
 
 /// The cluster's own database, which is created with the cluster.
@@ -184,7 +184,11 @@ pub(super) fn cluster_database(node: &Node) -> &str {
     user.database.as_deref().unwrap_or(&user.user)
 }
 
-pub(super) async fn as_user_in(node: &Node, database: &str, timeout: Duration) -> Result<Session> {
+pub(super) async fn connect_read_only_to(
+    node: &Node,
+    database: &str,
+    timeout: Duration,
+) -> Result<Session> {
     let limits = format!(
         "-c default_transaction_read_only=on -c statement_timeout={} -c lock_timeout=5000 -c client_min_messages=warning \
          -c idle_in_transaction_session_timeout=60000",
@@ -196,10 +200,10 @@ pub(super) async fn as_user_in(node: &Node, database: &str, timeout: Duration) -
 /// Connects as the cluster's user, with write access. A statement fails if row-level security would
 /// hide rows from it.
 pub async fn as_owner(node: &Node) -> Result<Session> {
-    as_owner_in(node, cluster_database(node)).await
+    connect_owner_to(node, cluster_database(node)).await
 }
 
-pub(super) async fn as_owner_in(node: &Node, database: &str) -> Result<Session> {
+pub(super) async fn connect_owner_to(node: &Node, database: &str) -> Result<Session> {
     log_in_as_user(
         node,
         database,
@@ -241,6 +245,7 @@ pub(super) async fn is_starting(node: &Node) -> bool {
     let reports_starting = match pid_file {
         // The server writes the status line last, shortly after it begins to listen. A killed
         // server leaves the file unchanged.
+        // The status is the eighth line.
         Ok(content) => content.lines().nth(7).is_none_or(|status| status.trim() == "starting"),
         Err(_) => files::is_file(node.paths.data.join("PG_VERSION")),
     };

@@ -117,8 +117,8 @@ fn pending_change(wanted: &PostgresSetting, current: &ReportedSetting) -> Option
     is_pending.then(|| PendingSetting {
         name: wanted.name.into(),
         in_force: display_value(&wanted.kind, current),
-        primary_first: standby_limits::is_limit(wanted.name) && is_lowered(),
-        replicas_first: standby_limits::is_limit(wanted.name) && !is_lowered(),
+        primary_first: standby_limits::is_standby_limit(wanted.name) && is_lowered(),
+        replicas_first: standby_limits::is_standby_limit(wanted.name) && !is_lowered(),
         value: or_none(&value),
     })
 }

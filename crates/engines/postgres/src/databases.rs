@@ -3,7 +3,7 @@
 use crate::{
     Postgres,
     access::RESERVED_DATABASES,
-    accounts::create_database,
+    accounts::create_database_statement,
     cells::Cells,
     connect::{connect_admin, ident, sql},
     names::{self, Name},
@@ -38,13 +38,16 @@ impl DatabaseManager for Postgres {
         if is_mainstay_name(name) || RESERVED_DATABASES.contains(&name) {
             Err(reserved(name))
         } else {
-            names::check_length(name)
+            names::validate_length(name)
         }
     }
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
         let session = connect_admin(node).await?;
-        match session.batch_execute(&create_database(name, &node.plan.accounts.user.user)).await {
+        match session
+            .batch_execute(&create_database_statement(name, &node.plan.accounts.user.user))
+            .await
+        {
             Err(e) if e.code() == Some(&SqlState::DUPLICATE_DATABASE) => {}
             created => created.map_err(sql(&format!("creating database {}", sanitize(name))))?,
         }

@@ -76,7 +76,7 @@ impl DiskLimits for Postgres {
             slots = first_column(&rows)?;
         }
         if request.goal == CleanupLevel::DeleteSpare {
-            refuse_to_lose_slots(&session, node).await?;
+            require_no_slots_at_risk(&session, node).await?;
         }
         // Only a checkpoint deletes WAL. Without space for its own WAL it would stop the server.
         let needs_checkpoint = request.goal == CleanupLevel::DeleteSpare
@@ -119,7 +119,7 @@ impl DiskLimits for Postgres {
 
 /// Fails if a checkpoint would invalidate a slot. Until the next checkpoint, a slot beyond its
 /// limit can still be saved.
-async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
+async fn require_no_slots_at_risk(session: &Session, node: &Node) -> Result<()> {
     // Version 17 can still call such a slot `reserved`.
     const AT_RISK: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' OR safe_wal_size < 0 ORDER BY 1";
     let rows = session.query(AT_RISK, &[]).await.map_err(sql("reading the replication slots"))?;

@@ -19,6 +19,11 @@ const PAGE_BYTES: u64 = 8192;
 const PAGE_HEADER_BYTES: u64 = 24;
 /// The size of the header of a segment's first page.
 const LONG_PAGE_HEADER_BYTES: u64 = 40;
+/// The offset of `xlp_pageaddr` in a page's header.
+const PAGE_ADDRESS_OFFSET: u64 = 8;
+/// Where `xl_prev`, the LSN of the previous record, begins and ends in a record's header.
+const PREV_LINK_OFFSET: u64 = 8;
+const PREV_LINK_END: u64 = 16;
 
 /// The newest timeline in `pg_wal`.
 struct Wal {
@@ -51,6 +56,7 @@ pub(super) async fn read(node: &Node) -> Result<NodeDiskState> {
     let former_histories = (1..wal.timeline)
         .map(|timeline| wal_position(&wal.system_id, timeline, 0).history)
         .collect();
+    // A replica may be ahead by the pages of an unfinished record, without having more data.
     let slack = wal.end_of_record(end).map_or(0, |next| next - end - 1);
     Ok(NodeDiskState {
         role,
@@ -115,7 +121,7 @@ impl Wal {
     /// Whether the page's header has this LSN as its address. A recycled segment has older
     /// addresses.
     fn is_page_written(&self, page: u64) -> bool {
-        self.read_at(page + 8).map(u64::from_ne_bytes) == Some(page)
+        self.read_at(page + PAGE_ADDRESS_OFFSET).map(u64::from_ne_bytes) == Some(page)
     }
 
     /// Whether the record at the last checkpoint's REDO location is missing. The server cannot
@@ -149,8 +155,9 @@ impl Wal {
         let mut lsn = self.skip_page_header(end);
         let mut remaining = u64::from(u32::from_ne_bytes(self.read_at(lsn)?));
         let space_in_page = |lsn: u64| PAGE_BYTES - lsn % PAGE_BYTES;
-        let has_valid_prev_link = space_in_page(lsn) < 16
-            || (self.start_lsn..end).contains(&u64::from_ne_bytes(self.read_at(lsn + 8)?));
+        let has_valid_prev_link = space_in_page(lsn) < PREV_LINK_END
+            || (self.start_lsn..end)
+                .contains(&u64::from_ne_bytes(self.read_at(lsn + PREV_LINK_OFFSET)?));
         if remaining == 0 || !has_valid_prev_link || !self.is_page_written(lsn - lsn % PAGE_BYTES) {
             return None;
         }

@@ -8,7 +8,9 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, as_user, connect_admin, connect_admin_to, run_as_first_statement, sql},
+    connect::{
+        Session, connect_admin, connect_admin_to, connect_read_only, run_as_first_statement, sql,
+    },
     names::Name,
     tools::{SHORT_TIMEOUT, Tool},
 };
@@ -229,9 +231,9 @@ impl Edition {
     pub async fn require_same_version(
         &self,
         installed: &InstalledEngine,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
     ) -> Result<()> {
-        let Some(wanted) = facts.tools.get(self.extension) else { return Ok(()) };
+        let Some(wanted) = metadata.tools.get(self.extension) else { return Ok(()) };
         let available = self
             .installed_version(&installed.bin_dir)
             .await
@@ -267,7 +269,7 @@ impl Edition {
         let schema: Option<String> =
             session.query_opt_scalar(SCHEMA, &[&self.extension]).await.map_err(sql(&action))?;
         let Some(schema) = schema else { return Ok(None) };
-        let result = as_user(node, SHORT_TIMEOUT)
+        let result = connect_read_only(node, SHORT_TIMEOUT)
             .await?
             .batch_execute(&format!("SET search_path = {schema}; {}", self.check_query))
             .await;

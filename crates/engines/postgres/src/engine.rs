@@ -1,5 +1,7 @@
 //! Implements `Engine` for PostgreSQL and its editions: description, capabilities, and delegation
 //! to the other modules.
+//!
+//! An *edition* is PostgreSQL with an extension in every database, such as TimescaleDB.
 
 use crate::{
     Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe,
@@ -26,6 +28,11 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
+/// The codes that a client's first message can have in place of a protocol version.
+const CANCEL_REQUEST_CODE: u32 = 80_877_102;
+const SSL_REQUEST_CODE: u32 = 80_877_103;
+const GSSENC_REQUEST_CODE: u32 = 80_877_104;
+
 /// Returns plain PostgreSQL, followed by its editions.
 pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
     std::iter::once(Postgres::PLAIN)
@@ -34,7 +41,7 @@ pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
 }
 
 const WIRE: WireProtocol = WireProtocol {
-    cancel_request_code: Some(80_877_102),
+    cancel_request_code: Some(CANCEL_REQUEST_CODE),
     refusal: refusal_message,
     plain_text_refusal: refusal_message,
     client_tls,
@@ -56,7 +63,10 @@ fn client_tls() -> ClientTls {
         accepted,
     };
     ClientTls {
-        requests: vec![request(80_877_103, b"S", true), request(80_877_104, b"N", false)],
+        requests: vec![
+            request(SSL_REQUEST_CODE, b"S", true),
+            request(GSSENC_REQUEST_CODE, b"N", false),
+        ],
         protocols: vec!["postgresql".into()],
         flag: None,
     }

@@ -32,38 +32,40 @@ use std::collections::BTreeMap;
 /// Each offered extension: its name, its Debian package (with `{}` for the major version), and
 /// whether the server must preload it.
 const OFFERED: [(&str, &str, bool); 27] = [
-    ("btree_gin", CONTRIB, false),
-    ("btree_gist", CONTRIB, false),
-    ("citext", CONTRIB, false),
-    ("cube", CONTRIB, false),
-    ("earthdistance", CONTRIB, false),
-    ("fuzzystrmatch", CONTRIB, false),
-    ("hstore", CONTRIB, false),
-    ("intarray", CONTRIB, false),
-    ("isn", CONTRIB, false),
-    ("lo", CONTRIB, false),
-    ("ltree", CONTRIB, false),
-    ("pg_stat_statements", CONTRIB, true),
-    ("pg_trgm", CONTRIB, false),
-    ("pgcrypto", CONTRIB, false),
-    ("seg", CONTRIB, false),
-    ("tablefunc", CONTRIB, false),
-    ("tsm_system_rows", CONTRIB, false),
-    ("tsm_system_time", CONTRIB, false),
-    ("unaccent", CONTRIB, false),
-    ("uuid-ossp", CONTRIB, false),
-    ("hypopg", "postgresql-{}-hypopg", false),
-    ("ip4r", "postgresql-{}-ip4r", false),
-    ("pgrouting", "postgresql-{}-pgrouting", false),
-    ("postgis", "postgresql-{}-postgis-3", false),
-    ("postgis_topology", "postgresql-{}-postgis-3", false),
-    ("rum", "postgresql-{}-rum", false),
-    ("vector", "postgresql-{}-pgvector", false),
+    ("btree_gin", CONTRIB, NO_PRELOAD),
+    ("btree_gist", CONTRIB, NO_PRELOAD),
+    ("citext", CONTRIB, NO_PRELOAD),
+    ("cube", CONTRIB, NO_PRELOAD),
+    ("earthdistance", CONTRIB, NO_PRELOAD),
+    ("fuzzystrmatch", CONTRIB, NO_PRELOAD),
+    ("hstore", CONTRIB, NO_PRELOAD),
+    ("intarray", CONTRIB, NO_PRELOAD),
+    ("isn", CONTRIB, NO_PRELOAD),
+    ("lo", CONTRIB, NO_PRELOAD),
+    ("ltree", CONTRIB, NO_PRELOAD),
+    ("pg_stat_statements", CONTRIB, PRELOAD),
+    ("pg_trgm", CONTRIB, NO_PRELOAD),
+    ("pgcrypto", CONTRIB, NO_PRELOAD),
+    ("seg", CONTRIB, NO_PRELOAD),
+    ("tablefunc", CONTRIB, NO_PRELOAD),
+    ("tsm_system_rows", CONTRIB, NO_PRELOAD),
+    ("tsm_system_time", CONTRIB, NO_PRELOAD),
+    ("unaccent", CONTRIB, NO_PRELOAD),
+    ("uuid-ossp", CONTRIB, NO_PRELOAD),
+    ("hypopg", "postgresql-{}-hypopg", NO_PRELOAD),
+    ("ip4r", "postgresql-{}-ip4r", NO_PRELOAD),
+    ("pgrouting", "postgresql-{}-pgrouting", NO_PRELOAD),
+    ("postgis", "postgresql-{}-postgis-3", NO_PRELOAD),
+    ("postgis_topology", "postgresql-{}-postgis-3", NO_PRELOAD),
+    ("rum", "postgresql-{}-rum", NO_PRELOAD),
+    ("vector", "postgresql-{}-pgvector", NO_PRELOAD),
 ];
+const PRELOAD: bool = true;
+const NO_PRELOAD: bool = false;
 const CONTRIB: &str = "postgresql-{}";
 
 /// The schema for the extensions that only a superuser can create.
-const SCHEMA: &str = "extensions";
+const EXTENSIONS_SCHEMA: &str = "extensions";
 
 /// Returns the value of `shared_preload_libraries`: the edition's library, and those of the plan
 /// that are offered and installed. A server does not start if one is missing.
@@ -136,7 +138,7 @@ async fn available_extensions(session: &Session) -> Result<BTreeMap<String, Avai
         let comment = row.cell("about")?;
         let is_trusted = row.cell::<bool>("trusted")?;
         let name: String = row.cell("name")?;
-        let is_trusted = is_trusted && !trusted::MARKED.contains(&name.as_str());
+        let is_trusted = is_trusted && !trusted::MARKED_TRUSTED.contains(&name.as_str());
         Ok((name, AvailableExtension { version, installed_version, comment, is_trusted }))
     };
     rows.into_iter().map(parse_row).collect()
@@ -196,7 +198,7 @@ impl Extensions for Postgres {
             .await?
             .remove(name)
             .filter(|_| is_offered(name))
-            .ok_or_else(|| not_installed(name))?;
+            .ok_or_else(|| not_installed_error(name))?;
         if available.installed_version.is_some() {
             return Ok(());
         }
@@ -208,7 +210,10 @@ impl Extensions for Postgres {
             ),
             false => {
                 ensure_schema(&session).await?;
-                format!("{create} SCHEMA {SCHEMA} CASCADE; {}", grant_reset_statement(node))
+                format!(
+                    "{create} SCHEMA {EXTENSIONS_SCHEMA} CASCADE; {}",
+                    grant_reset_statement(node)
+                )
             }
         };
         let action = format!("creating extension {name}");
@@ -254,7 +259,7 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         .await?
         .remove(name)
         .filter(|_| is_offered(name))
-        .ok_or_else(|| not_installed(name))?;
+        .ok_or_else(|| not_installed_error(name))?;
     let user = ident(&node.plan.accounts.user.user);
     let extension = ident(name);
     let quoted_schema = ident(schema);
@@ -278,7 +283,7 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         None => create.clone(),
     };
     if !available.is_trusted && statements.ends_with(&create) {
-        refuse_objects_of_users(&session, name, schema).await?;
+        require_no_user_objects(&session, name, schema).await?;
     }
     // `CREATE SCHEMA` refuses a name such as `pg_catalog` even with IF NOT EXISTS.
     let create_schema = if schema == "pg_catalog" {
@@ -287,7 +292,7 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         format!("CREATE SCHEMA IF NOT EXISTS {quoted_schema} AUTHORIZATION {user}")
     };
     session
-        .batch_execute(&format!("{}; {create_schema}; {statements}", trusted::NO_CLIENTS))
+        .batch_execute(&format!("{}; {create_schema}; {statements}", trusted::SET_NO_CLIENTS))
         .await
         .map_err(sql(&action))?;
     // Dumps have the rows that users added to the tables of an extension, such as PostGIS'
@@ -303,7 +308,7 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
 
 /// Fails if a user has objects in `schema`, or in the schema of an extension that this one
 /// requires. The extension's script would find them by name.
-async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
+async fn require_no_user_objects(session: &Session, name: &str, schema: &str) -> Result<()> {
     const FIRST_USER_OBJECT: &str = "
         WITH RECURSIVE required(name) AS (
             SELECT $1::text::name COLLATE \"C\"
@@ -340,7 +345,7 @@ async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) ->
     Err(Error::conflict(ErrorCode::SchemaInUse, message))
 }
 
-fn not_installed(name: &str) -> Error {
+fn not_installed_error(name: &str) -> Error {
     Error::conflict(
         ErrorCode::ExtensionNotInstalled,
         format!("extension {} is not installed on this host", sanitize(name)),
@@ -353,18 +358,19 @@ async fn ensure_schema(session: &Session) -> Result<()> {
     const OWNER: &str = "SELECT nspowner::regrole::text FROM pg_namespace WHERE nspname = $1";
     let action = "setting up the schema for extensions";
     let owner: Option<String> =
-        session.query_opt_scalar(OWNER, &[&SCHEMA]).await.map_err(sql(action))?;
+        session.query_opt_scalar(OWNER, &[&EXTENSIONS_SCHEMA]).await.map_err(sql(action))?;
     match owner.as_deref() {
         Some(ADMIN) => Ok(()),
         Some(_) => {
             let message = format!(
-                "the schema {SCHEMA} is used for something else; rename it, because Mainstay installs extensions there"
+                "the schema {EXTENSIONS_SCHEMA} is used for something else; rename it, because Mainstay installs extensions there"
             );
             Err(Error::conflict(ErrorCode::SchemaTaken, message))
         }
         None => {
-            let statements =
-                format!("CREATE SCHEMA {SCHEMA}; GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC");
+            let statements = format!(
+                "CREATE SCHEMA {EXTENSIONS_SCHEMA}; GRANT USAGE ON SCHEMA {EXTENSIONS_SCHEMA} TO PUBLIC"
+            );
             session.batch_execute(&statements).await.map_err(sql(action))
         }
     }
@@ -387,7 +393,7 @@ async fn add_to_search_path(session: &Session) -> Result<()> {
         return Ok(());
     }
     let statement = format!(
-        "DO $do$ BEGIN EXECUTE format('ALTER DATABASE %I SET search_path = \"$user\", public, {SCHEMA}', current_database()); END $do$"
+        "DO $do$ BEGIN EXECUTE format('ALTER DATABASE %I SET search_path = \"$user\", public, {EXTENSIONS_SCHEMA}', current_database()); END $do$"
     );
     session.batch_execute(&statement).await.map_err(sql(action))
 }

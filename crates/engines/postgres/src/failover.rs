@@ -34,7 +34,7 @@ impl FailoverControl for Postgres {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
         match try_connect_admin(node).await {
             Ok(session) => {
-                read_status(&session).await?.position().ok_or_else(|| unknown_position(node))
+                read_status(&session).await?.position().ok_or_else(|| unknown_position_error(node))
             }
             Err(_) if !is_running(node).await? => shutdown_position(node).await,
             Err(e) => Err(Error::unavailable(
@@ -185,7 +185,7 @@ async fn shutdown_position(node: &Node) -> Result<WalPosition> {
     Err(Error::conflict(ErrorCode::NotClean, message))
 }
 
-fn unknown_position(node: &Node) -> Error {
+fn unknown_position_error(node: &Node) -> Error {
     Error::unavailable(
         ErrorCode::PositionUnknown,
         format!("{} does not report its WAL position yet", node.plan.name),
@@ -198,7 +198,7 @@ fn missing_bytes(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> Re
     let history = status
         .timeline
         .map(|timeline| format!("{}/{timeline}", status.system))
-        .ok_or_else(|| unknown_position(node))?;
+        .ok_or_else(|| unknown_position_error(node))?;
     if history == wanted.history {
         return Ok(wanted.bytes.saturating_sub(status.replay_lsn.unwrap_or(0)));
     }

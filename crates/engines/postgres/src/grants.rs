@@ -6,7 +6,7 @@ use crate::{
     former_owner,
     login_role::ensure_role,
     names::Name,
-    privileges::{ALL_READS, READ_ONLY, READS, create_roles},
+    privileges::{PG_READ_ALL_DATA, READ_DATA_ROLE, READ_ONLY_MARKER_ROLE, create_roles_sql},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
@@ -14,7 +14,7 @@ use mainstay_model::{
     error::sanitize,
 };
 
-const WRITES: &str = "pg_write_all_data";
+const PG_WRITE_ALL_DATA: &str = "pg_write_all_data";
 
 /// The setting that is turned on for the users with each access. A complete dump reads all large
 /// objects, which no predefined role allows.
@@ -43,7 +43,7 @@ pub(super) fn access_rules(node: &Node) -> String {
 
 /// Whether the user owns all databases. It then acts as the cluster's user, which owns the objects
 /// that it creates.
-fn owns_all(user: &DbUser) -> bool {
+fn owns_all_databases(user: &DbUser) -> bool {
     user.access == DbAccess::Owner && user.databases.is_empty()
 }
 
@@ -65,17 +65,17 @@ pub(super) async fn ensure(
     former_owner::reassign_objects(session, node, user).await?;
     let owner = node.plan.accounts.user.user.as_str();
     let wanted: &[&str] = match user.access {
-        _ if owns_all(user) => &[owner],
-        DbAccess::ReadOnly => &[READS, READ_ONLY],
-        DbAccess::Replication => &[ALL_READS],
-        DbAccess::ReadWrite | DbAccess::Owner => &[READS, WRITES],
+        _ if owns_all_databases(user) => &[owner],
+        DbAccess::ReadOnly => &[READ_DATA_ROLE, READ_ONLY_MARKER_ROLE],
+        DbAccess::Replication => &[PG_READ_ALL_DATA],
+        DbAccess::ReadWrite | DbAccess::Owner => &[READ_DATA_ROLE, PG_WRITE_ALL_DATA],
     };
     let action = format!("granting the rights of user {}", sanitize(&user.name));
-    let mut statements = vec![create_roles()];
+    let mut statements = vec![create_roles_sql()];
     statements.extend(revoke_statements(session, user, owner, wanted).await.map_err(sql(&action))?);
     let role = ident(&user.name);
     statements.extend(wanted.iter().map(|granted| format!("GRANT {} TO {role}", ident(granted))));
-    statements.push(match owns_all(user) {
+    statements.push(match owns_all_databases(user) {
         true => format!("ALTER ROLE {role} SET role = {}", literal(owner)),
         false => format!("ALTER ROLE {role} RESET role"),
     });
@@ -85,7 +85,7 @@ pub(super) async fn ensure(
             false => format!("ALTER ROLE {role} RESET {setting}"),
         }
     }));
-    if user.access == DbAccess::Owner && !owns_all(user) {
+    if user.access == DbAccess::Owner && !owns_all_databases(user) {
         // This lets the cluster's user access the tables that this user creates.
         statements.push(format!("GRANT {role} TO {}", ident(owner)));
     }
@@ -99,8 +99,8 @@ pub(super) async fn ensure(
 /// Returns the statements that revoke the memberships that the user must not have.
 ///
 /// Restored data may have a role of this name with other rights, of which the cluster's user is a
-/// member. As a member of a replication user, it could read the catalogues. A member of [`READS`]
-/// keeps [`ALL_READS`] until [`READS`] has its grants.
+/// member. As a member of a replication user, it could read the catalogues. A member of
+/// [`READ_DATA_ROLE`] keeps [`PG_READ_ALL_DATA`] until [`READ_DATA_ROLE`] has its grants.
 async fn revoke_statements(
     session: &Session,
     user: &DbUser,
@@ -118,10 +118,10 @@ async fn revoke_statements(
         JOIN pg_roles m ON m.oid = a.member
         LEFT JOIN pg_roles g ON g.oid = a.grantor
         WHERE m.rolname = $1 AND r.rolname = ANY($3) OR r.rolname = $1 AND m.rolname = $2 AND $4";
-    let mut unwanted = vec![owner, WRITES, READS, READ_ONLY];
-    unwanted.extend(owns_all(user).then_some(ALL_READS));
+    let mut unwanted = vec![owner, PG_WRITE_ALL_DATA, READ_DATA_ROLE, READ_ONLY_MARKER_ROLE];
+    unwanted.extend(owns_all_databases(user).then_some(PG_READ_ALL_DATA));
     unwanted.retain(|role| !wanted.contains(role));
-    let excludes_owner = owns_all(user) || user.is_replication_user();
+    let excludes_owner = owns_all_databases(user) || user.is_replication_user();
     session.query_scalar(UNWANTED, &[&user.name, &owner, &unwanted, &excludes_owner]).await
 }
 
@@ -155,11 +155,13 @@ pub(super) async fn update_earlier_users(session: &Session, node: &Node) -> Resu
     {
         let role = ident(&user.name);
         let mut statements =
-            vec!["SET LOCAL synchronous_commit = local".to_string(), create_roles()];
-        statements
-            .extend((!user.is_replication_user()).then(|| format!("GRANT {READS} TO {role}")));
+            vec!["SET LOCAL synchronous_commit = local".to_string(), create_roles_sql()];
         statements.extend(
-            (user.access == DbAccess::ReadOnly).then(|| format!("GRANT {READ_ONLY} TO {role}")),
+            (!user.is_replication_user()).then(|| format!("GRANT {READ_DATA_ROLE} TO {role}")),
+        );
+        statements.extend(
+            (user.access == DbAccess::ReadOnly)
+                .then(|| format!("GRANT {READ_ONLY_MARKER_ROLE} TO {role}")),
         );
         let settings = ACCESS_SETTINGS.iter().filter(|(access, _)| user.access == *access);
         statements

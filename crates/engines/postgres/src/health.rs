@@ -26,8 +26,8 @@ impl HealthChecks for Postgres {
         let mut report = HealthReport {
             limits: wraparound::limits(&session, node).await?,
             damage: recent_checksum_failure(&session).await?,
-            prepared: transactions::prepared(&session, node).await?,
-            longest_transaction: transactions::longest(&session).await?,
+            prepared: transactions::list_prepared(&session, node).await?,
+            longest_transaction: transactions::longest_transaction(&session).await?,
             longest_lock_wait: transactions::longest_lock_wait(&session).await?,
             warnings: vec![],
         };
@@ -39,7 +39,7 @@ impl HealthChecks for Postgres {
 
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {
         let session = connect_admin(node).await?;
-        transactions::prepared(&session, node).await
+        transactions::list_prepared(&session, node).await
     }
 
     async fn fullest_sequence(
@@ -47,7 +47,7 @@ impl HealthChecks for Postgres {
         node: &Node,
         cache: &mut SequenceCache,
     ) -> Result<Option<NodeLimit>> {
-        sequences::fullest(node, cache).await
+        sequences::fullest_sequence(node, cache).await
     }
 }
 

@@ -39,8 +39,8 @@ pub(super) fn missing_error(node: &Node, need: &str) -> Error {
 
 /// Refuses to restore the backup of a package on a build without ICU. A backup does not record
 /// whether its data uses ICU, but packages use it by default.
-pub(super) fn check_restore(node: &Node, facts: &BackupMetadata) -> Result<()> {
-    let is_from_package = is_pinned(&node.plan.version) && !is_pinned(&facts.pinned_version());
+pub(super) fn require_for_restore(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+    let is_from_package = is_pinned(&node.plan.version) && !is_pinned(&metadata.pinned_version());
     if !is_from_package || !is_missing(node) {
         return Ok(());
     }
@@ -50,7 +50,7 @@ pub(super) fn check_restore(node: &Node, facts: &BackupMetadata) -> Result<()> {
 }
 
 /// Refuses to upgrade data that uses ICU to a build without it.
-pub(super) async fn check_upgrade(node: &Node, target: &Node) -> Result<()> {
+pub(super) async fn require_for_upgrade(node: &Node, target: &Node) -> Result<()> {
     if !is_missing(target) {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 
 use crate::{
     Postgres, collations, configure, connect::connect_admin, grants, monitoring, privileges, roles,
-    trusted::Compare,
+    trusted::CompareFiles,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, progress::Progress};
@@ -15,12 +15,12 @@ impl ServerMaintenance for Postgres {
         grants::update_earlier_users(&connect_admin(node).await?, node).await?;
         privileges::ensure_or_warn(node).await;
         roles::ensure_manageable(node).await?;
-        configure::trust_extensions(node, Compare::All).await
+        configure::trust_extensions(node, CompareFiles::All).await
     }
 
     async fn maintain(&self, node: &Node) -> Result<()> {
         let granted = privileges::ensure(node).await;
-        granted.and(configure::trust_extensions(node, Compare::Controls).await)
+        granted.and(configure::trust_extensions(node, CompareFiles::Controls).await)
     }
 
     async fn changed_collations(&self, node: &Node) -> Result<Vec<String>> {
@@ -28,6 +28,6 @@ impl ServerMaintenance for Postgres {
     }
 
     async fn reindex(&self, node: &Node, progress: &Progress) -> Result<u64> {
-        collations::reindex(node, collations::Scope::Changed, progress).await
+        collations::reindex(node, collations::ReindexScope::Changed, progress).await
     }
 }

@@ -4,12 +4,12 @@
 
 use crate::{
     access::{ADMIN, REPLICATION},
-    accounts::create_database,
+    accounts::create_database_statement,
     cells::{Cells, first_column},
     collations::databases_and_templates,
     connect::{
-        Session, as_owner_in, cluster_database, connect_admin, connect_admin_by_name,
-        connect_admin_to, literal, sql,
+        Session, cluster_database, connect_admin, connect_admin_by_name, connect_admin_to,
+        connect_owner_to, literal, sql,
     },
     names::Name,
     views,
@@ -31,7 +31,7 @@ pub(super) async fn before_script(
     let own_name = cluster_database(node);
     if !masked.iter().chain(unmasked).any(|name| name == own_name) {
         // The credentials of the copy name this database, so it has to exist.
-        let create = create_database(own_name, &node.plan.accounts.user.user);
+        let create = create_database_statement(own_name, &node.plan.accounts.user.user);
         connect_admin(node)
             .await?
             .batch_execute(&create)
@@ -244,7 +244,7 @@ async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Resu
         return Ok(vec![]);
     }
     let views: Vec<String> = admin.query_scalar(AGGREGATES, &[]).await.map_err(sql(action))?;
-    let owner = as_owner_in(node, database).await?;
+    let owner = connect_owner_to(node, database).await?;
     let mut notes = vec![];
     for view in &views {
         owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(action))?;

@@ -10,7 +10,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Refuses a name that the server would truncate.
-pub(super) fn check_length(name: &str) -> mainstay_drivers::Result<()> {
+pub(super) fn validate_length(name: &str) -> mainstay_drivers::Result<()> {
     if name.len() > 63 {
         Err(mainstay_engine_support::users::too_long(name, "63 bytes"))
     } else {

@@ -1,6 +1,8 @@
 //! Moves `pg_receivewal` to the next timeline by creating an empty segment file of that timeline.
 //! Without it, the tool is stuck if a timeline ends exactly at the start of a segment, as after a
 //! backup of an idle primary: the server sends the next timeline's ID, but no WAL.
+//!
+//! The *spool* is the directory to which `pg_receivewal` writes.
 
 use crate::{
     connect::{Session, sql},
@@ -59,7 +61,8 @@ pub(super) async fn advance_spool(node: &Node, session: &Session, spool: &Path) 
     remove_file(&path(end.timeline)).await
 }
 
-/// Finds the end of the WAL from the names and sizes of the files, as `pg_receivewal` does.
+/// Finds the end of the WAL from the names and sizes of the files, as `pg_receivewal` does. A
+/// segment's name has 24 hexadecimal digits: 8 for the timeline, and 16 for its number.
 fn received_end(files: &[(String, u64)]) -> Option<ReceivedWalEnd> {
     let segments = files.iter().filter(|(name, size)| {
         segment_start_lsn(name.strip_suffix(PARTIAL_SUFFIX).unwrap_or(name), *size).is_some()

@@ -17,7 +17,7 @@ use crate::{
     probe::ServerStatus,
     restore_checks::{check_recovery_point, reports_damage},
     restore_checksums::CheckedRestore,
-    restored_files::{RereadFiles, check_libraries, finish, prepare},
+    restored_files::{RereadFiles, finish, prepare, require_libraries},
     roles,
     survey::DatabaseSurvey,
     tools::LONG_TIMEOUT,
@@ -51,18 +51,18 @@ const AS_POSTGRES: &str = "runuser -u postgres --";
 impl Backups for Postgres {
     fn check_restore_target(
         &self,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         target: &TargetCluster<'_>,
     ) -> Result<Vec<String>> {
-        check_names_are_free(facts, target).map(|()| vec![])
+        require_free_names(metadata, target).map(|()| vec![])
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, None, progress).await
     }
 
-    async fn check_compatible(&self, node: &Node, facts: &BackupMetadata) -> Result<()> {
-        check_libraries(node, facts).await
+    async fn check_compatible(&self, node: &Node, metadata: &BackupMetadata) -> Result<()> {
+        require_libraries(node, metadata).await
     }
 
     fn delta_method(&self) -> Option<DeltaMethod> {
@@ -85,15 +85,15 @@ impl Backups for Postgres {
         Some(Arc::new(CheckedRestore::new(node)))
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        prepare(node, facts, RereadFiles::All).await
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        prepare(node, metadata, RereadFiles::All).await
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let session = wait_for_recovery(node).await?;
         let status = ServerStatus::read(&session).await.map_err(sql("reading the timeline"))?;
-        let mut checks = vec![check_system_id(&status, facts)];
-        rename_user_and_database(&session, node, facts).await?;
+        let mut checks = vec![check_system_id(&status, metadata)];
+        rename_user_and_database(&session, node, metadata).await?;
         self.ensure(node).await?;
         migration::live::drop_restored_subscriptions(node).await?;
         roles::ensure_manageable(node).await?;
@@ -102,21 +102,23 @@ impl Backups for Postgres {
             checks.extend(edition.check_works(node).await?);
         }
         let survey = DatabaseSurvey::take(node, &session).await?;
-        if !facts.exact.is_empty() {
-            checks.push(check_table_counts(&survey, node, facts));
+        if !metadata.exact.is_empty() {
+            checks.push(check_table_counts(&survey, node, metadata));
         }
         session.batch_execute("CHECKPOINT").await.map_err(sql("writing a checkpoint"))?;
         Ok(checks)
     }
 
-    async fn run_test_checks(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let mut checks: Vec<Check> = check_recovery_point(node, facts).await?.into_iter().collect();
+    async fn run_test_checks(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        let mut checks: Vec<Check> =
+            check_recovery_point(node, metadata).await?.into_iter().collect();
         // An index that was built with other collation versions is not damaged, but would fail
         // amcheck.
         let reindexed = match collations::describe_changes(node).await?.is_empty() {
             true => Ok(0),
             false => {
-                collations::reindex(node, collations::Scope::Changed, &Progress::default()).await
+                collations::reindex(node, collations::ReindexScope::Changed, &Progress::default())
+                    .await
             }
         };
         checks.push(match reindexed {
@@ -215,35 +217,35 @@ pub(super) async fn wait_for_recovery(node: &Node) -> Result<Session> {
     }
 }
 
-fn check_system_id(status: &ServerStatus, facts: &BackupMetadata) -> Check {
+fn check_system_id(status: &ServerStatus, metadata: &BackupMetadata) -> Check {
     let timeline = status.timeline.map(|t| t.to_string()).unwrap_or_else(|| "unknown".into());
     let detail = format!(
         "system {}, now on timeline {timeline}; the backup is from system {}",
-        status.system, facts.history
+        status.system, metadata.history
     );
-    Check::new("identity", status.system == facts.history, detail)
+    Check::new("identity", status.system == metadata.history, detail)
 }
 
 /// Fails if the role or database name of the target cluster is taken in the backup. Backups of
 /// earlier versions do not list roles.
-pub(super) fn check_names_are_free(
-    facts: &BackupMetadata,
+pub(super) fn require_free_names(
+    metadata: &BackupMetadata,
     target: &TargetCluster<'_>,
 ) -> Result<()> {
-    let is_new = |kind: &str, new: &str| facts.names.get(kind).is_some_and(|old| old != new);
-    let has_database = |name: &str| facts.exact.contains_key(&format!("tables.{name}"));
+    let is_new = |kind: &str, new: &str| metadata.names.get(kind).is_some_and(|old| old != new);
+    let has_database = |name: &str| metadata.exact.contains_key(&format!("tables.{name}"));
     if let Some(name) =
         target.database.filter(|name| is_new("database", name) && has_database(name))
     {
-        return Err(name_taken("database", &facts.names["database"], name));
+        return Err(name_taken_error("database", &metadata.names["database"], name));
     }
-    match is_new("role", target.user) && facts.roles.iter().any(|role| role == target.user) {
-        true => Err(name_taken("role", &facts.names["role"], target.user)),
+    match is_new("role", target.user) && metadata.roles.iter().any(|role| role == target.user) {
+        true => Err(name_taken_error("role", &metadata.names["role"], target.user)),
         false => Ok(()),
     }
 }
 
-fn name_taken(kind: &str, old: &str, new: &str) -> Error {
+fn name_taken_error(kind: &str, old: &str, new: &str) -> Error {
     let message = format!(
         "the backup contains {kind} {old}, but also a {kind} named {new}, which is the name that this cluster needs; choose another \
          cluster name"
@@ -255,12 +257,12 @@ fn name_taken(kind: &str, old: &str, new: &str) -> Error {
 async fn rename_user_and_database(
     session: &Session,
     node: &Node,
-    facts: &BackupMetadata,
+    metadata: &BackupMetadata,
 ) -> Result<()> {
     let user = &node.plan.accounts.user;
     let database = user.database.clone().unwrap_or_default();
-    rename_object(session, "role", facts.names.get("role"), &user.user).await?;
-    rename_object(session, "database", facts.names.get("database"), &database).await
+    rename_object(session, "role", metadata.names.get("role"), &user.user).await?;
+    rename_object(session, "database", metadata.names.get("database"), &database).await
 }
 
 async fn rename_object(
@@ -282,7 +284,7 @@ async fn rename_object(
         return Ok(());
     }
     if exists(new) {
-        return Err(name_taken(kind, old, new));
+        return Err(name_taken_error(kind, old, new));
     }
     let statement =
         format!("ALTER {} {} RENAME TO {}", kind.to_uppercase(), ident(old), ident(new));
@@ -291,9 +293,9 @@ async fn rename_object(
 
 /// Compares the number of tables in each database with that in the backup. The cluster's own
 /// database is looked up under its new name.
-fn check_table_counts(survey: &DatabaseSurvey, node: &Node, facts: &BackupMetadata) -> Check {
+fn check_table_counts(survey: &DatabaseSurvey, node: &Node, metadata: &BackupMetadata) -> Check {
     let new = node.plan.accounts.user.database.as_deref().unwrap_or_default();
-    let renamed = |key: &str| match (key.strip_prefix("tables."), facts.names.get("database")) {
+    let renamed = |key: &str| match (key.strip_prefix("tables."), metadata.names.get("database")) {
         (Some(database), Some(old)) if database == old => format!("tables.{new}"),
         _ => key.to_string(),
     };
@@ -306,8 +308,8 @@ fn check_table_counts(survey: &DatabaseSurvey, node: &Node, facts: &BackupMetada
             )
         })
     };
-    let differences: Vec<_> = facts.exact.iter().filter_map(describe_difference).collect();
-    let tables: u64 = facts
+    let differences: Vec<_> = metadata.exact.iter().filter_map(describe_difference).collect();
+    let tables: u64 = metadata
         .exact
         .iter()
         .filter(|(key, _)| key.starts_with("tables."))
@@ -330,15 +332,15 @@ mod tests {
         let map = |all: &[(&str, &str)]| {
             all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
         };
-        let facts = BackupMetadata {
+        let metadata = BackupMetadata {
             names: map(&[("role", "shop"), ("database", "shop")]),
             exact: [("tables.shop".into(), 1), ("tables.reports".into(), 1)].into(),
             roles: vec!["shop".into(), "ada".into()],
             ..BackupMetadata::default()
         };
         let check_name = |name: &str| {
-            check_names_are_free(
-                &facts,
+            require_free_names(
+                &metadata,
                 &TargetCluster { user: name, database: Some(name), settings: &map(&[]) },
             )
             .map_err(|e| e.message)

@@ -17,10 +17,10 @@ use mainstay_model::{
 /// end of the last record after a page header.
 pub(super) async fn check_recovery_point(
     node: &Node,
-    facts: &BackupMetadata,
+    metadata: &BackupMetadata,
 ) -> Result<Option<Check>> {
     const REPLAY_LSN: &str = "SELECT pg_last_wal_replay_lsn()::text";
-    let Some(stop) = &facts.stop else { return Ok(None) };
+    let Some(stop) = &metadata.stop else { return Ok(None) };
     let session = connect_admin(node).await?;
     let replay_lsn: Option<String> = session
         .query_one_scalar(REPLAY_LSN, &[])

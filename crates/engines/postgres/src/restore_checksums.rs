@@ -75,9 +75,9 @@ impl RestoreHooks for CheckedRestore {
         })
     }
 
-    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let reread = if self.matches_manifest().await { RereadFiles::No } else { RereadFiles::All };
-        prepare(&self.node, facts, reread).await
+        prepare(&self.node, metadata, reread).await
     }
 
     /// Pages that the server has written during recovery got their checksums from it, and need no

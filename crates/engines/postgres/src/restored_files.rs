@@ -54,12 +54,12 @@ pub(crate) enum RereadFiles {
 /// Makes the restored directory ready for recovery, and verifies its files.
 pub(crate) async fn prepare(
     node: &Node,
-    facts: &BackupMetadata,
+    metadata: &BackupMetadata,
     reread: RereadFiles,
 ) -> Result<Vec<Check>> {
     let data = &node.paths.data;
-    require_same_major(node, facts).await?;
-    check_libraries(node, facts).await?;
+    require_same_major(node, metadata).await?;
+    require_libraries(node, metadata).await?;
     if !files::is_file(data.join("backup_label")) {
         // Without this file, the server would start without an error, but with corrupt data.
         return Err(Error::integrity(format!(
@@ -115,16 +115,16 @@ pub(crate) async fn finish(node: &Node, reread: RereadFiles) -> Result<()> {
 }
 
 /// Fails if the node lacks ICU or the version of the extension that the backup needs.
-pub(crate) async fn check_libraries(node: &Node, facts: &BackupMetadata) -> Result<()> {
-    icu::check_restore(node, facts)?;
+pub(crate) async fn require_libraries(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+    icu::require_for_restore(node, metadata)?;
     if let Some(edition) = edition::for_node(node) {
-        edition.require_same_version(&node.installed, facts).await?;
+        edition.require_same_version(&node.installed, metadata).await?;
     }
     Ok(())
 }
 
 /// Fails unless the node has the major version that wrote the data files.
-async fn require_same_major(node: &Node, facts: &BackupMetadata) -> Result<()> {
+async fn require_same_major(node: &Node, metadata: &BackupMetadata) -> Result<()> {
     let data_major =
         unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
     let node_major =
@@ -134,7 +134,7 @@ async fn require_same_major(node: &Node, facts: &BackupMetadata) -> Result<()> {
     }
     let message = format!(
         "the backup was made by PostgreSQL {}, but this node runs {}; choose a node with the same major version",
-        facts.engine_version, node.installed.version
+        metadata.engine_version, node.installed.version
     );
     Err(Error::conflict(ErrorCode::VersionMismatch, message))
 }

@@ -8,7 +8,7 @@ use crate::{
     cells::first_column,
     connect::{connect_admin, literal, sql},
     names::Name,
-    privileges::{READ_ONLY, READS, WRITES_LARGE_OBJECTS},
+    privileges::{LARGE_OBJECT_WRITER_ROLE, READ_DATA_ROLE, READ_ONLY_MARKER_ROLE},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::version_key;
@@ -29,8 +29,8 @@ fn with_other_roles(node: &Node) -> String {
                  AND NOT rolsuper
                  AND NOT rolreplication
                  AND rolname NOT IN (
-                     {user}, '{ADMIN}', '{REPLICATION}', '{READS}', '{READ_ONLY}',
-                     '{WRITES_LARGE_OBJECTS}'
+                     {user}, '{ADMIN}', '{REPLICATION}', '{READ_DATA_ROLE}', '{READ_ONLY_MARKER_ROLE}',
+                     '{LARGE_OBJECT_WRITER_ROLE}'
                  )
          )"
     )

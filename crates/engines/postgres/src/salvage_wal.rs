@@ -28,6 +28,8 @@ use std::{
 
 /// The size of a WAL page.
 const PAGE_BYTES: u64 = 8192;
+/// Where the header of a page has `xlp_pageaddr`, the page's own LSN.
+const PAGE_ADDRESS_BYTES: std::ops::Range<usize> = 8..16;
 /// Segments are read in blocks of this size. The kernel does not read ahead backwards, so each
 /// single page would wait for the disk.
 const READ_BYTES: u64 = 4 << 20;
@@ -86,6 +88,7 @@ pub(super) async fn salvage(node: &Node, primary_data: &Path) -> Result<Option<S
 }
 
 /// Returns the LSN of the last written page of this timeline in `data`, or `from` if that is later.
+/// Returns `u64::MAX` if `data` has WAL of a later timeline.
 pub(super) async fn last_written_lsn(data: &Path, timeline: u32, from: u64) -> Result<u64> {
     let dir = data.join("pg_wal");
     // The system identifier only selects segments, which are not needed here.
@@ -142,7 +145,7 @@ fn last_written_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u6
         file.read_exact_at(&mut block, start)?;
         for (number, page) in block.chunks_exact(PAGE_BYTES as usize).enumerate().rev() {
             let address = begin + start + number as u64 * PAGE_BYTES;
-            if page[8..16] == address.to_ne_bytes() {
+            if page[PAGE_ADDRESS_BYTES] == address.to_ne_bytes() {
                 return Ok(Some(address));
             }
         }
@@ -153,10 +156,13 @@ fn last_written_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u6
 /// Reads the system identifier from the long header of a segment's first page.
 fn read_system_id(path: &Path) -> io::Result<Option<u64>> {
     const LONG_HEADER: u16 = 2;
+    const FLAGS_OFFSET: usize = 2;
+    const SYSTEM_ID_OFFSET: usize = 24;
     let mut header = [0; 32];
     files::open(path)?.read_exact(&mut header)?;
-    let is_long = u16::from_ne_bytes([header[2], header[3]]) & LONG_HEADER != 0;
-    Ok(is_long.then(|| u64::from_ne_bytes(std::array::from_fn(|i| header[24 + i]))))
+    let is_long =
+        u16::from_ne_bytes([header[FLAGS_OFFSET], header[FLAGS_OFFSET + 1]]) & LONG_HEADER != 0;
+    Ok(is_long.then(|| u64::from_ne_bytes(std::array::from_fn(|i| header[SYSTEM_ID_OFFSET + i]))))
 }
 
 /// Returns the LSN at which the last complete record after `from` ends.

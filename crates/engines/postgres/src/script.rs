@@ -3,7 +3,7 @@
 
 use crate::{
     Postgres,
-    connect::{Session, as_owner_in, cluster_database, sql},
+    connect::{Session, cluster_database, connect_owner_to, sql},
     console::Splitter,
     mask,
 };
@@ -26,7 +26,7 @@ use tokio_postgres::{
 impl ScriptRunner for Postgres {
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
         for section in split(script, cluster_database(node))? {
-            section.run(&as_owner_in(node, section.database).await?).await?;
+            section.run(&connect_owner_to(node, section.database).await?).await?;
         }
         Ok(())
     }
@@ -47,7 +47,7 @@ impl ScriptRunner for Postgres {
         let mut notes = mask::before_script(node, &masked, &unmasked).await?;
         let mut changes = vec![];
         for section in &sections {
-            let session = as_owner_in(node, &name_on_copy(section.database)).await?;
+            let session = connect_owner_to(node, &name_on_copy(section.database)).await?;
             if let Some(role) = masking.source_names.get("role") {
                 use_search_path_of(&session, role).await?;
             }

@@ -60,17 +60,20 @@ FROM pg_sequence,
     ) c
 WHERE seqrelid = ANY($1::oid[])";
 
-pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
+pub(super) async fn fullest_sequence(
+    node: &Node,
+    cache: &mut SequenceCache,
+) -> Result<Option<NodeLimit>> {
     let all_databases = list_databases(&connect_admin(node).await?).await?;
     for (database_id, database) in all_databases {
         let Some(session) = connect_admin_to(node, &database).await? else { continue };
-        read_due(&session, database_id, &database, cache).await?;
+        read_stale_sequences(&session, database_id, &database, cache).await?;
     }
     Ok(cache.finish_round())
 }
 
 /// Reads the sequences of one database for which the cache has no current value.
-async fn read_due(
+async fn read_stale_sequences(
     session: &Session,
     database_id: u32,
     database: &Name,

@@ -7,46 +7,48 @@ use mainstay_engine_support::version_key;
 /// A setting's name, its value, and the first major version that has it.
 type StartupSetting = (&'static str, &'static str, u32);
 
+const ANY_VERSION: u32 = 0;
+
 /// The settings that any role may send at its login.
 const FOR_ANY_ROLE: [StartupSetting; 16] = [
-    ("role", "none", 0),
-    ("default_transaction_isolation", "read committed", 0),
-    ("default_transaction_read_only", "off", 0),
-    ("default_transaction_deferrable", "off", 0),
-    ("row_security", "on", 0),
-    ("synchronous_commit", "on", 0),
-    ("statement_timeout", "0", 0),
-    ("lock_timeout", "0", 0),
-    ("idle_in_transaction_session_timeout", "0", 0),
-    ("idle_session_timeout", "0", 0),
+    ("role", "none", ANY_VERSION),
+    ("default_transaction_isolation", "read committed", ANY_VERSION),
+    ("default_transaction_read_only", "off", ANY_VERSION),
+    ("default_transaction_deferrable", "off", ANY_VERSION),
+    ("row_security", "on", ANY_VERSION),
+    ("synchronous_commit", "on", ANY_VERSION),
+    ("statement_timeout", "0", ANY_VERSION),
+    ("lock_timeout", "0", ANY_VERSION),
+    ("idle_in_transaction_session_timeout", "0", ANY_VERSION),
+    ("idle_session_timeout", "0", ANY_VERSION),
     ("transaction_timeout", "0", 17),
-    ("client_min_messages", "warning", 0),
-    ("standard_conforming_strings", "on", 0),
-    ("extra_float_digits", "1", 0),
-    ("datestyle", "ISO", 0),
-    ("local_preload_libraries", "", 0),
+    ("client_min_messages", "warning", ANY_VERSION),
+    ("standard_conforming_strings", "on", ANY_VERSION),
+    ("extra_float_digits", "1", ANY_VERSION),
+    ("datestyle", "ISO", ANY_VERSION),
+    ("local_preload_libraries", "", ANY_VERSION),
 ];
 
 /// Users can create functions with the names of built-in ones, so only `pg_catalog` is searched.
 /// The command-line tools set their search path themselves.
-const SEARCH_PATH: StartupSetting = ("search_path", "pg_catalog", 0);
+const SEARCH_PATH: StartupSetting = ("search_path", "pg_catalog", ANY_VERSION);
 
 /// The settings that only a superuser may send. Mainstay's statements may contain password
 /// verifiers, so they are never logged, whatever is logged for other sessions.
 const FOR_SUPERUSER: [StartupSetting; 13] = [
-    ("pg_stat_statements.track", "none", 0),
-    ("session_replication_role", "origin", 0),
-    ("session_preload_libraries", "", 0),
+    ("pg_stat_statements.track", "none", ANY_VERSION),
+    ("session_replication_role", "origin", ANY_VERSION),
+    ("session_preload_libraries", "", ANY_VERSION),
     ("event_triggers", "off", 17),
-    ("lc_messages", "C", 0),
-    ("log_statement", "none", 0),
-    ("log_duration", "off", 0),
-    ("log_min_duration_statement", "-1", 0),
-    ("log_min_duration_sample", "-1", 0),
-    ("log_transaction_sample_rate", "0", 0),
-    ("log_min_error_statement", "panic", 0),
-    ("log_statement_stats", "off", 0),
-    ("log_error_verbosity", "default", 0),
+    ("lc_messages", "C", ANY_VERSION),
+    ("log_statement", "none", ANY_VERSION),
+    ("log_duration", "off", ANY_VERSION),
+    ("log_min_duration_statement", "-1", ANY_VERSION),
+    ("log_min_duration_sample", "-1", ANY_VERSION),
+    ("log_transaction_sample_rate", "0", ANY_VERSION),
+    ("log_min_error_statement", "panic", ANY_VERSION),
+    ("log_statement_stats", "off", ANY_VERSION),
+    ("log_error_verbosity", "default", ANY_VERSION),
 ];
 
 pub(super) fn for_admin(version: &str) -> String {

@@ -8,6 +8,7 @@ mod messages;
 mod settings;
 mod state;
 mod statements;
+mod tags;
 
 use crate::{
     Postgres,
@@ -34,6 +35,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tags::{backend, frontend};
+
+/// The transaction status of a session that has no open transaction.
+const STATUS_IDLE: u8 = b'I';
+/// The major version with which a startup message begins.
+const PROTOCOL_VERSION_3: [u8; 2] = [0, 3];
 
 const CANCEL_REQUEST: [u8; 4] = 80_877_102_u32.to_be_bytes();
 const ENCRYPTION_REQUESTS: [[u8; 4]; 2] =
@@ -67,7 +74,7 @@ impl SessionHandover for Postgres {
         let names = Arc::default();
         Box::new(move || {
             let mut session = Session::default();
-            session.cluster_names = Arc::clone(&names);
+            session.shared_custom_names = Arc::clone(&names);
             Box::new(session)
         })
     }
@@ -111,7 +118,7 @@ struct Session {
     custom: CustomParameters,
     /// The custom parameters that any session has named. The function or role default that set one
     /// may be gone by now.
-    cluster_names: Arc<Mutex<BTreeSet<String>>>,
+    shared_custom_names: Arc<Mutex<BTreeSet<String>>>,
     has_prepared: bool,
     /// Whether one of [`PARSING_SETTINGS`] has changed since a statement was prepared.
     has_parsing_changed: bool,
@@ -133,29 +140,50 @@ impl Session {
     /// only when all earlier requests are answered.
     fn should_hold(&self, tag: u8) -> bool {
         self.is_between_requests()
-            && !matches!(tag, b'X' | b'd' | b'c' | b'f')
-            && (self.pending_ready > 0 || self.status == Some(b'I'))
+            && !matches!(
+                tag,
+                frontend::TERMINATE
+                    | frontend::COPY_DATA
+                    | frontend::COPY_DONE
+                    | frontend::COPY_FAIL
+            )
+            && (self.pending_ready > 0 || self.status == Some(STATUS_IDLE))
     }
 
     fn read_request(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
         let fragment = self.requests.take(bytes, !self.login.startup.is_empty())?;
         let tag = self.requests.tag;
         let (body, is_cut) = &mut self.request;
-        if matches!(tag, UNTAGGED | b'p' | b'Q' | b'P' | b'F') {
+        if matches!(
+            tag,
+            UNTAGGED
+                | frontend::PASSWORD
+                | frontend::QUERY
+                | frontend::PARSE
+                | frontend::FUNCTION_CALL
+        ) {
             body.extend_from_slice(fragment.body);
         }
-        if matches!(tag, b'Q' | b'P') && (fragment.is_last || body.len() > WINDOW_BYTES) {
+        if matches!(tag, frontend::QUERY | frontend::PARSE)
+            && (fragment.is_last || body.len() > WINDOW_BYTES)
+        {
             let known_before = self.custom.names.len();
             self.custom.scan(body);
             if self.custom.names.len() > known_before && self.status.is_some() {
-                let mut cluster_names = self.cluster_names.lock();
-                let capacity = MAX_NAMES.saturating_sub(cluster_names.len());
-                let new: Vec<_> =
-                    self.custom.names.difference(&cluster_names).take(capacity).cloned().collect();
-                cluster_names.extend(new);
+                let mut shared_custom_names = self.shared_custom_names.lock();
+                let capacity = MAX_NAMES.saturating_sub(shared_custom_names.len());
+                let new: Vec<_> = self
+                    .custom
+                    .names
+                    .difference(&shared_custom_names)
+                    .take(capacity)
+                    .cloned()
+                    .collect();
+                shared_custom_names.extend(new);
             }
         }
-        self.custom.are_unknown |= tag == b'F' && !*is_cut && body.starts_with(&SET_CONFIG);
+        self.custom.are_unknown |=
+            tag == frontend::FUNCTION_CALL && !*is_cut && body.starts_with(&SET_CONFIG);
         if body.len() > WINDOW_BYTES {
             body.drain(..body.len() - OVERLAP_BYTES);
             *is_cut = true;
@@ -168,40 +196,42 @@ impl Session {
     }
 
     fn record_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), PinReason> {
-        self.has_prepared |= tag == b'P' && (is_cut || !body.starts_with(b"\0"));
+        self.has_prepared |= tag == frontend::PARSE && (is_cut || !body.starts_with(b"\0"));
         match tag {
             UNTAGGED if ENCRYPTION_REQUESTS.iter().any(|code| body == code) => {
                 self.awaits_refusal = true
             }
-            UNTAGGED if body.starts_with(&[0, 3]) && !is_cut => {
+            UNTAGGED if body.starts_with(&PROTOCOL_VERSION_3) && !is_cut => {
                 self.login.startup = body;
                 self.pending_ready = 1;
             }
             UNTAGGED if body.starts_with(&CANCEL_REQUEST) => {}
-            b'p' => self.login.record_client_message(&body),
+            frontend::PASSWORD => self.login.record_client_message(&body),
             // The server ignores Sync and Flush during a COPY.
-            b'S' | b'H' if self.is_copying_in => {}
-            b'Q' | b'S' | b'F' => {
+            frontend::SYNC | frontend::FLUSH if self.is_copying_in => {}
+            frontend::QUERY | frontend::SYNC | frontend::FUNCTION_CALL => {
                 self.pending_ready += 1;
                 self.last_ready_tag = tag;
                 self.needs_sync = false;
-                if tag == b'Q' {
+                if tag == frontend::QUERY {
                     self.unnamed = None;
                     self.needs_bind = false;
                 }
             }
-            b'P' if is_cut || body.starts_with(b"\0") => {
+            frontend::PARSE if is_cut || body.starts_with(b"\0") => {
                 self.unnamed = (!is_cut).then_some(body);
                 self.needs_bind = is_cut;
                 self.needs_sync = true;
             }
-            b'B' => {
+            frontend::BIND => {
                 self.needs_bind = false;
                 self.needs_sync = true;
             }
-            b'P' | b'D' | b'E' | b'C' => self.needs_sync = true,
-            b'c' | b'f' => self.is_copying_in = false,
-            b'd' | b'H' | b'X' => {}
+            frontend::PARSE | frontend::DESCRIBE | frontend::EXECUTE | frontend::CLOSE => {
+                self.needs_sync = true
+            }
+            frontend::COPY_DONE | frontend::COPY_FAIL => self.is_copying_in = false,
+            frontend::COPY_DATA | frontend::FLUSH | frontend::TERMINATE => {}
             _ => return Err(UNKNOWN_PROTOCOL),
         }
         Ok(())
@@ -213,8 +243,14 @@ impl Session {
             return Ok(());
         }
         let fragment = self.responses.take(bytes, true)?;
-        if matches!(self.responses.tag, b'R' | b'K' | b'Z' | b'C' | b'S')
-            && self.response.len() < WINDOW_BYTES
+        if matches!(
+            self.responses.tag,
+            backend::AUTHENTICATION
+                | backend::BACKEND_KEY_DATA
+                | backend::READY_FOR_QUERY
+                | backend::COMMAND_COMPLETE
+                | backend::PARAMETER_STATUS
+        ) && self.response.len() < WINDOW_BYTES
         {
             self.response.extend_from_slice(fragment.body);
         }
@@ -222,30 +258,30 @@ impl Session {
             return Ok(());
         }
         match self.responses.tag {
-            b'R' => self.login.record_server_message(&self.response),
-            b'K' => self.cancel_key.clone_from(&self.response),
-            b'C' if self.response == b"PREPARE\0" => self.has_prepared = true,
-            b'S' => {
+            backend::AUTHENTICATION => self.login.record_server_message(&self.response),
+            backend::BACKEND_KEY_DATA => self.cancel_key.clone_from(&self.response),
+            backend::COMMAND_COMPLETE if self.response == b"PREPARE\0" => self.has_prepared = true,
+            backend::PARAMETER_STATUS => {
                 self.has_parsing_changed |= self.has_prepared
                     && PARSING_SETTINGS
                         .iter()
                         .any(|name| self.response.starts_with(name.as_bytes()))
             }
-            b'Z' => {
+            backend::READY_FOR_QUERY => {
                 self.pending_ready = self.pending_ready.checked_sub(1).ok_or(UNKNOWN_PROTOCOL)?;
                 self.status = self.response.first().copied();
                 self.is_copying_in = false;
             }
-            b'G' => {
+            backend::COPY_IN_RESPONSE => {
                 // Clients send a Sync right after the Execute, and the server ignores it during the
                 // COPY.
-                if self.last_ready_tag == b'S' && !self.needs_sync {
+                if self.last_ready_tag == frontend::SYNC && !self.needs_sync {
                     self.pending_ready = self.pending_ready.saturating_sub(1);
                     self.needs_sync = true;
                 }
                 self.is_copying_in = true;
             }
-            b'W' => return Err("replication"),
+            backend::COPY_BOTH_RESPONSE => return Err("replication"),
             _ => {}
         }
         self.response.clear();
@@ -289,7 +325,7 @@ impl SessionTracker for Session {
 
     fn mobility(&self) -> SessionMobility {
         let is_idle = self.pending_ready == 0
-            && self.status == Some(b'I')
+            && self.status == Some(STATUS_IDLE)
             && self.is_between_requests()
             && self.responses.is_between_messages();
         self.pin_reason.map_or(
@@ -304,15 +340,19 @@ impl SessionTracker for Session {
         verifiers: &PasswordVerifiers,
     ) -> Result<(), PinReason> {
         let mut node = NodeExchange::new(node);
-        let cluster_names = self.cluster_names.lock().iter().cloned().collect();
-        self.saved_state =
-            State::read(&mut node, self.custom.clone(), cluster_names, self.unnamed.as_deref())
-                .await?;
+        let shared_custom_names = self.shared_custom_names.lock().iter().cloned().collect();
+        self.saved_state = State::read(
+            &mut node,
+            self.custom.clone(),
+            shared_custom_names,
+            self.unnamed.as_deref(),
+        )
+        .await?;
         if self.has_parsing_changed && self.saved_state.statements.have_constants() {
             return Err(STATEMENTS_REASON);
         }
         self.login.recover_key(verifiers)?;
-        node.send(&message(b'X', &[])).await
+        node.send(&message(frontend::TERMINATE, &[])).await
     }
 
     async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason> {

@@ -1,6 +1,8 @@
 //! Repairs a segment that `pg_receivewal` left too short. The tool fills a new segment with zeros
 //! before it writes WAL to it. If it dies meanwhile, it refuses that file from then on, but it
 //! accepts an empty one.
+//!
+//! The *spool* is the directory to which `pg_receivewal` writes.
 
 use crate::{
     connect::{Session, sql},

@@ -28,7 +28,7 @@ pub(super) const PREPARED_SETTING: &str = "max_prepared_transactions";
 /// The default, which is twice the WAL senders that two replicas and two backups need.
 const DEFAULT_WAL_SENDERS: i64 = 16;
 
-pub(super) fn is_limit(name: &str) -> bool {
+pub(super) fn is_standby_limit(name: &str) -> bool {
     LIMITS.iter().any(|(limit, _)| *limit == name)
 }
 

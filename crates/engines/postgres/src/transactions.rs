@@ -16,7 +16,10 @@ const ACTION: &str = "reading the open transactions";
 const IS_CLIENT: &str =
     "backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
-pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<PreparedTransaction>> {
+pub(super) async fn list_prepared(
+    session: &Session,
+    node: &Node,
+) -> Result<Vec<PreparedTransaction>> {
     let query = format!(
         "SELECT
              textsend(gid), textsend(owner::text), textsend(database::text),
@@ -44,7 +47,7 @@ pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<Prepa
     session.query(&query, &[]).await.map_err(sql(ACTION))?.iter().map(transaction).collect()
 }
 
-pub(super) async fn longest(session: &Session) -> Result<Option<SlowSession>> {
+pub(super) async fn longest_transaction(session: &Session) -> Result<Option<SlowSession>> {
     oldest_slow_session(
         session,
         &format!("SELECT pid, xact_start AS since FROM pg_stat_activity WHERE {IS_CLIENT}"),

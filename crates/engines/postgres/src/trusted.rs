@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 
 /// The offered extensions that their authors do not mark as trusted. Mainstay marks its copies of
 /// them.
-pub(super) const MARKED: [&str; 9] = [
+pub(super) const MARKED_TRUSTED: [&str; 9] = [
     "earthdistance",
     "hypopg",
     "ip4r",
@@ -22,16 +22,16 @@ pub(super) const MARKED: [&str; 9] = [
     "postgis",
     "postgis_topology",
     "rum",
-    UNGUARDED,
+    UNGUARDED_EXTENSION,
 ];
 
 /// The extension that needs no guard. Its script only declares types and C functions, like those of
 /// PostgreSQL's own trusted extensions.
-const UNGUARDED: &str = "vector";
+const UNGUARDED_EXTENSION: &str = "vector";
 
 /// The administrator sets this while no client is connected. The guard then does not wait for the
 /// transaction that loads a dump.
-pub(super) const NO_CLIENTS: &str = "SET mainstay.no_clients = 'on'";
+pub(super) const SET_NO_CLIENTS: &str = "SET mainstay.no_clients = 'on'";
 
 const CONTROL_PATH_SINCE: u32 = 18;
 /// The setting that Debian's packages have before version 18.
@@ -114,7 +114,7 @@ END $grant$;
 /// Selects the files that are compared to tell whether the copies are up to date. The scripts have
 /// megabytes, and change only with the version in the control file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compare {
+pub(super) enum CompareFiles {
     Controls,
     All,
 }
@@ -131,7 +131,7 @@ impl TrustedDirectory {
     /// Returns `None` for a server that has no such setting.
     fn find(node: &Node) -> Option<TrustedDirectory> {
         let bin_dir = host_files::canonicalize(&node.installed.bin_dir).ok()?;
-        let originals = edition::control_path(&bin_dir, UNGUARDED)?.parent()?.to_owned();
+        let originals = edition::control_path(&bin_dir, UNGUARDED_EXTENSION)?.parent()?.to_owned();
         let root = node.paths.run.join("trusted");
         if version_key(&node.installed.version)
             .first()
@@ -194,7 +194,7 @@ impl TrustedDirectory {
     }
 
     fn has_current_controls(&self) -> bool {
-        MARKED.iter().all(|name| {
+        MARKED_TRUSTED.iter().all(|name| {
             files::read_to_string(self.copies.join(format!("{name}.control"))).ok()
                 == self.trusted_control(name)
         })
@@ -218,12 +218,12 @@ impl TrustedDirectory {
     }
 
     /// Returns the files to write, and those to remove.
-    fn changes(&self, compare: Compare) -> (Vec<FileSpec>, Vec<PathBuf>) {
-        if compare == Compare::Controls && self.has_current_controls() {
+    fn changes(&self, compare: CompareFiles) -> (Vec<FileSpec>, Vec<PathBuf>) {
+        if compare == CompareFiles::Controls && self.has_current_controls() {
             return (vec![], vec![]);
         }
         let wanted: Vec<FileSpec> =
-            MARKED.iter().filter_map(|name| self.copies_of(name)).flatten().collect();
+            MARKED_TRUSTED.iter().filter_map(|name| self.copies_of(name)).flatten().collect();
         let present =
             files::read_dir(&self.copies).into_iter().flatten().flatten().map(|entry| entry.path());
         let outdated = present
@@ -251,7 +251,7 @@ fn install_scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
 }
 
 fn add_guard(name: &str, script: Vec<u8>) -> Vec<u8> {
-    if name == UNGUARDED {
+    if name == UNGUARDED_EXTENSION {
         return script;
     }
     let [before, after] =
@@ -270,14 +270,14 @@ fn control_parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
 
 /// Returns the line for the configuration of a served node, once [`copy_files`] has created the
 /// directories.
-pub(super) fn setting(node: &Node) -> Option<(&'static str, String)> {
+pub(super) fn config_line(node: &Node) -> Option<(&'static str, String)> {
     TrustedDirectory::find(node)
         .filter(|directory| files::is_dir(&directory.copies))
         .map(|directory| directory.setting)
 }
 
 /// Updates the copies to match the installed extensions.
-pub(super) async fn copy_files(node: &Node, compare: Compare) -> Result<()> {
+pub(super) async fn copy_files(node: &Node, compare: CompareFiles) -> Result<()> {
     /// The maintenance of a server may begin before its start has finished.
     static LOCK: Mutex<()> = Mutex::const_new(());
     let Some(directory) = TrustedDirectory::find(node) else { return Ok(()) };

@@ -5,7 +5,7 @@ use crate::{
     Postgres,
     access::{ADMIN, port},
     bootstrap::initdb,
-    collations::{self, Scope, databases_and_templates},
+    collations::{self, ReindexScope, databases_and_templates},
     config::config_files,
     connect::{Session, connect_admin_to, literal, sql},
     edition, icu, roles, session_options,
@@ -40,7 +40,7 @@ const LATER_MINOR_HINT: &str = "the cluster's minor version was probably release
 impl Upgrades for Postgres {
     async fn obstacles(&self, node: &Node, target: &Node) -> Result<Vec<String>> {
         const CREATED: &str = "SELECT extname::text FROM pg_extension";
-        icu::check_upgrade(node, target).await?;
+        icu::require_for_upgrade(node, target).await?;
         let mut created: BTreeSet<String> = BTreeSet::new();
         for database in databases_and_templates(node).await? {
             let Some(session) = connect_admin_to(node, &database).await? else { continue };
@@ -92,7 +92,7 @@ impl Upgrades for Postgres {
 
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>> {
         roles::ensure_manageable(node).await?;
-        collations::reindex(node, Scope::AfterUpgrade, progress).await?;
+        collations::reindex(node, ReindexScope::AfterUpgrade, progress).await?;
         let mut checks = vec![];
         for database in databases_and_templates(node).await? {
             let Some(session) = connect_admin_to(node, &database).await? else { continue };

@@ -45,7 +45,7 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
 
 /// Refuses to change the last replication user while there are slots. They would retain WAL, and
 /// nothing would monitor them.
-pub(super) fn check_no_slots(name: &str, slots: &[ReplicationSlot]) -> Result<()> {
+pub(super) fn require_no_slots(name: &str, slots: &[ReplicationSlot]) -> Result<()> {
     if slots.is_empty() {
         return Ok(());
     }

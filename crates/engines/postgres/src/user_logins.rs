@@ -14,7 +14,7 @@ use mainstay_model::{
     error::sanitize,
 };
 
-const SUFFIX: &str = "_alt";
+const SECOND_LOGIN_SUFFIX: &str = "_alt";
 
 /// The comment that marks a role as a second login. Restored data may have such a role that the
 /// cluster's accounts do not know, with an old password.
@@ -43,7 +43,7 @@ pub(super) async fn second_login_name(
     node: &Node,
     name: &str,
 ) -> Result<String> {
-    let second = format!("{name}{SUFFIX}");
+    let second = format!("{name}{SECOND_LOGIN_SUFFIX}");
     if second.len() > 63 {
         let message = format!(
             "an overlap needs the second login \"{}\", which is longer than 63 bytes",
@@ -53,7 +53,7 @@ pub(super) async fn second_login_name(
             .with_hint("rotate without an overlap, or create a user with a shorter name"));
     }
     if node.plan.accounts.find(&second).is_some()
-        || is_marked(session, &second).await? == Some(false)
+        || is_second_login(session, &second).await? == Some(false)
     {
         let message = format!(
             "an overlap needs the second login \"{}\", but another role has that name",
@@ -71,14 +71,14 @@ pub(super) async fn existing_second_login(
     node: &Node,
     name: &str,
 ) -> Result<Option<String>> {
-    let second = format!("{name}{SUFFIX}");
+    let second = format!("{name}{SECOND_LOGIN_SUFFIX}");
     let exists = node.plan.accounts.find(&second).is_none()
-        && is_marked(session, &second).await? == Some(true);
+        && is_second_login(session, &second).await? == Some(true);
     Ok(exists.then_some(second))
 }
 
 /// Whether the role is marked as a second login. `None` if there is no such role.
-async fn is_marked(session: &Session, role: &str) -> Result<Option<bool>> {
+async fn is_second_login(session: &Session, role: &str) -> Result<Option<bool>> {
     const MARKED: &str = "SELECT coalesce(shobj_description(oid, 'pg_authid') = $2, false) FROM pg_roles WHERE rolname::text = $1";
     session
         .query_opt_scalar(MARKED, &[&role, &SECOND_LOGIN_COMMENT])
@@ -115,7 +115,7 @@ async fn ensure_second_login(session: &Session, account: &DbAccount, second: &st
     let user = &account.user;
     let role = ident(second);
     let mut statements = Vec::from_iter(
-        is_marked(session, second).await?.is_none().then(|| format!("CREATE ROLE {role}")),
+        is_second_login(session, second).await?.is_none().then(|| format!("CREATE ROLE {role}")),
     );
     statements.push(format!("COMMENT ON ROLE {role} IS {}", literal(SECOND_LOGIN_COMMENT)));
     statements.push(format!("GRANT {} TO {role}", ident(&user.name)));

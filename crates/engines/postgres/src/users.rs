@@ -3,7 +3,7 @@
 use crate::{
     Postgres,
     accounts::reload_access_rules,
-    config::hba_file,
+    config::{ClientAccess, hba_file},
     connect::{Session, connect_admin, connect_admin_to, ident, list_databases, sql},
     grants, names, privileges, slots, user_changes, user_logins,
 };
@@ -20,7 +20,7 @@ use mainstay_engine_support::{
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize, text::pluralize};
 
 /// A replication connection can run `BASE_BACKUP`, even if it is admitted only to a database.
-fn refuse_replication_on_masked(node: &Node, user: &DbUser) -> Result<()> {
+fn require_no_replication_on_masked(node: &Node, user: &DbUser) -> Result<()> {
     if !node.plan.masked || !user.is_replication_user() || user.disabled {
         return Ok(());
     }
@@ -41,10 +41,10 @@ impl UserManager for Postgres {
         {
             return Err(reserved(name));
         }
-        names::check_length(name)?;
-        refuse_replication_on_masked(node, user)?;
+        names::validate_length(name)?;
+        require_no_replication_on_masked(node, user)?;
         check_scope(user, &DatabaseManager::list(self, node).await?)?;
-        match has_replication(&connect_admin(node).await?, name).await? {
+        match replication_attribute(&connect_admin(node).await?, name).await? {
             Some(_) => Err(unmanaged_user_exists(name)),
             None => Ok(()),
         }
@@ -57,14 +57,14 @@ impl UserManager for Postgres {
         after: &DbUser,
     ) -> Result<Vec<String>> {
         if before.disabled || !before.is_replication_user() {
-            refuse_replication_on_masked(node, after)?;
+            require_no_replication_on_masked(node, after)?;
         }
         check_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
         let session = connect_admin(node).await?;
         if !after.is_replication_user()
             && is_last_replication_user(&session, node, &after.name).await?
         {
-            user_changes::check_no_slots(&after.name, &SlotManager::list(self, node).await?)?;
+            user_changes::require_no_slots(&after.name, &SlotManager::list(self, node).await?)?;
         }
         Ok(Vec::from_iter(user_changes::ownership_note(node, before, after)))
     }
@@ -124,7 +124,7 @@ impl UserManager for Postgres {
     }
 
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
-        node.put_files(vec![hba_file(node, true)]).await?;
+        node.put_files(vec![hba_file(node, ClientAccess::Allowed)]).await?;
         if unless_stopped(node, connect_admin(node).await).await?.is_none() {
             return Ok(());
         }
@@ -149,7 +149,7 @@ impl UserManager for Postgres {
 }
 
 /// Whether the role has the `REPLICATION` attribute. `None` if there is no such role.
-async fn has_replication(session: &Session, name: &str) -> Result<Option<bool>> {
+async fn replication_attribute(session: &Session, name: &str) -> Result<Option<bool>> {
     session
         .query_opt_scalar("SELECT rolreplication FROM pg_roles WHERE rolname = $1", &[&name])
         .await
@@ -163,7 +163,7 @@ async fn is_last_replication_user(session: &Session, node: &Node, name: &str) ->
         .users
         .iter()
         .any(|other| other.user.name != name && other.user.is_replication_user());
-    Ok(!has_other && has_replication(session, name).await? == Some(true))
+    Ok(!has_other && replication_attribute(session, name).await? == Some(true))
 }
 
 async fn end_sessions(session: &Session, name: &str) -> Result<()> {
@@ -179,7 +179,7 @@ async fn end_sessions(session: &Session, name: &str) -> Result<()> {
 /// Drops a role. In each database, one transaction gives its objects to the cluster's user and
 /// revokes its privileges.
 async fn drop_role(session: &Session, node: &Node, name: &str) -> Result<()> {
-    if has_replication(session, name).await?.is_none() {
+    if replication_attribute(session, name).await?.is_none() {
         return Ok(());
     }
     let role = ident(name);

@@ -5,6 +5,9 @@
 //!
 //! For a replay, the segments are moved into `pg_wal`. This avoids a `restore_command`, which
 //! PostgreSQL would run through a shell.
+//!
+//! The *spool* is the local directory from which the WAL is uploaded. The name of a segment has 24
+//! hexadecimal digits, of which the first 8 are its timeline.
 
 use crate::{
     Postgres,

@@ -88,7 +88,8 @@ impl WorkloadInspector for Postgres {
                         DbSessionState::IdleInTransaction
                     }
                     Some(_) => DbSessionState::Active,
-                }.into(),
+                }
+                .into(),
                 wait: lossy_text(row, 5)?,
                 seconds: row.cell::<Option<f64>>(6)?.unwrap_or_default().max(0.0),
                 transaction_seconds: row.cell::<Option<f64>>(7)?.map(|seconds| seconds.max(0.0)),

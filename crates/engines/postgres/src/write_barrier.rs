@@ -37,7 +37,7 @@ use tokio_postgres::error::SqlState;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Blocks DDL, which needs a conflicting lock on `pg_class`.
-const NO_NEW_TABLES: &str = "LOCK TABLE pg_catalog.pg_class IN SHARE MODE";
+const BLOCK_DDL: &str = "LOCK TABLE pg_catalog.pg_class IN SHARE MODE";
 
 const TABLES: &str = "
 SELECT textsend(n.nspname::text), textsend(c.relname::text)
@@ -136,7 +136,7 @@ async fn lock_database(
 
 async fn lock_tables(session: &Session, database: &Name, max_duration: Duration) -> Result<()> {
     let limits = format!(
-        "SET lock_timeout = {}; SET idle_in_transaction_session_timeout = {}; BEGIN; {NO_NEW_TABLES}",
+        "SET lock_timeout = {}; SET idle_in_transaction_session_timeout = {}; BEGIN; {BLOCK_DDL}",
         LOCK_TIMEOUT.as_millis(),
         max_duration.as_millis()
     );
@@ -274,7 +274,7 @@ impl TableLocks {
         let action = "closing databases without clients";
         let outcome = match self.main_session.batch_execute(BLOCK_LOGINS).await {
             Ok(()) => {
-                if self.covers(&self.active_databases().await?) {
+                if self.has_locked_all(&self.active_databases().await?) {
                     return Ok(BlockOutcome::Done);
                 }
                 BlockOutcome::ClientConnected
@@ -301,7 +301,7 @@ impl TableLocks {
     }
 
     /// Whether the tables of all these databases are locked.
-    fn covers(&self, active: &BTreeSet<u32>) -> bool {
+    fn has_locked_all(&self, active: &BTreeSet<u32>) -> bool {
         self.databases.keys().all(|id| self.sessions.contains_key(id) || !active.contains(id))
     }
 }
@@ -321,7 +321,7 @@ impl WriteHold for TableLocks {
         try_join_all(sessions).await.map_err(|_| lost())?;
         // A client that was in the middle of its login when `pg_database` was locked is visible by
         // now.
-        if self.covers(&self.active_databases().await?) { Ok(()) } else { Err(lost()) }
+        if self.has_locked_all(&self.active_databases().await?) { Ok(()) } else { Err(lost()) }
     }
 
     async fn release(self: Box<Self>) -> Result<()> {

@@ -4,10 +4,10 @@
 
 use super::{
     plan_json,
-    statement::{check_kind, placeholders, tokens},
+    statement::{placeholders, require_plannable, tokens},
     target,
 };
-use crate::connect::{Session, as_user_in, cluster_database, literal, sql};
+use crate::connect::{Session, cluster_database, connect_read_only_to, literal, sql};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{
     analysis::{
@@ -29,7 +29,7 @@ const OPTIONS: &str = "VERBOSE, FORMAT JSON";
 
 pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<QueryPlan> {
     let text = request.statement.as_str();
-    check_kind(text)?;
+    require_plannable(text)?;
     if request.is_cut() {
         return Err(failures::truncated_query());
     }
@@ -45,7 +45,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
         false => fill(text, &placeholders, &request.values, literal)?,
     };
     let database = request.database.as_deref().unwrap_or(cluster_database(node));
-    let session = as_user_in(node, database, PLANNING_TIMEOUT).await?;
+    let session = connect_read_only_to(node, database, PLANNING_TIMEOUT).await?;
     session.batch_execute("START TRANSACTION READ ONLY").await.map_err(sql(ACTION))?;
     let json = match explain(node, &session, &text, is_generic).await {
         // Without values, `interval $1` is no valid SQL, and `$1 + $2` has no type.
@@ -59,10 +59,12 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
                 .into(),
         );
     }
-    let scans = plan_json::tree(&json)?.flatten_into(&mut plan);
+    let scans = plan_json::parse_tree(&json)?.flatten_into(&mut plan);
     for scan in scans {
         let schema = scan.relation.schema.as_deref().unwrap_or_default();
-        let Some(target) = target::read(&session, schema, &scan.relation.table).await? else {
+        let Some(target) =
+            target::read_index_target(&session, schema, &scan.relation.table).await?
+        else {
             continue;
         };
         scan.advise(&target, tokens, &mut plan);

@@ -193,7 +193,9 @@ async fn database_findings(
     for row in session.query(&scanned_tables, &[]).await.map_err(sql(ACTION))? {
         let schema: String = row.cell(0)?;
         let bare_name: String = row.cell(1)?;
-        let Some(target) = target::read(&session, &schema, &bare_name).await? else { continue };
+        let Some(target) = target::read_index_target(&session, &schema, &bare_name).await? else {
+            continue;
+        };
         let table = TableOfFinding { database, name: row.cell(2)?, counted_seconds };
         findings.push(IndexFinding {
             rows_read: row.count(3)?,
@@ -204,6 +206,7 @@ async fn database_findings(
     Ok(findings)
 }
 
+/// Converts a row of [`INDEXES`]. `is_counted` says whether the server counts the uses of indexes.
 fn parse_index(row: &Row, is_counted: bool) -> Result<IndexDefinition> {
     let name: String = row.cell(1)?;
     let has_parts: bool = row.cell(2)?;

@@ -12,7 +12,7 @@ const CONDITIONS: [&str; 4] = ["Filter", "Hash Cond", "Merge Cond", "Join Filter
 const OTHER_DETAILS: [&str; 5] =
     ["Index Cond", "Recheck Cond", "One-Time Filter", "Sort Key", "Group Key"];
 
-pub(super) fn tree(json: &Value) -> Result<PlanTree> {
+pub(super) fn parse_tree(json: &Value) -> Result<PlanTree> {
     match &json[0]["Plan"] {
         Value::Null => Err(failures::unreadable("it has no steps")),
         root => Ok(parse_step(root)),
@@ -33,12 +33,13 @@ fn inputs(node: &Value) -> impl Iterator<Item = &Value> {
 fn parse_step(node: &Value) -> PlanTree {
     let rows = node["Plan Rows"].as_f64();
     let conditions = CONDITIONS.iter().filter_map(|key| node[*key].as_str());
-    let details = OTHER_DETAILS.iter().chain(&CONDITIONS).filter_map(|key| detail(node, key));
+    let details =
+        OTHER_DETAILS.iter().chain(&CONDITIONS).filter_map(|key| format_detail(node, key));
     let detail = Vec::from_iter(details).join("; ");
     let input =
         |input: &Value| PlanTree { is_repeated: is_repeated(input, node), ..parse_step(input) };
     PlanTree {
-        operation: operation(node),
+        operation: operation_name(node),
         detail: Some(detail).filter(|detail| !detail.is_empty()),
         rows,
         cost: node["Total Cost"].as_f64(),
@@ -49,7 +50,7 @@ fn parse_step(node: &Value) -> PlanTree {
     }
 }
 
-fn detail(node: &Value, key: &str) -> Option<String> {
+fn format_detail(node: &Value, key: &str) -> Option<String> {
     let text = match &node[key] {
         Value::Array(items) => Vec::from_iter(items.iter().filter_map(Value::as_str)).join(", "),
         other => other.as_str()?.to_string(),
@@ -81,7 +82,7 @@ fn fully_scanned_relation(node: &Value) -> Option<ScannedRelation> {
 }
 
 /// Names the step much like the text format of `EXPLAIN`, which users know.
-fn operation(node: &Value) -> String {
+fn operation_name(node: &Value) -> String {
     let text = |key: &str| node[key].as_str();
     let mut words = vec![];
     words.extend(text("Subplan Name").map(|name| format!("{name}:")));
@@ -165,11 +166,11 @@ mod tests {
             ),
         ];
         for (json, outline, indexes) in rows {
-            let tree = tree(&serde_json::from_str(json).unwrap()).unwrap();
+            let tree = parse_tree(&serde_json::from_str(json).unwrap()).unwrap();
             assert_eq!(tree.outline(), outline);
             assert_eq!(suggested(&tree), indexes, "{outline:?}");
         }
-        let join = tree(&serde_json::from_str(JOIN).unwrap()).unwrap();
+        let join = parse_tree(&serde_json::from_str(JOIN).unwrap()).unwrap();
         assert_eq!(join.detail.as_deref(), Some("Sort Key: o.total DESC, o.id"));
     }
 
@@ -178,6 +179,6 @@ mod tests {
         let plan = |removed: u32| serde_json::json!([{ "Plan": { "Plans": [{ "Node Type": "Append", "Subplans Removed": removed }] } }]);
         assert!(has_pruned_partitions(&plan(2)));
         assert!(!has_pruned_partitions(&plan(0)));
-        assert!(tree(&serde_json::json!(["Utility Statement"])).is_err());
+        assert!(parse_tree(&serde_json::json!(["Utility Statement"])).is_err());
     }
 }

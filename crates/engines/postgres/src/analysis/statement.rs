@@ -4,7 +4,7 @@ use crate::console::Splitter;
 use mainstay_drivers::Result;
 use mainstay_engine_support::analysis::{failures, tokens::begins_with, values::Placeholder};
 
-const PLANNED: [&str; 8] =
+const PLANNABLE_KEYWORDS: [&str; 8] =
     ["SELECT", "WITH", "UPDATE", "DELETE", "INSERT", "MERGE", "TABLE", "VALUES"];
 
 pub(super) fn tokens(text: &str) -> Vec<&str> {
@@ -12,8 +12,12 @@ pub(super) fn tokens(text: &str) -> Vec<&str> {
 }
 
 /// Refuses a statement that has no plan.
-pub(super) fn check_kind(text: &str) -> Result<()> {
-    if begins_with(&tokens(text), &PLANNED) { Ok(()) } else { Err(failures::not_a_query()) }
+pub(super) fn require_plannable(text: &str) -> Result<()> {
+    if begins_with(&tokens(text), &PLANNABLE_KEYWORDS) {
+        Ok(())
+    } else {
+        Err(failures::not_a_query())
+    }
 }
 
 pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
@@ -57,7 +61,7 @@ mod tests {
             ("CALL p()", false),
             ("-- SELECT", false),
         ] {
-            assert_eq!(check_kind(text).is_ok(), has_plan, "{text}");
+            assert_eq!(require_plannable(text).is_ok(), has_plan, "{text}");
         }
     }
 }

@@ -50,7 +50,7 @@ WHERE a.attrelid = $1
     AND (t.typcategory IN ('B', 'D', 'E', 'I', 'N', 'S', 'T') OR t.typname IN ('uuid', 'bytea'))";
 
 /// Returns `None` for a table that does not exist, or that belongs to the server.
-pub(super) async fn read(
+pub(super) async fn read_index_target(
     session: &Session,
     schema: &str,
     table: &str,

@@ -58,7 +58,7 @@ fn parse_number(text: &str) -> Option<u32> {
 #[derive(Debug, Default, PartialEq)]
 struct RelationChanges {
     /// The fewest blocks that the relation had at any time. All later blocks are new.
-    limit: Option<u64>,
+    min_blocks: Option<u64>,
     /// The numbers of the pieces with a changed block, counted from the start of the relation.
     pieces: BTreeSet<u64>,
 }
@@ -152,16 +152,17 @@ impl ChangedBlocks {
             return;
         }
         if is_limit {
-            self.record_limit(relation, number);
+            self.record_truncation(relation, number);
         } else {
             self.relations.entry(relation).or_default().pieces.insert(number);
         }
     }
 
     /// Records that `relation` had only this many blocks at some time.
-    pub fn record_limit(&mut self, relation: Relation, blocks: u64) {
+    pub fn record_truncation(&mut self, relation: Relation, blocks: u64) {
         let changes = self.relations.entry(relation).or_default();
-        changes.limit = Some(changes.limit.map_or(blocks, |limit| limit.min(blocks)));
+        changes.min_blocks =
+            Some(changes.min_blocks.map_or(blocks, |min_blocks| min_blocks.min(blocks)));
     }
 
     /// Returns the numbers of the pieces of a file that must be read, or `None` if all must. The
@@ -187,11 +188,12 @@ impl ChangedBlocks {
         let whole_before = previous_size / piece_bytes;
         let mut to_read: BTreeSet<u64> = BTreeSet::new();
         if let Some(changes) = self.relations.get(&relation) {
-            if changes.limit.is_some_and(|limit| limit <= first_block) {
+            if changes.min_blocks.is_some_and(|min_blocks| min_blocks <= first_block) {
                 return None;
             }
-            let first_new =
-                changes.limit.map_or(u64::MAX, |limit| (limit - first_block) / piece_blocks);
+            let first_new = changes
+                .min_blocks
+                .map_or(u64::MAX, |min_blocks| (min_blocks - first_block) / piece_blocks);
             to_read.extend(first_new.min(count)..count);
             let in_this_file = first_piece..first_piece + count;
             to_read.extend(changes.pieces.range(in_this_file).map(|changed| changed - first_piece));

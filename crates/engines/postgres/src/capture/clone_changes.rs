@@ -2,6 +2,9 @@
 //!
 //! The WAL summaries list the changes up to the start of the clone. They end at a checkpoint, so a
 //! later change is recognised by the LSN of its page, and a later truncation from the WAL itself.
+//!
+//! A *piece* is the fixed-size part in which a backup stores a file. The *reference* is the earlier
+//! backup against which the clone is verified.
 
 use super::{
     BackupStart, PIECE_BYTES,
@@ -45,9 +48,9 @@ pub(super) async fn since_backup(
         return Ok(None);
     };
     for (relation, blocks) in
-        storage_records(source, backup_start, stop).await?.lines().filter_map(parse_limit)
+        storage_records(source, backup_start, stop).await?.lines().filter_map(parse_truncation)
     {
-        changed.record_limit(relation, blocks);
+        changed.record_truncation(relation, blocks);
     }
     Ok(Some(changed))
 }
@@ -80,7 +83,7 @@ async fn storage_records(source: &Node, backup_start: &BackupStart, stop: u64) -
 }
 
 /// Parses such a line into the relation and the number of blocks that it had left.
-fn parse_limit(line: &str) -> Option<(Relation, u64)> {
+fn parse_truncation(line: &str) -> Option<(Relation, u64)> {
     let words: Vec<&str> = line.split_once("desc: ")?.1.split_whitespace().collect();
     let (path, blocks) = match words[..] {
         ["CREATE", path] => (path, 0),
@@ -174,7 +177,7 @@ mod tests {
             let line = format!(
                 "rmgr: Storage     len (rec/tot):  46/  46, tx:  741, lsn: 0/03000148, prev 0/03000108, desc: {description}"
             );
-            assert_eq!(parse_limit(&line), expected, "{description}");
+            assert_eq!(parse_truncation(&line), expected, "{description}");
         }
     }
 }

@@ -8,7 +8,7 @@ use super::{
     ledger::Ledger,
     pages,
     pieces::{FileChecksum, ManifestEntry},
-    source::refuse_tablespaces,
+    source::require_no_tablespaces,
     trailer::{self, BackupTrailer, ScanResult},
     walk::{Walk, modified},
 };
@@ -39,7 +39,7 @@ use std::{
 };
 
 /// The tree of a backup that has the files of the data directory.
-const DATA: &str = "data";
+const DATA_TREE: &str = "data";
 
 #[async_trait]
 impl LiveClones for Postgres {
@@ -56,7 +56,7 @@ impl LiveClones for Postgres {
         progress: &Progress,
     ) -> Result<ClonedData> {
         let session = connect_admin(source).await?;
-        refuse_tablespaces(&session).await?;
+        require_no_tablespaces(&session).await?;
         let before = DatabaseSurvey::take(source, &session).await?;
         let backup_start = BackupStart::begin(source, &session).await?;
         if backup_start.checksums != "on" {
@@ -76,26 +76,30 @@ impl LiveClones for Postgres {
         let entries = files.iter().filter_map(manifest_entry).collect();
         let scanned = ScanResult { entries, damaged: vec![] };
         let backup_trailer =
-            BackupTrailer::gather(source, &session, &backup_start, scanned, None).await?;
-        let facts = backup_trailer.facts(source, &backup_start, &before);
+            BackupTrailer::stop_and_collect(source, &session, &backup_start, scanned, None).await?;
+        let backup_metadata = backup_trailer.to_metadata(source, &backup_start, &before);
         let writing =
             tokio::task::spawn_blocking(move || write_trailer(backup_trailer, sink.as_ref()));
         writing.await.map_err(Error::internal)??;
-        let stop = *replayed_wal(&facts).end();
+        let stop = *replayed_wal(&backup_metadata).end();
         let changed =
             clone_changes::since_backup(source, &session, reference, &backup_start, stop).await?;
         let changed_pieces =
             files.iter().filter_map(|entry| piece_bitmap(changed.as_ref()?, entry)).collect();
-        trailer::check_wal_retained(&session, &backup_start.slot).await?;
+        trailer::require_wal_retained(&session, &backup_start.slot).await?;
         let layout = PageLayout {
             page_bytes: backup_start.block_bytes,
             pages_per_file: backup_start.segment_blocks,
         };
-        Ok(ClonedData { facts, files, pages: layout, changed_pieces })
+        Ok(ClonedData { facts: backup_metadata, files, pages: layout, changed_pieces })
     }
 
-    async fn prepare_clone(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let mut checks = prepare(node, facts, RereadFiles::No).await?;
+    async fn prepare_clone(
+        &self,
+        node: &Node,
+        backup_metadata: &BackupMetadata,
+    ) -> Result<Vec<Check>> {
+        let mut checks = prepare(node, backup_metadata, RereadFiles::No).await?;
         // A passed check is dropped, as it would claim that the files' checksums were verified.
         checks.retain(|check| !check.ok);
         Ok(checks)
@@ -113,7 +117,7 @@ impl LiveClones for Postgres {
         bytes: &[u8],
     ) -> Option<u64> {
         let replayed = replayed_wal(&cloned.facts);
-        first_damaged(cloned.pages, &replayed, pages::segment_number(path)?, offset, bytes)
+        first_damaged_offset(cloned.pages, &replayed, pages::segment_number(path)?, offset, bytes)
     }
 
     fn is_unchanged(&self, cloned: &ClonedData, path: &Path, offset: u64, bytes: &[u8]) -> bool {
@@ -124,9 +128,9 @@ impl LiveClones for Postgres {
 }
 
 /// Returns the range of WAL that makes the clone consistent.
-fn replayed_wal(facts: &BackupMetadata) -> RangeInclusive<u64> {
-    let start = facts.start.as_ref().map_or(u64::MAX, |start| start.bytes);
-    let stop = facts.stop.as_ref().map_or(0, |stop| stop.bytes);
+fn replayed_wal(backup_metadata: &BackupMetadata) -> RangeInclusive<u64> {
+    let start = backup_metadata.start.as_ref().map_or(u64::MAX, |start| start.bytes);
+    let stop = backup_metadata.stop.as_ref().map_or(0, |stop| stop.bytes);
     start..=stop
 }
 
@@ -134,7 +138,7 @@ fn replayed_wal(facts: &BackupMetadata) -> RangeInclusive<u64> {
 /// changed.
 fn piece_bitmap(changed: &ChangedBlocks, entry: &SnapshotEntry) -> Option<(PathBuf, Vec<u64>)> {
     let SnapshotEntryKind::File { size } = entry.kind else { return None };
-    let path = entry.path.strip_prefix(DATA).ok()?;
+    let path = entry.path.strip_prefix(DATA_TREE).ok()?;
     // The earlier size does not matter, as only the chunks that the backup has are compared.
     let pieces = changed.pieces_to_read(path, size, size)?;
     Some((path.to_owned(), clone_changes::bitmap(pieces, size)))
@@ -142,7 +146,7 @@ fn piece_bitmap(changed: &ChangedBlocks, entry: &SnapshotEntry) -> Option<(PathB
 
 /// Returns the offset of the first damaged page. A page whose LSN is within `replayed` may be torn,
 /// as the WAL has its full image.
-fn first_damaged(
+fn first_damaged_offset(
     layout: PageLayout,
     replayed: &RangeInclusive<u64>,
     segment: u32,
@@ -166,27 +170,27 @@ fn reflink_all(
     progress: &Progress,
 ) -> Result<Vec<SnapshotEntry>> {
     let mut cloned = vec![];
-    for found in Walk::new(data)? {
+    for walk_entry in Walk::new(data)? {
         if progress.is_cancelled() {
             return Err(Error::failed(ErrorCode::Cancelled, "the copy was cancelled"));
         }
-        let found = found?;
+        let walk_entry = walk_entry?;
         let entry = SnapshotEntry {
-            path: Path::new(DATA).join(&found.path),
+            path: Path::new(DATA_TREE).join(&walk_entry.path),
             mode: 0o700,
-            mtime: modified(&found.metadata),
+            mtime: modified(&walk_entry.metadata),
             kind: SnapshotEntryKind::Dir,
         };
-        if found.metadata.is_dir() {
+        if walk_entry.metadata.is_dir() {
             sink.create_dir(&entry)?;
             continue;
         }
-        let full_path = data.join(&found.path);
+        let full_path = data.join(&walk_entry.path);
         let original = match files::open(&full_path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound && found.may_vanish() => continue,
+            Err(e) if e.kind() == io::ErrorKind::NotFound && walk_entry.may_vanish() => continue,
             opened => opened.map_err(|e| Error::from(e).context(full_path.display()))?,
         };
-        let kind = SnapshotEntryKind::File { size: found.metadata.len() };
+        let kind = SnapshotEntryKind::File { size: walk_entry.metadata.len() };
         let entry = SnapshotEntry { mode: 0o600, kind, ..entry };
         let mut out = sink.create_file(&entry)?;
         let Some(clone) = out.reflink_from(&original)? else {
@@ -214,7 +218,7 @@ fn reflink_all(
 fn manifest_entry(entry: &SnapshotEntry) -> Option<ManifestEntry> {
     let SnapshotEntryKind::File { size } = entry.kind else { return None };
     Some(ManifestEntry {
-        path: entry.path.strip_prefix(DATA).ok()?.to_string_lossy().into_owned(),
+        path: entry.path.strip_prefix(DATA_TREE).ok()?.to_string_lossy().into_owned(),
         size,
         modified: entry.mtime.micros() / 1_000_000,
         sum: FileChecksum::crc32c(0),
@@ -266,11 +270,11 @@ mod tests {
         let second = Some(offset + PAGE as u64);
         for (lsn, damaged) in [(99, second), (100, None), (200, None), (201, second)] {
             let mut bytes = [page(2128, 1), page(2129, lsn)].concat();
-            assert_eq!(first_damaged(LAYOUT, &(100..=200), 2, offset, &bytes), None);
+            assert_eq!(first_damaged_offset(LAYOUT, &(100..=200), 2, offset, &bytes), None);
             bytes[PAGE + 500] ^= 1;
-            assert_eq!(first_damaged(LAYOUT, &(100..=200), 2, offset, &bytes), damaged);
+            assert_eq!(first_damaged_offset(LAYOUT, &(100..=200), 2, offset, &bytes), damaged);
         }
         let cut = &page(2128, 1)[..PAGE / 2];
-        assert_eq!(first_damaged(LAYOUT, &(100..=200), 2, offset, cut), Some(offset));
+        assert_eq!(first_damaged_offset(LAYOUT, &(100..=200), 2, offset, cut), Some(offset));
     }
 }

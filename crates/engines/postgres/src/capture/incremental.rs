@@ -52,11 +52,11 @@ impl PreviousBackup {
         identity: &str,
         now: Time,
     ) -> Result<PreviousBackup, &'static str> {
-        let facts = &stored.base.facts;
-        let state = facts.incremental.clone().ok_or("it does not say how it was made")?;
-        let start = facts.start.as_ref().map_or(u64::MAX, |position| position.bytes);
+        let backup_metadata = &stored.base.facts;
+        let state = backup_metadata.incremental.clone().ok_or("it does not say how it was made")?;
+        let start = backup_metadata.start.as_ref().map_or(u64::MAX, |position| position.bytes);
         let obstacles = [
-            (facts.history != backup_start.system, "it is from another database system"),
+            (backup_metadata.history != backup_start.system, "it is from another database system"),
             (
                 state.identity != identity,
                 "the data directory, its timeline or its format is different",

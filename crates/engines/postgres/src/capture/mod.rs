@@ -58,8 +58,10 @@ pub(crate) async fn data_size(session: &Session) -> Result<u64> {
 struct BackupStart {
     at: Time,
     role: NodeRole,
+    /// The system identifier.
     system: String,
     timeline: u32,
+    /// The LSN at which the backup starts.
     start: u64,
     version: String,
     segment_size: u64,
@@ -70,6 +72,7 @@ struct BackupStart {
     segment_blocks: u64,
     /// The size of the pieces that get checksums, if the server can list changed blocks.
     piece_bytes: Option<u64>,
+    /// The temporary replication slot that retains the backup's WAL.
     slot: String,
 }
 
@@ -79,6 +82,7 @@ impl BackupStart {
         let at = now();
         let status = ServerStatus::read(session).await.map_err(sql(action))?;
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
+        /// The slot reserves WAL at once, and is temporary.
         const CREATE_SLOT: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
         session.execute(CREATE_SLOT, &[&slot]).await.map_err(sql(action))?;
         const BEGIN: &str = "

@@ -13,6 +13,10 @@ use super::ledger::{DamagedPage, Ledger};
 use mainstay_checksums::page as checksum;
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc, time::Duration};
 
+/// The offsets of two fields of a page's header, which have two bytes each.
+const PD_CHECKSUM_OFFSET: usize = 8;
+const PD_UPPER_OFFSET: usize = 14;
+
 /// The size of one read. It is a multiple of every page size, and as much as a storage takes at
 /// once.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -135,7 +139,9 @@ impl PageChecker {
 
 /// Whether the page is new or has the right checksum. `number` is its block number in the relation.
 pub(crate) fn is_intact(page: &[u8], number: u32) -> bool {
-    is_new(page) || checksum(page, number) == u16::from_le_bytes([page[8], page[9]])
+    is_new(page)
+        || checksum(page, number)
+            == u16::from_le_bytes([page[PD_CHECKSUM_OFFSET], page[PD_CHECKSUM_OFFSET + 1]])
 }
 
 /// Returns the segment number of a relation's file, or `None` for a file without pages.
@@ -168,7 +174,7 @@ pub(crate) fn page_lsn(page: &[u8]) -> u64 {
 
 /// Whether the page was never initialised: its `pd_upper` is 0.
 pub(crate) fn is_new(page: &[u8]) -> bool {
-    page[14..16] == [0, 0]
+    page[PD_UPPER_OFFSET..PD_UPPER_OFFSET + 2] == [0, 0]
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
 //! Readers for the files of a backup, which report their checksums to the ledger.
+//!
+//! The *ledger* collects the entries of the backup manifest. Each reader holds a *ticket*, which
+//! fails the backup if it is dropped before the file was read to its end. A *piece* is the
+//! fixed-size part in which a file is stored.
 
 use super::{
     ledger::LedgerTicket,
@@ -202,8 +206,8 @@ impl Read for ChangedFileReader {
     }
 }
 
-/// Reads a WAL segment: its first `valid` bytes, and then zeros. Recovery thus ends exactly where
-/// the backup does, and not at whatever the server wrote next.
+/// Reads a WAL segment: its first `valid_bytes` bytes, and then zeros. Recovery thus ends exactly
+/// where the backup does, and not at whatever the server wrote next.
 pub(super) struct WalSegmentReader {
     wal: io::Take<File>,
     zeros: u64,
@@ -211,8 +215,8 @@ pub(super) struct WalSegmentReader {
 }
 
 impl WalSegmentReader {
-    pub fn new(file: File, valid: u64, size: u64, ticket: LedgerTicket) -> WalSegmentReader {
-        WalSegmentReader { wal: file.take(valid), zeros: size - valid, ticket }
+    pub fn new(file: File, valid_bytes: u64, size: u64, ticket: LedgerTicket) -> WalSegmentReader {
+        WalSegmentReader { wal: file.take(valid_bytes), zeros: size - valid_bytes, ticket }
     }
 }
 

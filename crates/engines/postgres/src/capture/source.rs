@@ -1,4 +1,8 @@
 //! Begins a backup, and yields its entries in order.
+//!
+//! The entries are those of the data directory (`data/`), followed by the *trailer* (`late/`): the
+//! files that exist only at the end of the backup. The *ledger* records which files were read, with
+//! their checksums. A *piece* is the fixed-size part in which a file is stored.
 
 use super::{
     BackupStart,
@@ -44,7 +48,7 @@ pub(crate) async fn capture(
 ) -> Result<Box<dyn SnapshotSource>> {
     let began_at = now();
     let session = connect_admin(node).await?;
-    refuse_tablespaces(&session).await?;
+    require_no_tablespaces(&session).await?;
     let survey_before = DatabaseSurvey::take(node, &session).await?;
     let expected_bytes = data_size(&session).await?;
     progress.set_total(expected_bytes);
@@ -101,11 +105,11 @@ fn usable_base(
 
 /// Refuses tablespaces. Their files are outside the data directory, and a restore beside the live
 /// data would overwrite them.
-pub(super) async fn refuse_tablespaces(session: &Session) -> Result<()> {
+pub(super) async fn require_no_tablespaces(session: &Session) -> Result<()> {
     const TABLESPACES: &str = "SELECT string_agg(spcname, ', ') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')";
-    let found: Option<String> =
+    let walk_entry: Option<String> =
         session.query_one_scalar(TABLESPACES, &[]).await.map_err(sql("looking for tablespaces"))?;
-    match found {
+    match walk_entry {
         None => Ok(()),
         Some(names) => Err(Error::failed(
             ErrorCode::Tablespaces,
@@ -151,7 +155,7 @@ impl SnapshotSource for Capture {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.check_health()?;
+        self.require_healthy()?;
         let State::Trailer(backup_trailer) = &self.state else {
             return Err(Error::internal("a backup was finished before its entries were taken"));
         };
@@ -159,13 +163,14 @@ impl SnapshotSource for Capture {
             return Err(Error::internal("a backup was finished before its entries were read"));
         }
         self.handle
-            .block_on(trailer::check_wal_retained(&self.session, &self.backup_start.slot))?;
-        let mut facts = backup_trailer.facts(&self.node, &self.backup_start, &self.survey_before);
-        facts.incremental = self
+            .block_on(trailer::require_wal_retained(&self.session, &self.backup_start.slot))?;
+        let mut backup_metadata =
+            backup_trailer.to_metadata(&self.node, &self.backup_start, &self.survey_before);
+        backup_metadata.incremental = self
             .incremental
             .clone()
             .map(|state| IncrementalState { kept_bytes: self.ledger.reused_bytes(), ..state });
-        if let Some(state) = &facts.incremental
+        if let Some(state) = &backup_metadata.incremental
             && let Err(e) = self.handle.block_on(directory_identity::record(
                 &self.node,
                 &state.identity,
@@ -177,7 +182,7 @@ impl SnapshotSource for Capture {
                 "the next backup will be a full one, because this one could not be recorded: {e}"
             );
         }
-        Ok(facts)
+        Ok(backup_metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -191,7 +196,7 @@ impl SnapshotSource for Capture {
 
 impl Capture {
     fn advance(&mut self) -> Result<Option<SourceEntry>> {
-        self.check_health()?;
+        self.require_healthy()?;
         loop {
             match std::mem::replace(&mut self.state, State::Trailer(BackupTrailer::default())) {
                 State::Root(walk) => {
@@ -199,9 +204,9 @@ impl Capture {
                     return Ok(Some(dir_entry("data".into(), 0o700, now())));
                 }
                 State::Data(mut walk) => match walk.next() {
-                    Some(found) => {
+                    Some(walk_entry) => {
                         self.state = State::Data(walk);
-                        return self.entry(found?).map(Some);
+                        return self.source_entry(walk_entry?).map(Some);
                     }
                     None => self.state = State::Trailer(self.end_backup()?),
                 },
@@ -215,7 +220,7 @@ impl Capture {
     }
 
     /// Returns the first failure so far, so that a long backup does not continue in vain.
-    fn check_health(&self) -> Result<()> {
+    fn require_healthy(&self) -> Result<()> {
         if let Some(failure) = self.ledger.failure() {
             let code = if self.ledger.differs_from_base() {
                 ErrorCode::BaseDiffers
@@ -240,16 +245,19 @@ impl Capture {
         Ok(())
     }
 
-    fn entry(&self, found: WalkEntry) -> Result<SourceEntry> {
-        let mode = found.metadata.mode() & 0o7777;
-        let mtime = modified(&found.metadata);
-        let path = Path::new("data").join(&found.path);
-        if found.metadata.is_dir() {
+    fn source_entry(&self, walk_entry: WalkEntry) -> Result<SourceEntry> {
+        let mode = walk_entry.metadata.mode() & 0o7777;
+        let mtime = modified(&walk_entry.metadata);
+        let path = Path::new("data").join(&walk_entry.path);
+        if walk_entry.metadata.is_dir() {
             return Ok(dir_entry(path, mode, mtime));
         }
-        let may_vanish = found.may_vanish();
+        let may_vanish = walk_entry.may_vanish();
         let unchanged = self.previous.as_ref().and_then(|previous| {
-            Some((previous.unchanged_entry(&found)?.clone(), previous.stored.is_in_all_storages))
+            Some((
+                previous.unchanged_entry(&walk_entry)?.clone(),
+                previous.stored.is_in_all_storages,
+            ))
         });
         if let Some((manifest_entry, true)) = unchanged {
             let size = Some(manifest_entry.size);
@@ -263,15 +271,18 @@ impl Capture {
             });
         }
         if let Some(partial) =
-            self.previous.as_ref().and_then(|previous| previous.changed_pieces(&found))
+            self.previous.as_ref().and_then(|previous| previous.changed_pieces(&walk_entry))
         {
-            return Ok(self.partial_entry(found, partial, mode, mtime));
+            return Ok(self.partial_entry(walk_entry, partial, mode, mtime));
         }
         // An unchanged file is read for the storages that lack it, which also verifies the copy in
         // the others.
         let reuse = if unchanged.is_some() { BaseReuse::Whole } else { BaseReuse::Nothing };
-        let (size, open) =
-            self.opener(&path, found, unchanged.map(|(manifest_entry, _)| manifest_entry))?;
+        let (size, open) = self.size_and_opener(
+            &path,
+            walk_entry,
+            unchanged.map(|(manifest_entry, _)| manifest_entry),
+        )?;
         Ok(SourceEntry {
             path,
             mode,
@@ -283,24 +294,27 @@ impl Capture {
     /// Returns the entry for a relation file of which only the changed pieces are read.
     fn partial_entry(
         &self,
-        found: WalkEntry,
+        walk_entry: WalkEntry,
         partial: PartialFile,
         mode: u32,
         mtime: Time,
     ) -> SourceEntry {
-        let size = found.metadata.len();
-        let changed =
-            byte_ranges(partial.numbers.iter().copied(), partial.piece_bytes, found.metadata.len());
+        let size = walk_entry.metadata.len();
+        let changed = byte_ranges(
+            partial.numbers.iter().copied(),
+            partial.piece_bytes,
+            walk_entry.metadata.len(),
+        );
         let reuse = BaseReuse::Except(changed);
         self.ledger.add_reused_bytes(reuse.reused_bytes(size));
-        let full_path = self.node.paths.data.join(&found.path);
-        let path = found.path.to_string_lossy().into_owned();
+        let full_path = self.node.paths.data.join(&walk_entry.path);
+        let path = walk_entry.path.to_string_lossy().into_owned();
         let ticket = self.ledger.ticket(&path);
-        let checker = self.page_checker(&found.path);
+        let checker = self.page_checker(&walk_entry.path);
         let manifest_entry = ManifestEntry {
             path,
             size,
-            modified: found.metadata.mtime(),
+            modified: walk_entry.metadata.mtime(),
             sum: FileChecksum::default(),
             pieces: None,
         };
@@ -328,16 +342,16 @@ impl Capture {
             open: Box::new(open),
             reuse,
         };
-        SourceEntry { path: Path::new("data").join(&found.path), mode, mtime, kind }
+        SourceEntry { path: Path::new("data").join(&walk_entry.path), mode, mtime, kind }
     }
 
     /// Returns the size of a file and its opener. A relation file is opened when it is read. The
     /// few files that the server replaces as a whole are opened now, so that size and content
     /// belong to the same file.
-    fn opener(
+    fn size_and_opener(
         &self,
         entry: &Path,
-        found: WalkEntry,
+        walk_entry: WalkEntry,
         unchanged: Option<ManifestEntry>,
     ) -> Result<(u64, FileOpener)> {
         let reflinker = self.reflinker.clone();
@@ -346,20 +360,21 @@ impl Capture {
             Some(reflinker) => reflinker.reflink(&entry, file, size),
             None => file,
         };
-        let full_path = self.node.paths.data.join(&found.path);
-        let ticket = self.ledger.ticket(&found.path.to_string_lossy());
+        let full_path = self.node.paths.data.join(&walk_entry.path);
+        let ticket = self.ledger.ticket(&walk_entry.path.to_string_lossy());
         let expected = unchanged.map(|manifest_entry| manifest_entry.sum);
         let piece_bytes = self.backup_start.piece_bytes.filter(|piece_bytes| {
-            found.metadata.len() > *piece_bytes && Relation::from_path(&found.path).is_some()
+            walk_entry.metadata.len() > *piece_bytes
+                && Relation::from_path(&walk_entry.path).is_some()
         });
-        if !found.may_vanish() {
+        if !walk_entry.may_vanish() {
             let file =
                 files::open(&full_path).map_err(|e| Error::from(e).context(full_path.display()))?;
             let metadata = file.metadata()?;
             let file = reflinked(file, metadata.len());
             let reader = FullFileReader::new(
                 file,
-                &found.path,
+                &walk_entry.path,
                 metadata.len(),
                 metadata.mtime(),
                 false,
@@ -368,14 +383,14 @@ impl Capture {
             .with_expected_checksum(expected);
             return Ok((metadata.len(), Box::new(move || Ok(Box::new(reader)))));
         }
-        let size = found.metadata.len();
-        let mtime = found.metadata.mtime();
-        let checker = self.page_checker(&found.path);
+        let size = walk_entry.metadata.len();
+        let mtime = walk_entry.metadata.mtime();
+        let checker = self.page_checker(&walk_entry.path);
         let open = move || match files::open(&full_path) {
             Ok(file) => {
                 let reader = FullFileReader::new(
                     reflinked(file, size),
-                    &found.path,
+                    &walk_entry.path,
                     size,
                     mtime,
                     true,
@@ -416,15 +431,15 @@ impl Capture {
     /// Waits until all files of `data` were read, and then ends the backup in the server.
     fn end_backup(&self) -> Result<BackupTrailer> {
         while !self.ledger.wait_until_idle(Duration::from_millis(200)) {
-            self.check_health()?;
+            self.require_healthy()?;
         }
-        self.check_health()?;
+        self.require_healthy()?;
         if let Some(gate) = &self.gate {
             gate.wait_until_open()?;
         }
         let scanned =
             ScanResult { entries: self.ledger.take_entries(), damaged: self.ledger.take_damaged() };
-        self.handle.block_on(BackupTrailer::gather(
+        self.handle.block_on(BackupTrailer::stop_and_collect(
             &self.node,
             &self.session,
             &self.backup_start,

@@ -1,5 +1,7 @@
 //! Ends a backup and produces its last entries: the backup label, the manifest, the control file
 //! and the WAL.
+//!
+//! These entries form the tree `late/`, which a restore copies over `data/`.
 
 use super::{
     BackupStart, MANIFEST, damage,
@@ -42,10 +44,10 @@ use std::{
 enum TrailerItem {
     Dir,
     Bytes(Vec<u8>),
-    /// A WAL segment of `size` bytes, of which the first `valid` belong to the backup.
+    /// A WAL segment of `size` bytes, of which the first `valid_bytes` belong to the backup.
     WalSegment {
         file: PathBuf,
-        valid: u64,
+        valid_bytes: u64,
         size: u64,
     },
 }
@@ -56,7 +58,7 @@ pub(super) struct ScanResult {
     pub damaged: Vec<DamagedPage>,
 }
 
-/// The entries below `late` in path order, and the facts about the end of the backup.
+/// The entries below `late` in path order, and what is known about the end of the backup.
 #[derive(Default)]
 pub(super) struct BackupTrailer {
     items: VecDeque<(PathBuf, TrailerItem)>,
@@ -69,7 +71,7 @@ pub(super) struct BackupTrailer {
 
 impl BackupTrailer {
     /// Ends the backup in the server, and prepares the last entries.
-    pub async fn gather(
+    pub async fn stop_and_collect(
         node: &Node,
         session: &Session,
         backup_start: &BackupStart,
@@ -139,27 +141,26 @@ impl BackupTrailer {
 
     pub fn next(&mut self, ledger: &Arc<Ledger>) -> Result<Option<SourceEntry>> {
         let Some((path, item)) = self.items.pop_front() else { return Ok(None) };
-        let (size, open): (u64, mainstay_drivers::storage::FileOpener) =
-            match item {
-                TrailerItem::Dir => return Ok(Some(dir_entry(path, 0o700, self.stopped_at))),
-                TrailerItem::Bytes(bytes) => {
-                    (bytes.len() as u64, Box::new(move || Ok(Box::new(Cursor::new(bytes)))))
-                }
-                TrailerItem::WalSegment { file, valid, size } => {
-                    let ticket = ledger.ticket(&file.to_string_lossy());
-                    (
-                        size,
-                        Box::new(move || {
-                            Ok(Box::new(WalSegmentReader::new(
-                                files::open(&file)?,
-                                valid,
-                                size,
-                                ticket,
-                            )) as Box<dyn io::Read + Send>)
-                        }),
-                    )
-                }
-            };
+        let (size, open): (u64, mainstay_drivers::storage::FileOpener) = match item {
+            TrailerItem::Dir => return Ok(Some(dir_entry(path, 0o700, self.stopped_at))),
+            TrailerItem::Bytes(bytes) => {
+                (bytes.len() as u64, Box::new(move || Ok(Box::new(Cursor::new(bytes)))))
+            }
+            TrailerItem::WalSegment { file, valid_bytes, size } => {
+                let ticket = ledger.ticket(&file.to_string_lossy());
+                (
+                    size,
+                    Box::new(move || {
+                        Ok(Box::new(WalSegmentReader::new(
+                            files::open(&file)?,
+                            valid_bytes,
+                            size,
+                            ticket,
+                        )) as Box<dyn io::Read + Send>)
+                    }),
+                )
+            }
+        };
         Ok(Some(SourceEntry {
             path,
             mode: 0o600,
@@ -173,7 +174,7 @@ impl BackupTrailer {
         }))
     }
 
-    pub fn facts(
+    pub fn to_metadata(
         &self,
         node: &Node,
         backup_start: &BackupStart,
@@ -275,10 +276,10 @@ fn wal_items(
             );
             return Err(Error::failed(ErrorCode::LogMissing, message));
         }
-        let valid = (stop - number * size).min(size);
+        let valid_bytes = (stop - number * size).min(size);
         items.insert(
             Path::new("late/pg_wal").join(name),
-            TrailerItem::WalSegment { file, valid, size },
+            TrailerItem::WalSegment { file, valid_bytes, size },
         );
     }
     for entry in files::read_dir(pg_wal)? {
@@ -312,7 +313,7 @@ async fn read_stable(file: &Path) -> Result<Vec<u8>> {
 
 /// Fails unless the slot has retained the WAL until now. A segment that was recycled while it was
 /// read has other bytes than its name says.
-pub(super) async fn check_wal_retained(session: &Session, slot: &str) -> Result<()> {
+pub(super) async fn require_wal_retained(session: &Session, slot: &str) -> Result<()> {
     const WAL_STATUS: &str = "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1";
     let status: Option<Option<String>> = session
         .query_opt_scalar(WAL_STATUS, &[&slot])

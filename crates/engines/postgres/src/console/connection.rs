@@ -34,7 +34,7 @@ pub(super) struct Login<'a> {
 }
 
 /// A connection to the server.
-pub(super) struct Wire {
+pub(super) struct WireConnection {
     stream: TcpStream,
     buffer: BytesMut,
     /// The remaining bytes of an oversized message, which are skipped or forwarded.
@@ -58,7 +58,7 @@ pub(super) enum WireEvent {
 /// still apply. With the last option, the server cancels a statement whose client has disconnected.
 const OPTIONS: &str = "-c statement_timeout=600000 -c idle_in_transaction_session_timeout=900000 -c client_connection_check_interval=5000";
 
-pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, CancelKey)> {
+pub(super) async fn connect(login: &Login<'_>) -> Result<(WireConnection, CancelKey)> {
     let unreachable = |e: io::Error| {
         Error::unavailable(
             ErrorCode::EngineUnreachable,
@@ -71,7 +71,7 @@ pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, CancelKey)> {
         .map_err(timed_out)?
         .map_err(unreachable)?;
     let _ = stream.set_nodelay(true);
-    let mut wire = Wire {
+    let mut wire = WireConnection {
         stream,
         buffer: BytesMut::new(),
         oversized_remaining: 0,
@@ -93,7 +93,7 @@ pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, CancelKey)> {
     Ok((wire, cancel))
 }
 
-impl Wire {
+impl WireConnection {
     pub async fn send(
         &mut self,
         write: impl FnOnce(&mut BytesMut) -> io::Result<()>,

@@ -7,6 +7,14 @@ use postgres_protocol::message::backend::{DataRowBody, ErrorFields, RowDescripti
 use std::io;
 use tokio_postgres::types::{Kind, Type};
 
+/// The type letters of the fields of an error or notice.
+const SEVERITY_FIELD: u8 = b'S';
+const SQLSTATE_FIELD: u8 = b'C';
+const MESSAGE_FIELD: u8 = b'M';
+const DETAIL_FIELD: u8 = b'D';
+const HINT_FIELD: u8 = b'H';
+const POSITION_FIELD: u8 = b'P';
+
 /// The number of characters that are shown around the position of an error.
 const EXCERPT_CHARS: usize = 200;
 
@@ -78,28 +86,28 @@ fn field_lookup(mut fields: ErrorFields<'_>) -> impl Fn(u8) -> Option<String> {
 
 pub(super) fn parse_error(fields: ErrorFields<'_>, statement: &str) -> ConsoleError {
     let field = field_lookup(fields);
-    let position = field(b'P').and_then(|p| p.parse().ok());
+    let position = field(POSITION_FIELD).and_then(|p| p.parse().ok());
     ConsoleError {
-        message: field(b'M')
+        message: field(MESSAGE_FIELD)
             .unwrap_or_else(|| "the server reported an error without a message".into()),
-        code: field(b'C'),
-        detail: field(b'D'),
-        hint: field(b'H'),
+        code: field(SQLSTATE_FIELD),
+        detail: field(DETAIL_FIELD),
+        hint: field(HINT_FIELD),
         place: position.and_then(|p| locate(statement, p)),
     }
 }
 
 pub(super) fn format_notice(fields: ErrorFields<'_>) -> String {
     let field = field_lookup(fields);
-    let more = [field(b'D'), field(b'H')]
+    let more = [field(DETAIL_FIELD), field(HINT_FIELD)]
         .into_iter()
         .flatten()
         .map(|t| format!("; {t}"))
         .collect::<String>();
     format!(
         "{}: {}{more}",
-        field(b'S').unwrap_or_else(|| "NOTICE".into()),
-        field(b'M').unwrap_or_default()
+        field(SEVERITY_FIELD).unwrap_or_else(|| "NOTICE".into()),
+        field(MESSAGE_FIELD).unwrap_or_default()
     )
 }
 

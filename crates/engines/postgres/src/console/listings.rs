@@ -32,25 +32,28 @@ pub(super) fn query(line: &str) -> Option<String> {
     let line = line.trim().trim_end_matches(';').strip_prefix('\\')?;
     let (command, pattern) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let pattern = pattern.trim();
-    let list = |kinds: &str| in_schemas(&relations(kinds, command.ends_with('+')), pattern);
+    let list = |kinds: &str| {
+        filter_by_schema_and_name(&relations_query(kinds, command.ends_with('+')), pattern)
+    };
     Some(match command.trim_end_matches('+') {
-        "d" if !pattern.is_empty() && !pattern.contains(['*', '?']) => definition(pattern),
+        "d" if !pattern.is_empty() && !pattern.contains(['*', '?']) => definition_query(pattern),
         "d" => list("rpfvmS"),
         "dt" => list("rp"),
         "dv" => list("v"),
         "dm" => list("m"),
         "di" => list("iI"),
         "ds" => list("S"),
-        "df" => in_schemas(FUNCTIONS, pattern),
-        "dn" => by_name(SCHEMAS, pattern),
-        "du" | "dg" => by_name(ROLES, pattern),
-        "dx" => by_name(EXTENSIONS, pattern),
-        "l" | "list" => by_name(DATABASES, pattern),
+        "df" => filter_by_schema_and_name(FUNCTIONS, pattern),
+        "dn" => filter_by_name(SCHEMAS, pattern),
+        "du" | "dg" => filter_by_name(ROLES, pattern),
+        "dx" => filter_by_name(EXTENSIONS, pattern),
+        "l" | "list" => filter_by_name(DATABASES, pattern),
         _ => return None,
     })
 }
 
-fn relations(kinds: &str, has_sizes: bool) -> String {
+/// Returns a query for the relations whose `relkind` is one of the letters in `kinds`.
+fn relations_query(kinds: &str, has_sizes: bool) -> String {
     let table = if kinds.contains('i') {
         ", (SELECT indrelid::regclass FROM pg_index WHERE indexrelid = c.oid) AS table"
     } else {
@@ -81,7 +84,7 @@ fn relations(kinds: &str, has_sizes: bool) -> String {
 
 /// Returns the query for `\d NAME`. Columns, constraints, indexes and triggers are one result,
 /// since scripts get one result for each statement.
-fn definition(name: &str) -> String {
+fn definition_query(name: &str) -> String {
     let table = format!("{}::text::regclass", literal(name));
     format!(
         "SELECT kind, name, definition
@@ -121,7 +124,7 @@ fn definition(name: &str) -> String {
     )
 }
 
-fn by_name(listing: &str, pattern: &str) -> String {
+fn filter_by_name(listing: &str, pattern: &str) -> String {
     format!(
         "SELECT * FROM ({listing}) listing WHERE name LIKE {} ORDER BY name",
         literal(&like_patterns(pattern).join("."))
@@ -130,7 +133,7 @@ fn by_name(listing: &str, pattern: &str) -> String {
 
 /// Filters a listing by a pattern for schema and name. The system's schemas are listed only if the
 /// pattern names a schema.
-fn in_schemas(listing: &str, pattern: &str) -> String {
+fn filter_by_schema_and_name(listing: &str, pattern: &str) -> String {
     let mut parts = like_patterns(pattern);
     let name = literal(&parts.pop().unwrap_or_default());
     let schemas = if parts.is_empty() {

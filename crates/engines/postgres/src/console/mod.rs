@@ -16,7 +16,7 @@ pub(super) use split::Splitter;
 
 use crate::{Postgres, access::port, connect::cluster_database};
 use async_trait::async_trait;
-use connection::{CancelKey, Wire, WireEvent};
+use connection::{CancelKey, WireConnection, WireEvent};
 use describe::{columns, format_notice, parse_error, values};
 use mainstay_drivers::{
     Result,
@@ -33,6 +33,11 @@ use mainstay_model::{
 use postgres_protocol::message::{backend::Message, frontend};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::Mutex;
+
+/// The transaction statuses in a ReadyForQuery message.
+const STATUS_IDLE: u8 = b'I';
+const STATUS_IN_TRANSACTION: u8 = b'T';
+const STATUS_FAILED: u8 = b'E';
 
 /// The most rows and bytes that are sent to the terminal in one batch.
 const BATCH_ROWS: usize = 100;
@@ -73,7 +78,7 @@ impl Console for Postgres {
     }
 }
 
-async fn log_in(node: &Node, database: &str) -> Result<(Wire, CancelKey)> {
+async fn log_in(node: &Node, database: &str) -> Result<(WireConnection, CancelKey)> {
     let user = &node.plan.accounts.user;
     let address = (node.plan.address, port(node)).into();
     connection::connect(&connection::Login {
@@ -100,7 +105,7 @@ impl Interrupter for CancelSlot {
 impl PostgresConsole {
     /// Connects to another database. If that fails, the terminal keeps its connection.
     async fn change_database(&mut self, database: String) -> ConsoleOutput {
-        if self.wire.status() != b'I' {
+        if self.wire.status() != STATUS_IDLE {
             return ConsoleOutput::refused("end the transaction with COMMIT or ROLLBACK first");
         }
         match log_in(&self.node, &database).await {
@@ -117,7 +122,7 @@ impl PostgresConsole {
 
 struct PostgresConsole {
     node: Node,
-    wire: Wire,
+    wire: WireConnection,
     opened: ConsoleOpened,
     guard_context: guard::SqlGuardContext,
     cancel: Arc<CancelSlot>,
@@ -133,8 +138,8 @@ impl ConsoleSession for PostgresConsole {
     fn prompt(&self) -> ConsolePrompt {
         let more = self.splitter.is_unfinished();
         let transaction_mark = match self.wire.status() {
-            b'T' => "*",
-            b'E' => "!",
+            STATUS_IN_TRANSACTION => "*",
+            STATUS_FAILED => "!",
             _ => "",
         };
         let continuation = if more { "-" } else { "=" };
@@ -142,7 +147,7 @@ impl ConsoleSession for PostgresConsole {
         ConsolePrompt {
             text: format!("{database}{continuation}{transaction_mark}> "),
             more,
-            in_transaction: self.wire.status() != b'I',
+            in_transaction: self.wire.status() != STATUS_IDLE,
             confirm: None,
         }
     }
@@ -167,7 +172,7 @@ impl ConsoleSession for PostgresConsole {
 
     /// A statement in a transaction needs no confirmation, as it can be rolled back.
     fn is_destructive(&self, statement: &str) -> bool {
-        self.wire.status() == b'I' && guard::is_destructive(statement)
+        self.wire.status() == STATUS_IDLE && guard::is_destructive(statement)
     }
 
     async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use super::{
     super::connect::{Session, connect_admin, connect_admin_by_name, literal, sql},
-    find::{FAMILY, Table, TableKind, find_table, list_tables, table_kind},
+    find::{INHERITANCE_TREE, Table, TableKind, find_table, list_tables, table_kind},
     qualified,
     transfer::{admin_tool, dbname_argument},
 };
@@ -180,7 +180,7 @@ async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Res
 /// names are quoted, as the tool reads them as patterns.
 async fn table_arguments(session: &Session, table: u32) -> Result<Vec<String>> {
     let query = format!(
-        "SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid IN ({FAMILY})"
+        "SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid IN ({INHERITANCE_TREE})"
     );
     let rows = session.query(&query, &[&table]).await.map_err(sql("listing the partitions"))?;
     rows.iter()

@@ -4,11 +4,11 @@
 
 use super::{
     super::connect::{Session, sql},
-    TREE,
+    PARTITION_TREE,
 };
 use crate::{
     cells::{Cells, first_column},
-    privileges::READS,
+    privileges::READ_DATA_ROLE,
 };
 use mainstay_drivers::Result;
 use mainstay_model::text::pluralize;
@@ -79,7 +79,7 @@ WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_a
 /// Describes a table, its partitions, and everything that is dropped with them.
 pub(super) async fn describe_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
     let query = format!(
-        "WITH tree AS ({TREE}),
+        "WITH tree AS ({PARTITION_TREE}),
          parts AS (
              SELECT 'pg_class'::regclass::oid AS classid, id AS objid FROM tree
              UNION
@@ -133,7 +133,7 @@ pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<Stri
              SELECT tableoid, oid
              FROM pg_class
              WHERE array_remove(
-                 relacl, makeaclitem(to_regrole('{READS}'), relowner, 'SELECT', false)
+                 relacl, makeaclitem(to_regrole('{READ_DATA_ROLE}'), relowner, 'SELECT', false)
              ) <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
              UNION
              SELECT 'pg_class'::regclass, attrelid FROM pg_attribute WHERE attacl IS NOT NULL
@@ -143,7 +143,7 @@ pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<Stri
              SELECT tableoid, oid
              FROM pg_namespace
              WHERE array_remove(
-                 nspacl, makeaclitem(to_regrole('{READS}'), nspowner, 'USAGE', false)
+                 nspacl, makeaclitem(to_regrole('{READ_DATA_ROLE}'), nspowner, 'USAGE', false)
              ) <> acldefault('n', nspowner)
          )
          SELECT what
@@ -159,7 +159,7 @@ pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<Stri
 }
 
 /// Lists the entries of `wanted` that `actual` lacks, each followed by `remark`.
-pub(super) fn missing(
+pub(super) fn missing_notes(
     wanted: &BTreeSet<String>,
     actual: &BTreeSet<String>,
     remark: &str,
@@ -184,7 +184,7 @@ pub(super) async fn missing_dependants(
 ) -> Result<Vec<String>> {
     const LOOK_UP: &str = "SELECT pg_get_object_address($1, $2, $3)::text";
     let query = format!(
-        "WITH tree AS ({TREE}),
+        "WITH tree AS ({PARTITION_TREE}),
          parts AS (
              SELECT classid, objid
              FROM pg_depend

@@ -1,8 +1,11 @@
 //! Copies a table from the isolated instance into a staging schema in the cluster.
+//!
+//! The *isolated instance* is a temporary server that runs on the restored backup. Notes in
+//! `left_out` tell the user what the copy lacks.
 
 use super::{
     super::connect::{Session, connect_admin_by_name, ident, literal, sql},
-    TREE, catalogue, database, execute_atomically,
+    PARTITION_TREE, catalogue, database, execute_atomically,
     find::{Table, TableKind, find_table, list_tables, table_kind},
     links::{self, Parent},
     move_statements, only_table, qualified, rows, schema_comment, table_oid,
@@ -76,7 +79,7 @@ pub(super) async fn copy(
     let (rows, mut left_out) = rows::compare(source, target, database, Some(stage)).await?;
     progress.start_phase("creating indexes and constraints");
     let mut reasons = transfer.copy_post_data().await?;
-    check_index_count(&backup, &cluster, stage, &reasons).await?;
+    require_all_indexes(&backup, &cluster, stage, &reasons).await?;
     reasons
         .extend(copy_privileges(&backup, &cluster, stage, &target.plan.accounts.user.user).await?);
     let deleted = || Error::failed(ErrorCode::CopyGone, "the copy was deleted while it was made");
@@ -131,9 +134,11 @@ async fn publish_and_compare(
     let current =
         if spec.replace { table_oid(cluster, &qualified(schema, name)).await? } else { None };
     let mut left_out = match current {
-        Some(current) => links::publish_like(cluster, current, cluster, &spec.stage).await?,
+        Some(current) => {
+            links::copy_publication_memberships(cluster, current, cluster, &spec.stage).await?
+        }
         None if is_renamed => vec![],
-        None => links::publish_like(backup, original, cluster, &spec.stage).await?,
+        None => links::copy_publication_memberships(backup, original, cluster, &spec.stage).await?,
     };
     let quoted: String = cluster
         .query_one_scalar("SELECT quote_ident($1)", &[&schema])
@@ -147,7 +152,7 @@ async fn publish_and_compare(
     };
     let actual = all_with_final_schema(catalogue::describe_table(cluster, copy).await?);
     let wanted = all_with_final_schema(catalogue::describe_table(backup, original).await?);
-    left_out.extend(catalogue::missing(&wanted, &actual, ""));
+    left_out.extend(catalogue::missing_notes(&wanted, &actual, ""));
     if let Some(current) = current {
         let known = actual.union(&wanted).cloned().collect();
         let mut replaced = catalogue::describe_table(cluster, current).await?;
@@ -155,7 +160,7 @@ async fn publish_and_compare(
         replaced.retain(|object| {
             !object.split(' ').any(|word| moved.iter().any(|partition| word == partition))
         });
-        left_out.extend(catalogue::missing(
+        left_out.extend(catalogue::missing_notes(
             &replaced,
             &known,
             ", which only the replaced table had",
@@ -186,9 +191,9 @@ async fn move_to_staging(
     }
     let all_tables = list_tables(session).await?;
     let table = find_table(table_name, &all_tables)?;
-    refuse_inherited(session, table).await?;
+    require_plain_table(session, table).await?;
     let elsewhere = format!(
-        "SELECT oid::regclass::text FROM pg_class WHERE oid IN ({TREE}) AND relnamespace <> $2::text::regnamespace"
+        "SELECT oid::regclass::text FROM pg_class WHERE oid IN ({PARTITION_TREE}) AND relnamespace <> $2::text::regnamespace"
     );
     let elsewhere = session
         .query(&elsewhere, &[&table.id, &table.quoted.0])
@@ -263,7 +268,7 @@ async fn detach_partition(
 
 /// Refuses a table whose rows are in tables that inherit from it, which is also how TimescaleDB
 /// stores them.
-async fn refuse_inherited(session: &Session, table: &Table) -> Result<()> {
+async fn require_plain_table(session: &Session, table: &Table) -> Result<()> {
     let reason = match table_kind(session, table).await? {
         TableKind::Plain => return Ok(()),
         TableKind::Hypertable => {
@@ -281,7 +286,7 @@ async fn refuse_inherited(session: &Session, table: &Table) -> Result<()> {
 
 /// Fails if the copy has fewer indexes than the original, as the missing one may be its primary
 /// key.
-async fn check_index_count(
+async fn require_all_indexes(
     backup: &Session,
     cluster: &Session,
     stage: &str,
@@ -292,6 +297,7 @@ async fn check_index_count(
          JOIN pg_class c ON c.oid = i.indexrelid
          JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE n.nspname = $1::text AND i.indisvalid";
+    // The first count is that of the backup, and the second that of the cluster.
     let mut counts = vec![];
     for session in [backup, cluster] {
         counts.push(

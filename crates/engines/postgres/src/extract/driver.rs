@@ -21,11 +21,11 @@ impl Extractor for Postgres {
     async fn check(
         &self,
         target: &Node,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         spec: &ExtractSpec,
     ) -> Result<Option<u64>> {
         match &spec.name {
-            Some(table) => final_schema::check(target, facts, spec, table).await,
+            Some(table) => final_schema::check(target, metadata, spec, table).await,
             None => whole_database::check(target, spec).await.map(|()| None),
         }
     }

@@ -27,7 +27,7 @@ fn replaced_schema(spec: &ExtractSpec) -> String {
 /// tables.
 pub(super) async fn check(
     target: &Node,
-    facts: &BackupMetadata,
+    metadata: &BackupMetadata,
     spec: &ExtractSpec,
     table: &str,
 ) -> Result<Option<u64>> {
@@ -40,12 +40,12 @@ pub(super) async fn check(
     let database_in_backup = spec
         .database
         .as_deref()
-        .or_else(|| facts.names.get("database").map(String::as_str))
+        .or_else(|| metadata.names.get("database").map(String::as_str))
         .unwrap_or(database);
-    let estimate = find_estimate(facts, database_in_backup, table);
+    let estimate = find_estimate(metadata, database_in_backup, table);
     let (schema, name) =
         estimate.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
-    if facts
+    if metadata
         .unlogged
         .iter()
         .any(|unlogged| unlogged.name == format!("{database_in_backup}.{schema}.{name}"))
@@ -55,14 +55,14 @@ pub(super) async fn check(
     let full_name = format!("{schema}.{}", spec.rename.as_deref().unwrap_or(name));
     match list_tables(&session).await?.iter().find(|other| other.full() == full_name) {
         Some(_) if !spec.replace => return Err(table_exists(&full_name)),
-        Some(current) => check_no_dependants(&session, current.id, &full_name).await?,
+        Some(current) => require_no_dependants(&session, current.id, &full_name).await?,
         None => {}
     }
     Ok(estimate.map(|(_, rows)| rows))
 }
 
-/// Does as much of [`check_droppable`] as is possible without locking the table.
-async fn check_no_dependants(session: &Session, table: u32, full_name: &str) -> Result<()> {
+/// Does as much of [`require_droppable`] as is possible without locking the table.
+async fn require_no_dependants(session: &Session, table: u32, full_name: &str) -> Result<()> {
     const NEEDED_BY: &str = "
         SELECT pg_describe_object('pg_class'::regclass, r.ev_class, 0)
         FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
@@ -92,13 +92,13 @@ async fn check_no_dependants(session: &Session, table: u32, full_name: &str) -> 
 /// Looks up the table's full name and its rows, which the backup has under
 /// `live_rows.<database>.<schema>.<table>`.
 fn find_estimate<'a>(
-    facts: &'a BackupMetadata,
+    metadata: &'a BackupMetadata,
     database: &str,
     table_name: &str,
 ) -> Option<(&'a str, u64)> {
     let prefix = format!("live_rows.{database}.");
     let lookup = |wanted: &str| {
-        facts.estimates.iter().find_map(|(key, rows)| {
+        metadata.estimates.iter().find_map(|(key, rows)| {
             key.strip_prefix(&prefix).filter(|name| *name == wanted).map(|name| (name, *rows))
         })
     };
@@ -144,10 +144,11 @@ async fn move_into_place(session: &Session, spec: &ExtractSpec) -> Result<String
         if !spec.replace {
             return Err(table_exists(&format!("{schema}.{name}")));
         }
-        check_droppable(session, existing, &full_name).await?;
+        require_droppable(session, existing, &full_name).await?;
         // From here on, the old table is locked and its sequences do not advance.
         execute_all(session, &move_statements(session, existing, &old_schema).await?).await?;
-        execute_all(session, &links::advance_sequences(session, table, existing).await?).await?;
+        execute_all(session, &links::advance_sequence_statements(session, table, existing).await?)
+            .await?;
     }
     execute_all(session, &rename_statements(session, stage, &schema).await?).await?;
     execute_all(session, &move_statements(session, table, &schema).await?).await?;
@@ -169,7 +170,7 @@ fn publish_error(e: tokio_postgres::Error) -> Error {
 
 /// Fails if views, foreign keys or a parent need the table that is replaced, as they would be lost
 /// with it.
-async fn check_droppable(session: &Session, table: u32, full_name: &str) -> Result<()> {
+async fn require_droppable(session: &Session, table: u32, full_name: &str) -> Result<()> {
     if let Some(parent) = Parent::list_for(session, table).await?.first() {
         return Err(table_needed(full_name, &parent.describe()));
     }

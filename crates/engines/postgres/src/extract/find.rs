@@ -36,7 +36,7 @@ pub(crate) async fn list_tables(session: &Session) -> Result<Vec<Table>> {
 }
 
 /// Selects the OIDs of the table `$1`, its partitions, and the tables that inherit from it.
-pub(crate) const FAMILY: &str = "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
+pub(crate) const INHERITANCE_TREE: &str = "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TableKind {
@@ -56,7 +56,7 @@ pub(super) async fn table_kind(session: &Session, table: &Table) -> Result<Table
              bool_or(c.oid <> $1 AND c.relnamespace::regnamespace::text = '_timescaledb_internal')
              OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'ts_insert_blocker')
          FROM pg_class c
-         WHERE c.oid IN ({FAMILY})"
+         WHERE c.oid IN ({INHERITANCE_TREE})"
     );
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
     match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {

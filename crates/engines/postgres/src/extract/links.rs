@@ -3,7 +3,7 @@
 
 use super::{
     super::connect::{Session, ident, literal, sql},
-    TREE, qualified, schema_comment,
+    PARTITION_TREE, qualified, schema_comment,
 };
 use crate::cells::{Cells, first_column};
 use mainstay_drivers::{Result, extract::ExtractSpec};
@@ -131,7 +131,7 @@ pub(super) async fn pending_attach(
 /// Adds the copy to the publications that `table` is in on the session `from`. No client writes to
 /// the copy before it is in place, so no write is missed. A refused statement shows in the
 /// comparison of the catalogues.
-pub(super) async fn publish_like(
+pub(super) async fn copy_publication_memberships(
     from: &Session,
     table: u32,
     cluster: &Session,
@@ -153,7 +153,7 @@ pub(super) async fn publish_like(
          FROM pg_publication_rel r
          JOIN pg_publication p ON p.oid = r.prpubid
          JOIN pg_class c ON c.oid = r.prrelid
-         WHERE c.oid IN ({TREE})
+         WHERE c.oid IN ({PARTITION_TREE})
          ORDER BY 1"
     );
     let mut notes = vec![];
@@ -199,14 +199,14 @@ fn sequences_query(table: &str) -> String {
          JOIN pg_attribute a ON (a.attrelid, a.attnum) = (u.rel, u.num)
          WHERE u.rel IN ({})
          GROUP BY 1, 2, 3, 4",
-        TREE.replace("$1", table)
+        PARTITION_TREE.replace("$1", table)
     )
 }
 
 /// Returns the statements that advance the sequences of the `new` table past those of the `old`
 /// one. A sequence that the table does not own is not queried like a table, as users could put a
 /// view in its place.
-pub(super) async fn advance_sequences(
+pub(super) async fn advance_sequence_statements(
     session: &Session,
     new: u32,
     old: u32,

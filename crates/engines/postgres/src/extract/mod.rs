@@ -23,7 +23,7 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
 
 /// Selects the OIDs of the table `$1` and of its partitions.
-const TREE: &str =
+const PARTITION_TREE: &str =
     "SELECT relid::oid AS id FROM pg_partition_tree($1::oid::regclass) UNION SELECT $1::oid";
 
 /// Returns the name of the database. It is the same on both sides, as a restored backup gets the
@@ -37,7 +37,7 @@ fn database<'a>(node: &'a Node, spec: &'a ExtractSpec) -> &'a str {
 /// schema. Indexes and sequences move with them.
 async fn move_statements(session: &Session, table: u32, schema: &str) -> Result<Vec<String>> {
     let query = format!(
-        "WITH tree AS ({TREE})
+        "WITH tree AS ({PARTITION_TREE})
          SELECT format('ALTER TABLE %s SET SCHEMA %I', id::regclass, $2::text)
          FROM tree
          UNION ALL

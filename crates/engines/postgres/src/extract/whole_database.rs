@@ -15,7 +15,7 @@ use super::{
 use crate::{
     access::ADMIN,
     cells::{Cells, first_column},
-    privileges::{READS, WRITES_LARGE_OBJECTS},
+    privileges::{LARGE_OBJECT_WRITER_ROLE, READ_DATA_ROLE},
 };
 use mainstay_drivers::{
     Result,
@@ -87,7 +87,7 @@ pub(super) async fn copy(
         let rename = format!("ALTER DATABASE {} RENAME TO {}", ident(name), ident(stage));
         backup.batch_execute(&rename).await.map_err(sql("preparing the database in the backup"))?;
     }
-    check_policy_roles(&backup, &cluster, stage).await?;
+    require_policy_roles(&backup, &cluster, stage).await?;
     let mut left_out =
         drop_uncreatable_extensions(&connect_admin_by_name(source, stage).await?, &cluster).await?;
     left_out.extend(other_owners_note(&backup, stage, &target.plan.accounts.user.user).await?);
@@ -104,7 +104,7 @@ pub(super) async fn copy(
     rows::compare_large_objects(&backup, &cluster).await?;
     left_out.extend(notes);
     left_out.extend(query_texts(&backup, "listing what a copy lacks", NOT_COPIED).await?);
-    left_out.extend(catalogue::missing(
+    left_out.extend(catalogue::missing_notes(
         &catalogue::describe_database(&backup).await?,
         &catalogue::describe_database(&cluster).await?,
         "",
@@ -139,7 +139,7 @@ async fn referenced_roles(
     first_column(&rows)
 }
 
-async fn check_policy_roles(backup: &Session, cluster: &Session, database: &str) -> Result<()> {
+async fn require_policy_roles(backup: &Session, cluster: &Session, database: &str) -> Result<()> {
     let known =
         query_texts(cluster, "listing the roles", "SELECT rolname::text FROM pg_roles").await?;
     let mut missing = referenced_roles(backup, database, &["r"]).await?;
@@ -156,7 +156,9 @@ async fn check_policy_roles(backup: &Session, cluster: &Session, database: &str)
 
 async fn other_owners_note(backup: &Session, database: &str, user: &str) -> Result<Option<String>> {
     let mut others = referenced_roles(backup, database, &["o", "a"]).await?;
-    others.retain(|role| ![user, ADMIN, READS, WRITES_LARGE_OBJECTS].contains(&role.as_str()));
+    others.retain(|role| {
+        ![user, ADMIN, READ_DATA_ROLE, LARGE_OBJECT_WRITER_ROLE].contains(&role.as_str())
+    });
     Ok((!others.is_empty()).then(|| {
         format!("owners and privileges of {}: everything belongs to {user}", others.join(", "))
     }))

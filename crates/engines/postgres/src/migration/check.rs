@@ -49,7 +49,7 @@ pub(super) const MAY_TERMINATE: &str =
 /// Returns a query for the roles that may write and have a session that cannot be terminated. Such
 /// a session does not become read-only. The superusers with which managed services monitor every
 /// database are left out.
-pub(super) fn unstoppable_writers() -> String {
+pub(super) fn unstoppable_writers_query() -> String {
     format!(
         "SELECT usename
          FROM (
@@ -74,9 +74,9 @@ pub(super) fn unstoppable_writers() -> String {
     )
 }
 
-/// Selects the [`SourceFacts`]. `mine` has the tables, materialized views and sequences that a dump
+/// Selects the [`SourceInfo`]. `mine` has the tables, materialized views and sequences that a dump
 /// reads. Those of extensions come with the extensions.
-const FACTS: &str = "
+const SOURCE_INFO_QUERY: &str = "
 WITH mine AS (
     SELECT
         c.oid,
@@ -171,7 +171,7 @@ FROM pg_database d
 WHERE d.datname = current_database();";
 
 #[derive(Debug, Default, Deserialize)]
-struct SourceFacts {
+struct SourceInfo {
     bytes: u64,
     encoding: String,
     collation: String,
@@ -194,6 +194,7 @@ struct SourceFacts {
     #[serde(rename = "before")]
     read_only_setting: Option<String>,
     extensions: Vec<SourceExtension>,
+    /// Whether a live migration is possible.
     #[serde(default)]
     is_live: bool,
     /// The tables whose replica identity a live migration changes.
@@ -217,45 +218,46 @@ pub(super) async fn check(
         check_tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some()),
     ];
     let Some(source) = source else { return Ok(preflight_with_checks(checks)) };
-    let facts = match timeout(PREFLIGHT_TIMEOUT, read_facts(node, source, &mut checks)).await {
-        Ok(facts) => facts?,
-        Err(_) => {
-            checks.push(source_timeout_check());
-            None
-        }
-    };
-    let Some(facts) = facts else { return Ok(preflight_with_checks(checks)) };
+    let source_info =
+        match timeout(PREFLIGHT_TIMEOUT, read_source_info(node, source, &mut checks)).await {
+            Ok(source_info) => source_info?,
+            Err(_) => {
+                checks.push(source_timeout_check());
+                None
+            }
+        };
+    let Some(source_info) = source_info else { return Ok(preflight_with_checks(checks)) };
     let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
-    checks.push(disk_space_check(facts.bytes, free));
-    checks.extend(check_facts(&facts, source));
-    if facts.uses_icu && icu::is_missing(node) {
+    checks.push(disk_space_check(source_info.bytes, free));
+    checks.extend(check_source_info(&source_info, source));
+    if source_info.uses_icu && icu::is_missing(node) {
         let finding =
             "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";
         checks.push(MigrationCheck::stop("collations", finding, icu::SERVERS_WITH_ICU));
     }
-    checks.extend(check_extensions(node, &facts.extensions).await?);
+    checks.extend(check_extensions(node, &source_info.extensions).await?);
     let source_state = serde_json::to_string(&OriginalSource {
-        read_only: facts.read_only_setting,
-        keyless: facts.keyless,
+        read_only: source_info.read_only_setting,
+        keyless: source_info.keyless,
     })
     .map_err(Error::internal)?;
     Ok(MigrationPreflight {
         checks,
-        bytes: facts.bytes,
-        tables: facts.tables,
+        bytes: source_info.bytes,
+        tables: source_info.tables,
         source_state: Some(source_state),
-        supports_live: facts.is_live,
+        supports_live: source_info.is_live,
         drains_source: false,
     })
 }
 
-/// Logs in to the source and reads its facts. Returns `None` if a failed check already explains why
-/// there are none.
-async fn read_facts(
+/// Logs in to the source and inspects it. Returns `None` if a failed check already explains why
+/// that is not possible.
+async fn read_source_info(
     node: &Node,
     source: &SourceDatabase,
     checks: &mut Vec<MigrationCheck>,
-) -> Result<Option<SourceFacts>> {
+) -> Result<Option<SourceInfo>> {
     let login = login::source(node, source).await?;
     let version = match query_text(node, login.clone(), "the source", "SHOW server_version_num;")
         .await
@@ -279,19 +281,20 @@ async fn read_facts(
     if !fits {
         return Ok(None);
     }
-    let query =
-        FACTS.replace("{strangers}", &unstoppable_writers()).replace("{uses_icu}", icu::IS_USED);
+    let query = SOURCE_INFO_QUERY
+        .replace("{strangers}", &unstoppable_writers_query())
+        .replace("{uses_icu}", icu::IS_USED);
     let result = query_text(node, login.clone(), "the source", &query).await?;
     let unreadable = |e| {
         Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood")
             .with_internal_detail(e)
     };
-    let facts: SourceFacts = serde_json::from_str(&result).map_err(unreadable)?;
+    let source_info: SourceInfo = serde_json::from_str(&result).map_err(unreadable)?;
     let hypertables = Hypertables::from_source(node, &login).await?;
     let (live, is_live, keyless) =
         logical_readiness::check(node, login, major, !hypertables.is_empty()).await?;
     checks.extend(hypertables.checks(node).into_iter().chain(live));
-    Ok(Some(SourceFacts { is_live, keyless, ..facts }))
+    Ok(Some(SourceInfo { is_live, keyless, ..source_info }))
 }
 
 fn check_versions(source: u32, target: u32) -> MigrationCheck {
@@ -349,18 +352,18 @@ fn check_tools(version: &str, is_build: bool, has_source: bool) -> MigrationChec
     }
 }
 
-/// Returns the checks that follow from the facts of the source.
-fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationCheck> {
+/// Returns the checks that follow from what was read at the source.
+fn check_source_info(source_info: &SourceInfo, source: &SourceDatabase) -> Vec<MigrationCheck> {
     let database = sanitize(&source.database);
     let user = sanitize(&source.user);
     let mut checks = vec![];
-    if facts.standby {
+    if source_info.standby {
         checks.push(MigrationCheck::stop(
             "primary",
             "the source is a replica",
             "use the address of its primary",
         ));
-    } else if let Some(owner) = &facts.owned_by {
+    } else if let Some(owner) = &source_info.owned_by {
         let finding =
             format!("{user} does not own the database {database}, so its writes cannot be stopped");
         let owner = sanitize(owner);
@@ -370,34 +373,36 @@ fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationChe
             &format!("log in as {owner}, or run: GRANT {owner} TO {user}"),
         ));
     }
-    if !facts.unreadable.is_empty() {
-        let finding = format!("{user} may not read {}", facts.unreadable.join(", "));
+    if !source_info.unreadable.is_empty() {
+        let finding = format!("{user} may not read {}", source_info.unreadable.join(", "));
         checks.push(MigrationCheck::stop(
             "privileges",
             finding,
             &format!("log in as the owner, or run: GRANT pg_read_all_data TO {user}"),
         ));
     }
-    if facts.unreadable_large_objects > 0 {
+    if source_info.unreadable_large_objects > 0 {
         let finding = format!(
             "{user} may not read {}",
-            pluralize(facts.unreadable_large_objects, "large object")
+            pluralize(source_info.unreadable_large_objects, "large object")
         );
         let fix = format!(
             "log in as their owner, or run GRANT SELECT ON LARGE OBJECT … TO {user} for each; pg_largeobject_metadata lists them"
         );
         checks.push(MigrationCheck::stop("large objects", finding, &fix));
     }
-    if !facts.filtered.is_empty() {
-        let finding =
-            format!("row-level security hides rows from {user} in {}", facts.filtered.join(", "));
+    if !source_info.filtered.is_empty() {
+        let finding = format!(
+            "row-level security hides rows from {user} in {}",
+            source_info.filtered.join(", ")
+        );
         let fix = format!("at the source, run: ALTER ROLE {user} BYPASSRLS");
         checks.push(MigrationCheck::stop("row-level security", finding, &fix));
     }
-    if facts.prepared > 0 {
+    if source_info.prepared > 0 {
         let finding = format!(
             "{} could still change the source",
-            pluralize(facts.prepared, "prepared transaction")
+            pluralize(source_info.prepared, "prepared transaction")
         );
         checks.push(MigrationCheck::stop(
             "prepared transactions",
@@ -405,7 +410,11 @@ fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationChe
             "COMMIT PREPARED or ROLLBACK PREPARED those in pg_prepared_xacts",
         ));
     }
-    if facts.read_only_setting.as_deref().is_some_and(|value| !["off", "false"].contains(&value)) {
+    if source_info
+        .read_only_setting
+        .as_deref()
+        .is_some_and(|value| !["off", "false"].contains(&value))
+    {
         let finding = "the source is read-only by default_transaction_read_only; the cluster will take writes";
         checks.push(MigrationCheck::warning(
             "read-only",
@@ -413,10 +422,10 @@ fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationChe
             "set it in the cluster too if that is wanted",
         ));
     }
-    if !facts.unstoppable_writers.is_empty() {
+    if !source_info.unstoppable_writers.is_empty() {
         let finding = format!(
             "{user} may not end the sessions of {}, so writes cannot be stopped while they are open",
-            facts.unstoppable_writers.join(", ")
+            source_info.unstoppable_writers.join(", ")
         );
         checks.push(MigrationCheck::warning(
             "sessions",
@@ -424,13 +433,13 @@ fn check_facts(facts: &SourceFacts, source: &SourceDatabase) -> Vec<MigrationChe
             &format!("close them first; unless they are superusers, run: GRANT pg_signal_backend TO {user}"),
         ));
     }
-    checks.push(match facts.encoding.as_str() {
+    checks.push(match source_info.encoding.as_str() {
         "SQL_ASCII" => {
             let finding = "the source has no encoding (SQL_ASCII); the copy fails if a text is not valid UTF-8";
             MigrationCheck::warning("encoding", finding, "correct such texts at the source if it does")
         }
         encoding => {
-            MigrationCheck::ok("encoding", format!("{encoding}, sorted by {}; the cluster may sort text differently", facts.collation))
+            MigrationCheck::ok("encoding", format!("{encoding}, sorted by {}; the cluster may sort text differently", source_info.collation))
         }
     });
     checks
@@ -548,7 +557,7 @@ pub(super) async fn clear_target(node: &Node) -> Result<()> {
     let with_triggers =
         "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers'"
             .into();
-    for statement in [terminate_statements, with_triggers, drop_tables(user)] {
+    for statement in [terminate_statements, with_triggers, drop_tables_sql(user)] {
         admin.batch_execute(&statement).await.map_err(sql(ACTION))?;
     }
     unreplicated::drop_large_objects(node).await?;
@@ -557,13 +566,13 @@ pub(super) async fn clear_target(node: &Node) -> Result<()> {
         .await
         .map_err(sql(ACTION))?;
     policies::undo(node).await?;
-    settings::restore(node).await
+    settings::restore_original(node).await
 }
 
 /// Returns a statement that drops each table in its own transaction, as the server has room for
 /// only a few thousand locks. Chunks are dropped with their hypertable. Rows that the user has
 /// added to the tables of extensions are deleted.
-fn drop_tables(user: &str) -> String {
+fn drop_tables_sql(user: &str) -> String {
     let user = literal(user);
     do_block(&format!(
         "DECLARE statement text; BEGIN
@@ -603,25 +612,28 @@ mod tests {
         }
     }
 
-    fn results(facts: SourceFacts) -> Vec<(String, MigrationCheckResult)> {
-        check_facts(&facts, &source()).into_iter().map(|c| (c.name, c.result.known().unwrap())).collect()
+    fn results(source_info: SourceInfo) -> Vec<(String, MigrationCheckResult)> {
+        check_source_info(&source_info, &source())
+            .into_iter()
+            .map(|c| (c.name, c.result.known().unwrap()))
+            .collect()
     }
 
     #[test]
     fn what_would_lose_rows_stops_a_migration() {
-        let good = || SourceFacts { encoding: "UTF8".into(), ..SourceFacts::default() };
+        let good = || SourceInfo { encoding: "UTF8".into(), ..SourceInfo::default() };
         assert_eq!(results(good()), [("encoding".to_string(), MigrationCheckResult::Ok)]);
-        for (facts, name) in [
-            (SourceFacts { owned_by: Some("root".into()), ..good() }, "owner"),
-            (SourceFacts { standby: true, ..good() }, "primary"),
-            (SourceFacts { unreadable: vec!["public.a".into()], ..good() }, "privileges"),
-            (SourceFacts { filtered: vec!["public.a".into()], ..good() }, "row-level security"),
-            (SourceFacts { prepared: 1, ..good() }, "prepared transactions"),
+        for (source_info, name) in [
+            (SourceInfo { owned_by: Some("root".into()), ..good() }, "owner"),
+            (SourceInfo { standby: true, ..good() }, "primary"),
+            (SourceInfo { unreadable: vec!["public.a".into()], ..good() }, "privileges"),
+            (SourceInfo { filtered: vec!["public.a".into()], ..good() }, "row-level security"),
+            (SourceInfo { prepared: 1, ..good() }, "prepared transactions"),
         ] {
-            assert_eq!(results(facts)[0], (name.to_string(), MigrationCheckResult::Stop));
+            assert_eq!(results(source_info)[0], (name.to_string(), MigrationCheckResult::Stop));
         }
         assert_eq!(
-            results(SourceFacts { unstoppable_writers: vec!["monitoring".into()], ..good() })[0].1,
+            results(SourceInfo { unstoppable_writers: vec!["monitoring".into()], ..good() })[0].1,
             MigrationCheckResult::Warning
         );
     }
@@ -638,7 +650,9 @@ mod tests {
 
     #[test]
     fn old_tools_read_only_from_those_who_are_trusted() {
-        let result = |version: &str, has_source| check_tools(version, false, has_source).result.known().unwrap();
+        let result = |version: &str, has_source| {
+            check_tools(version, false, has_source).result.known().unwrap()
+        };
         assert_eq!(
             (result("17.12", true), result("17.11", true), result("17.11", false)),
             (MigrationCheckResult::Ok, MigrationCheckResult::Stop, MigrationCheckResult::Warning)

@@ -25,11 +25,11 @@ const MAX_NAMED: usize = 5;
 /// The schema and the name of a table or sequence.
 pub(super) type QualifiedName = (String, String);
 
-pub(super) fn quoted((schema, name): &QualifiedName) -> String {
+pub(super) fn quoted_name((schema, name): &QualifiedName) -> String {
     format!("{}.{}", ident(schema), ident(name))
 }
 
-pub(super) fn displayed((schema, name): &QualifiedName) -> String {
+pub(super) fn display_name((schema, name): &QualifiedName) -> String {
     sanitize(&format!("{schema}.{name}"))
 }
 
@@ -117,7 +117,7 @@ SELECT json_build_array(count(*) FILTER (WHERE start = 0), {}) FROM piece;",
 /// Returns what follows `FROM` for each part of a table. The rows of a hypertable are in its
 /// chunks.
 fn table_parts(name: &QualifiedName, table: &Table, major: u32) -> Vec<String> {
-    let name = quoted(name);
+    let name = quoted_name(name);
     if table.has_chunks {
         return vec![name];
     }
@@ -176,7 +176,7 @@ impl Comparison {
         let in_cluster = BTreeMap::from_iter(in_cluster);
         for (name, table) in &in_source {
             let Some(copy) = in_cluster.get(name) else {
-                self.differences.push(format!("{} is missing", displayed(name)));
+                self.differences.push(format!("{} is missing", display_name(name)));
                 continue;
             };
             let (at_source, at_cluster) = tokio::try_join!(
@@ -191,7 +191,7 @@ impl Comparison {
                     &table.columns
                 )
             )?;
-            self.compare_checksums(&displayed(name), table.is_view, at_source, at_cluster);
+            self.compare_checksums(&display_name(name), table.is_view, at_source, at_cluster);
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl Comparison {
             in_source.iter().filter(|(name, value)| in_cluster.get(*name) != Some(*value));
         self.differences.extend(
             differing
-                .map(|(name, _)| format!("the sequence {} has another value", displayed(name))),
+                .map(|(name, _)| format!("the sequence {} has another value", display_name(name))),
         );
         Ok(())
     }

@@ -5,7 +5,7 @@
 use super::{
     FROM_USER_TABLES,
     check::clear_target,
-    content::{QualifiedName, quoted},
+    content::{QualifiedName, quoted_name},
     hypertables::{CHUNK_SCHEMA, Hypertables},
     login::{self, Login, query_json, query_text},
     pipe::{EXCLUDE_OPTIONS, copy_rows, restore_tool},
@@ -42,26 +42,26 @@ pub(super) async fn copy(
     source: &SourceDatabase,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let archive = SchemaDump::for_node(node);
+    let schema_dump = SchemaDump::for_node(node);
     let from = login::source(node, source).await?;
     let copied =
-        with_progress(node, progress, "copying the database", copy_parts(node, from, &archive))
+        with_progress(node, progress, "copying the database", copy_parts(node, from, &schema_dump))
             .await;
-    archive.remove().await?;
+    schema_dump.remove().await?;
     copied
 }
 
-async fn copy_parts(node: &Node, from: Login, archive: &SchemaDump) -> Result<Vec<String>> {
+async fn copy_parts(node: &Node, from: Login, schema_dump: &SchemaDump) -> Result<Vec<String>> {
     clear_target(node).await?;
-    archive.fetch(node, from.clone()).await?;
-    let entries = archive.restore_tables(node, &from).await?;
+    schema_dump.fetch(node, from.clone()).await?;
+    let entries = schema_dump.restore_tables(node, &from).await?;
     let hypertables = Hypertables::from_source(node, &from).await?;
     copy_all_rows(node, &from).await?;
     let notes = policies::create_roles(node, &from).await?;
-    archive.restore(node, &entries, "--section=post-data").await?;
-    policies::set_bypass_rls(node, true).await?;
+    schema_dump.restore(node, &entries, "--section=post-data").await?;
+    policies::grant_bypass_rls(node).await?;
     hypertables.copy(node, &from).await?;
-    policies::set_bypass_rls(node, false).await?;
+    policies::revoke_bypass_rls(node).await?;
     settings::copy(node, &mut PsqlSession::open(node, from.clone(), SOURCE).await?).await?;
     refresh_views(node, from).await?;
     analyze(node).await?;
@@ -141,7 +141,7 @@ impl SchemaDump {
         for (name, schema) in &used {
             extensions::create_in(node, name, schema).await?;
         }
-        let mut present = vec![];
+        let mut skipped_prefixes = vec![];
         for row in connect_target(node)
             .await?
             .query(SCHEMAS, &[&node.plan.accounts.user.user])
@@ -150,11 +150,13 @@ impl SchemaDump {
         {
             let name: &str = row.cell(0)?;
             let is_own: bool = row.cell(1)?;
-            present.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
-            present.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
+            // An entry begins with the OIDs of its catalogue and its object. 2615 is
+            // `pg_namespace`.
+            skipped_prefixes.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
+            skipped_prefixes.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
         }
         let entries = without_entries(&self.entries(node).await?, |entry| {
-            present.iter().any(|start| entry.starts_with(start))
+            skipped_prefixes.iter().any(|start| entry.starts_with(start))
         });
         self.restore(node, &entries, "--section=pre-data").await?;
         Ok(entries)
@@ -197,7 +199,7 @@ pub(super) async fn identity_indexes(
 
 /// Splits the entries in two. The first list has the keys, their attachments to those of
 /// partitioned tables, and the given `indexes`. The second has the rest.
-pub(super) fn split_keys(entries: &str, indexes: &[QualifiedName]) -> (String, String) {
+pub(super) fn split_key_entries(entries: &str, indexes: &[QualifiedName]) -> (String, String) {
     let words = |line: &str| line.split(' ').skip(3).map(String::from).collect::<Vec<_>>();
     let is_kind = |line: &[String], kind: &[&str]| {
         line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len()
@@ -307,7 +309,7 @@ async fn exclusion_args(node: &Node, from: &Login) -> Result<Vec<String>> {
     let others = tables
         .iter()
         .filter(|(extension, _)| !is_filled(extension))
-        .map(|(_, table)| format!("--exclude-table-data={}", quoted(table)));
+        .map(|(_, table)| format!("--exclude-table-data={}", quoted_name(table)));
     Ok(others.chain([format!("--exclude-schema={CHUNK_SCHEMA}")]).collect())
 }
 
@@ -452,7 +454,7 @@ mod tests {
         let mut all: Vec<&str> = keys.lines().chain(rest.lines()).collect();
         all.sort_by_key(|line| line.split(';').next().and_then(|n| n.parse::<u32>().ok()));
         assert_eq!(
-            split_keys(&all.join("\n"), &[("public".into(), "by code".into())]),
+            split_key_entries(&all.join("\n"), &[("public".into(), "by code".into())]),
             (keys.to_string(), rest.to_string())
         );
     }

@@ -1,16 +1,20 @@
 //! Ends a live migration. First all replicated tables are compared, in snapshots that both sides
 //! take at the same position of the source's WAL. Then writes pause, and only what replication has
 //! not carried since is copied and compared.
+//!
+//! `name` is the name of the migration's publication and subscription. `verified` is the mark that
+//! [`verify`] returned: the stamp of each published table and then the fingerprint of the
+//! catalogues, separated by spaces.
 
 use super::{
     FROM_USER_TABLES, catalogue,
     check::{self, MAY_TERMINATE},
-    content::{self, Comparison, QualifiedName, displayed, is_among, quoted},
+    content::{self, Comparison, QualifiedName, display_name, is_among, quoted_name},
     live,
     logical_readiness::{LARGE_OBJECT_BYTES, MAX_PAUSED_BYTES},
     login::{self, Login, do_block},
     psql_session::{PsqlSession, SessionPair},
-    publication::{self, memberships},
+    publication::{self, memberships_sql},
     settings,
     target::connect_target,
     unreplicated,
@@ -48,7 +52,7 @@ struct Table {
 
 /// Returns the source's tables, and the size of its large objects.
 async fn read_tables(session: &mut PsqlSession, name: &str) -> Result<(Vec<Table>, u64)> {
-    let memberships = memberships(name);
+    let memberships = memberships_sql(name);
     let query = format!(
         "SELECT json_build_array(
              coalesce(
@@ -105,7 +109,7 @@ async fn unverified_tables(
         .iter()
         .take(5)
         .filter(|table| table.bytes > large_objects)
-        .map(|table| displayed(&table.name));
+        .map(|table| display_name(&table.name));
     let names: Vec<String> =
         largest.chain((large_objects > 0).then(|| "large objects".into())).collect();
     let message = format!(
@@ -148,7 +152,7 @@ async fn wait_for_catch_up(
     Ok(true)
 }
 
-fn too_slow() -> Error {
+fn cluster_behind_error() -> Error {
     Error::unavailable(
         ErrorCode::ClusterBehind,
         "the cluster did not receive the last changes in time; try again when the source has fewer writes",
@@ -184,7 +188,7 @@ BEGIN
     END LOOP;
     RAISE 'a transaction that has written to % stays open at the source; end it, and run the cutover again', t;
 END",
-        memberships(name)
+        memberships_sql(name)
     );
     format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; {}", do_block(&body))
 }
@@ -210,7 +214,7 @@ async fn block_writers(
         blocker.query_text("ROLLBACK;").await?;
         sleep(BLOCKED_CATCH_UP_TIMEOUT).await;
     }
-    Err(too_slow())
+    Err(cluster_behind_error())
 }
 
 /// Returns the statements that begin a transaction with a snapshot of the tables. It locks them
@@ -264,7 +268,7 @@ pub(super) async fn verify(
         let rows = comparison
             .sides
             .source
-            .query_json(&format!("SELECT count(*) FROM ONLY {};", quoted(&table.name)))
+            .query_json(&format!("SELECT count(*) FROM ONLY {};", quoted_name(&table.name)))
             .await?;
         comparison.add_table(rows);
     }
@@ -304,9 +308,9 @@ pub(super) async fn cut_over(
     sides.source.query_text(&format!("{check_writers} {read_only} {terminate} COMMIT; {terminate} SELECT pg_sleep(0.2); {terminate} SELECT pg_sleep({SETTLE_SECONDS});")).await?;
     let written = sides.source.query_text(WRITTEN_ROWS).await?;
     if !wait_for_catch_up(&mut sides.source, &admin, name, CATCH_UP_TIMEOUT).await? {
-        return Err(too_slow());
+        return Err(cluster_behind_error());
     }
-    publication::check_unchanged(&mut sides.source, name).await?;
+    publication::require_unchanged(&mut sides.source, name).await?;
     let is_as_verified = verified.ends_with(&catalogue::fingerprint(&mut sides.source).await?);
     if !is_as_verified {
         live::require_same_definitions(node, &mut sides).await?;
@@ -329,7 +333,7 @@ pub(super) async fn cut_over(
 /// number that is taken.
 async fn copy_sequences(sides: &mut SessionPair) -> Result<()> {
     let setval = |(name, (value, is_called)): (&QualifiedName, &(i64, bool))| {
-        format!("SELECT setval({}, {value}, {is_called});\n", literal(&quoted(name)))
+        format!("SELECT setval({}, {value}, {is_called});\n", literal(&quoted_name(name)))
     };
     let statements: String =
         content::read_sequences(&mut sides.source).await?.iter().map(setval).collect();
@@ -358,7 +362,7 @@ pub(super) fn check_writers_sql() -> String {
                GRANT pg_signal_backend TO %', names, quote_ident(current_user);
     END IF;
 END $strangers$;",
-        check::unstoppable_writers()
+        check::unstoppable_writers_query()
     )
 }
 

@@ -54,7 +54,7 @@ struct RowSecurity {
 
 impl Table {
     fn column(&self, name: &str) -> Option<&Column> {
-        self.columns.iter().find(|column| is_same(&column.name, name))
+        self.columns.iter().find(|column| is_same_unquoted(&column.name, name))
     }
 
     fn has_part(&self, name: &str) -> bool {
@@ -132,7 +132,7 @@ WHERE tgrelid = c.oid AND NOT tgisinternal";
 /// Returns the statements that give the cluster the source's definitions, or `None` if it has them.
 pub(super) async fn missing_statements(sides: &mut SessionPair) -> Result<Option<String>> {
     let (in_source, in_cluster) = sides.query_json(&definitions_query()).await?;
-    let statements = changes(&in_source, &in_cluster);
+    let statements = change_statements(&in_source, &in_cluster);
     Ok((!statements.is_empty()).then(|| {
         statements
             .iter()
@@ -242,32 +242,34 @@ fn sequences_query() -> String {
 }
 
 /// Compares two texts without their quotes, as newer versions quote more names, such as `json`.
-fn is_same(text: &str, other: &str) -> bool {
+fn is_same_unquoted(text: &str, other: &str) -> bool {
     text.chars().filter(|c| *c != '"').eq(other.chars().filter(|c| *c != '"'))
 }
 
-fn find<'a, T>(by_name: &'a BTreeMap<String, T>, name: &str) -> Option<&'a T> {
-    by_name
-        .get(name)
-        .or_else(|| by_name.iter().find(|(other, _)| is_same(name, other)).map(|(_, found)| found))
+fn find_unquoted<'a, T>(by_name: &'a BTreeMap<String, T>, name: &str) -> Option<&'a T> {
+    by_name.get(name).or_else(|| {
+        by_name.iter().find(|(other, _)| is_same_unquoted(name, other)).map(|(_, found)| found)
+    })
 }
 
-fn changes(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
+fn change_statements(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
     let mut statements: Vec<String> = in_source
         .enums
         .iter()
-        .flat_map(|(name, values)| enum_changes(name, values, find(&in_cluster.enums, name)))
+        .flat_map(|(name, values)| {
+            enum_changes(name, values, find_unquoted(&in_cluster.enums, name))
+        })
         .collect();
     for (name, (options, owner)) in &in_source.sequences {
         // The dump of a new table creates the sequences that the table owns.
         let belongs_to_new_table =
-            owner.as_ref().is_some_and(|table| find(&in_cluster.tables, table).is_none());
-        if find(&in_cluster.sequences, name).is_none() && !belongs_to_new_table {
+            owner.as_ref().is_some_and(|table| find_unquoted(&in_cluster.tables, table).is_none());
+        if find_unquoted(&in_cluster.sequences, name).is_none() && !belongs_to_new_table {
             statements.push(format!("CREATE SEQUENCE {name} {options};"));
         }
     }
     for name in in_cluster.tables.keys() {
-        if find(&in_source.tables, name).is_none() {
+        if find_unquoted(&in_source.tables, name).is_none() {
             statements.push(format!("DROP TABLE {name};"));
         }
     }
@@ -279,12 +281,12 @@ fn changes(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
             .unwrap_or_default()
     };
     for (name, table) in &in_source.tables {
-        match (find(&in_cluster.tables, name), &table.partition) {
+        match (find_unquoted(&in_cluster.tables, name), &table.partition) {
             (None, Some((parent, bounds))) => statements.push(format!("CREATE TABLE {name} PARTITION OF {parent} {bounds};")),
             (None, None) => statements.push(format!(
                 "/* what `pg_dump --schema-only --no-owner --no-privileges --table={name}` prints */"
             )),
-            (Some(copy), partition) if !is_same(&partitioning(copy), &partitioning(table)) => {
+            (Some(copy), partition) if !is_same_unquoted(&partitioning(copy), &partitioning(table)) => {
                 if let Some((parent, _)) = &copy.partition {
                     statements.push(format!("ALTER TABLE {parent} DETACH PARTITION {name};"));
                 }
@@ -340,7 +342,7 @@ fn table_changes(name: &str, table: &Table, copy: &Table) -> Vec<String> {
     for Column { name: column, data_type, options } in &table.columns {
         let change = match copy.column(column) {
             None => format!("ADD {column} {data_type}{options}"),
-            Some(old) if !is_same(&old.data_type, data_type) => {
+            Some(old) if !is_same_unquoted(&old.data_type, data_type) => {
                 format!("ALTER {column} TYPE {data_type}")
             }
             Some(old) => match (is_required(&old.options), is_required(options)) {
@@ -382,7 +384,7 @@ mod tests {
             "a_1": { "partition": ["a", "DEFAULT"], "columns": [] },
             "b": { "columns": [] },
         }));
-        assert_eq!(changes(&in_cluster, &in_cluster), [""; 0]);
+        assert_eq!(change_statements(&in_cluster, &in_cluster), [""; 0]);
         let wanted = [
             "DROP TABLE gone;",
             "ALTER TABLE a DROP old;",
@@ -392,7 +394,7 @@ mod tests {
             "CREATE TABLE a_1 PARTITION OF a DEFAULT;",
             "/* what `pg_dump --schema-only --no-owner --no-privileges --table=b` prints */",
         ];
-        assert_eq!(changes(&in_source, &in_cluster), wanted);
+        assert_eq!(change_statements(&in_source, &in_cluster), wanted);
     }
 
     #[test]
@@ -401,12 +403,12 @@ mod tests {
         let changes = |in_source, in_cluster| {
             enum_changes("e", &values(in_source), Some(&values(in_cluster)))
         };
-        assert_eq!(changes("ab", "ab"), [""; 0]);
+        assert_eq!(change_statements("ab", "ab"), [""; 0]);
         assert_eq!(
-            changes("abc", "b"),
+            change_statements("abc", "b"),
             ["ALTER TYPE e ADD VALUE 'a' BEFORE 'b';", "ALTER TYPE e ADD VALUE 'c';"]
         );
-        assert!(changes("ba", "ab")[0].contains("RENAME"));
-        assert!(changes("ax", "ab")[0].contains("RENAME"));
+        assert!(change_statements("ba", "ab")[0].contains("RENAME"));
+        assert!(change_statements("ax", "ab")[0].contains("RENAME"));
     }
 }

@@ -1,4 +1,8 @@
 //! Implements `Migrator` and `LiveMigration` with the modules beside this one.
+//!
+//! `before` describes the source before the migration. In the traits' methods it is an
+//! [`OriginalSource`] as JSON; in the functions below it is the former value of
+//! `default_transaction_read_only`. A `mark` is a [`CutoverMark`] as text.
 
 use super::{
     OriginalSource, catalogue,
@@ -76,7 +80,7 @@ impl Migrator for Postgres {
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         let migrated = dump::count(node).await?;
-        settings::commit(node).await?;
+        settings::discard_original(node).await?;
         Ok(migrated)
     }
 
@@ -84,7 +88,7 @@ impl Migrator for Postgres {
         // An abandoned migration may have left these files.
         copy::SchemaDump::for_node(node).remove().await?;
         check::clear_target(node).await?;
-        settings::commit(node).await
+        settings::discard_original(node).await
     }
 
     fn live(&self) -> Option<&dyn LiveMigration> {
@@ -100,11 +104,11 @@ impl Migrator for Postgres {
     ) -> Result<MigratedData> {
         let from = login::source(node, source).await?;
         let mark = CutoverMark::read(mark);
-        policies::set_bypass_rls(node, true).await?;
+        policies::grant_bypass_rls(node).await?;
         let compared = compare(node, &from, &mark, quickly).await;
-        policies::set_bypass_rls(node, false).await?;
+        policies::revoke_bypass_rls(node).await?;
         let migrated = compared?;
-        settings::commit(node).await?;
+        settings::discard_original(node).await?;
         Ok(migrated)
     }
 }

@@ -23,6 +23,9 @@ use std::{
     path::Path,
 };
 
+/// Where a tar file has the text `ustar`.
+const TAR_MAGIC_BYTES: std::ops::Range<usize> = 257..262;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     /// The output of `pg_dump -Fc` or `-Ft`.
@@ -32,7 +35,8 @@ enum Format {
 
 fn detect_format(dump: &DumpFile) -> Result<Format> {
     let head = &dump.head[..];
-    let is_archive = head.starts_with(b"PGDMP") || head.get(257..262) == Some(b"ustar".as_slice());
+    let is_archive =
+        head.starts_with(b"PGDMP") || head.get(TAR_MAGIC_BYTES) == Some(b"ustar".as_slice());
     let is_mysql = ["-- MySQL dump", "-- MariaDB dump", "/*M!", "-- phpMyAdmin"]
         .iter()
         .any(|start| head.starts_with(start.as_bytes()));
@@ -70,12 +74,12 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
         // Dumps are written for a user who may disable triggers and from whom no policy hides rows.
         // After a cancelled load, `check::clear_target` revokes the latter right.
         monitoring::repair(node).await?;
-        policies::set_bypass_rls(node, true).await?;
+        policies::grant_bypass_rls(node).await?;
         let loaded = match format {
             Format::Archive => load_archive(node, path, dump).await,
             Format::Script => script::load(node, dump, false).await,
         };
-        let revoked = policies::set_bypass_rls(node, false).await;
+        let revoked = policies::revoke_bypass_rls(node).await;
         let notes = loaded?;
         revoked?;
         copy::analyze(node).await?;
@@ -130,8 +134,8 @@ pub(super) async fn count(node: &Node) -> Result<MigratedData> {
         }
         Ok(MigratedData { tables: tables.len() as u64, rows: Some(rows), notes: vec![] })
     };
-    policies::set_bypass_rls(node, true).await?;
+    policies::grant_bypass_rls(node).await?;
     let counted = counting.await;
-    policies::set_bypass_rls(node, false).await?;
+    policies::revoke_bypass_rls(node).await?;
     counted
 }

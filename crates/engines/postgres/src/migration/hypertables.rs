@@ -4,7 +4,7 @@
 
 use super::{
     checksum::{COLUMNS, Columns, SETTINGS},
-    content::{QualifiedName, displayed, quoted},
+    content::{QualifiedName, display_name, quoted_name},
     login::{self, CLUSTER, Login, SESSION_SETUP, psql, query_json, query_text},
     pipe::pipe,
     unreplicated,
@@ -133,7 +133,7 @@ impl Hypertables {
             .iter()
             .filter(|table| is_selected(table))
             .take(10)
-            .map(|table| displayed(&table.name))
+            .map(|table| display_name(&table.name))
             .collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
@@ -150,7 +150,7 @@ impl Hypertables {
             );
         }
         if !self.aggregates.is_empty() {
-            let names: Vec<String> = self.aggregates.iter().take(10).map(displayed).collect();
+            let names: Vec<String> = self.aggregates.iter().take(10).map(display_name).collect();
             let fix = "at the source, keep their rows with CREATE TABLE … AS SELECT, and drop them";
             return stop(
                 format!("continuous aggregates cannot be copied: {}", names.join(", ")),
@@ -205,7 +205,7 @@ impl Hypertables {
     pub async fn copy(&self, node: &Node, from: &Login) -> Result<()> {
         for table in &self.tables {
             query_text(node, login::target(node), CLUSTER, &table.statements()).await?;
-            let name = quoted(&table.name);
+            let name = quoted_name(&table.name);
             let columns =
                 table.columns.written.iter().map(|c| ident(c)).collect::<Vec<_>>().join(", ");
             let copy = |login, statement: String| {
@@ -218,7 +218,7 @@ impl Hypertables {
                 format!("COPY {name} ({columns}) FROM STDIN"),
             );
             pipe(node, reading, writing).await.map_err(|e| {
-                e.context(format!("copying the hypertable {}", displayed(&table.name)))
+                e.context(format!("copying the hypertable {}", display_name(&table.name)))
             })?;
         }
         Ok(())
@@ -229,7 +229,7 @@ impl Hypertable {
     /// Returns the statements that make the table a hypertable. A new cluster has the extension in
     /// the schema `public`.
     fn statements(&self) -> String {
-        let table = literal(&quoted(&self.name));
+        let table = literal(&quoted_name(&self.name));
         let add_dimension = |(number, dimension): (usize, &Dimension)| {
             let (call, function) = match number {
                 0 => {
@@ -241,12 +241,14 @@ impl Hypertable {
                 Some(interval) => format!("chunk_time_interval => {interval}::bigint"),
                 None => format!("number_partitions => {}", dimension.slices.unwrap_or(1)),
             };
-            let function_name =
-                dimension.function.as_ref().map_or("NULL".into(), |name| literal(&quoted(name)));
+            let function_name = dimension
+                .function
+                .as_ref()
+                .map_or("NULL".into(), |name| literal(&quoted_name(name)));
             let now = dimension.now.iter().map(|name| {
                 format!(
                     "SELECT public.set_integer_now_func({table}, {});\n",
-                    literal(&quoted(name))
+                    literal(&quoted_name(name))
                 )
             });
             format!(

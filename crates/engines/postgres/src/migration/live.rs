@@ -6,7 +6,9 @@
 use super::{
     OriginalSource,
     check::clear_target,
-    copy::{SchemaDump, analyze, identity_indexes, refresh_views, split_keys, with_progress},
+    copy::{
+        SchemaDump, analyze, identity_indexes, refresh_views, split_key_entries, with_progress,
+    },
     definitions,
     login::{self, CLUSTER, Login},
     policies,
@@ -40,9 +42,9 @@ const DEFAULT_MAX_RETAINED: u64 = 50 << 30;
 const MAX_ERRORS: i64 = 5;
 /// The stages of a migration, which the subscription's comment stores: copying the rows, creating
 /// the indexes, and only replicating.
-const COPYING: &str = "copying";
-const FINISHING: &str = "finishing";
-const COMPLETE: &str = "complete";
+const STAGE_COPYING: &str = "copying";
+const STAGE_FINISHING: &str = "finishing";
+const STAGE_COMPLETE: &str = "complete";
 
 pub(super) async fn follow(
     node: &Node,
@@ -51,11 +53,11 @@ pub(super) async fn follow(
     before: &OriginalSource,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let archive = SchemaDump::for_node(node);
+    let schema_dump = SchemaDump::for_node(node);
     let from = login::source(node, source).await?;
     match read_stage(node, name).await? {
-        Some(stage) if stage == COMPLETE => return Ok(vec![]),
-        Some(stage) if stage == COPYING && archive.exists() => {}
+        Some(stage) if stage == STAGE_COMPLETE => return Ok(vec![]),
+        Some(stage) if stage == STAGE_COPYING && schema_dump.exists() => {}
         // An interrupted call may have created any part of the subscription or of the indexes, so
         // the migration starts again.
         _ => {
@@ -65,17 +67,21 @@ pub(super) async fn follow(
                 node,
                 progress,
                 "copying the definitions",
-                begin(node, source, &from, name),
+                start_replication(node, source, &from, name),
             )
             .await?;
         }
     }
-    policies::set_bypass_rls(node, true).await?;
+    policies::grant_bypass_rls(node).await?;
     wait_for_initial_copy(node, source, name, progress).await?;
-    let notes =
-        with_progress(node, progress, "creating indexes and constraints", finish(node, from, name))
-            .await?;
-    archive.remove().await?;
+    let notes = with_progress(
+        node,
+        progress,
+        "creating indexes and constraints",
+        create_remaining_definitions(node, from, name),
+    )
+    .await?;
+    schema_dump.remove().await?;
     Ok(notes)
 }
 
@@ -93,17 +99,27 @@ async fn read_stage(node: &Node, name: &str) -> Result<Option<String>> {
         .map_err(sql("looking for the subscription"))
 }
 
-async fn begin(node: &Node, source: &SourceDatabase, from: &Login, name: &str) -> Result<()> {
+async fn start_replication(
+    node: &Node,
+    source: &SourceDatabase,
+    from: &Login,
+    name: &str,
+) -> Result<()> {
     clear_target(node).await?;
     publication::create(node, from, name).await?;
-    let archive = SchemaDump::for_node(node);
-    archive.fetch(node, from.clone()).await?;
-    let entries = archive.restore_tables(node, from).await?;
+    let schema_dump = SchemaDump::for_node(node);
+    schema_dump.fetch(node, from.clone()).await?;
+    let entries = schema_dump.restore_tables(node, from).await?;
     // The keys come first, as updates and deletes cannot be applied without them.
-    let keys = split_keys(&entries, &identity_indexes(node, from.clone(), SOURCE).await?).0;
-    archive.restore(node, &keys, "--section=post-data").await?;
-    publication::add(node, from, name, &publication::unpublished_tables(node, from, name).await?)
-        .await?;
+    let keys = split_key_entries(&entries, &identity_indexes(node, from.clone(), SOURCE).await?).0;
+    schema_dump.restore(node, &keys, "--section=post-data").await?;
+    publication::add_tables(
+        node,
+        from,
+        name,
+        &publication::unpublished_tables(node, from, name).await?,
+    )
+    .await?;
     subscribe(node, source, name).await
 }
 
@@ -123,7 +139,7 @@ pub(super) async fn follow_new_tables(
     change_subscription(&session, &refresh).await?;
     if !tables.is_empty() {
         unreplicated::delete_rows(node, &tables).await?;
-        publication::add(node, &from, name, &tables).await?;
+        publication::add_tables(node, &from, name, &tables).await?;
         change_subscription(&session, &refresh).await?;
     }
     wait_for_initial_copy(node, source, name, progress).await
@@ -177,7 +193,8 @@ async fn subscribe(node: &Node, source: &SourceDatabase, name: &str) -> Result<(
             .map_err(sql("limiting the rights of the subscription"))?;
     }
     change_subscription(&session, &format!("ALTER SUBSCRIPTION {name} ENABLE")).await?;
-    change_subscription(&session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{COPYING}'")).await
+    change_subscription(&session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{STAGE_COPYING}'"))
+        .await
 }
 
 /// Waits until every table was copied and is being replicated.
@@ -234,22 +251,25 @@ async fn wait_for_initial_copy(
 /// Creates the remaining indexes and constraints, with replication paused. Constraints between
 /// tables would have refused rows that arrive in another order, and would wait for those that are
 /// being written.
-async fn finish(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
+async fn create_remaining_definitions(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
     let session = connect_target(node).await?;
-    change_subscription(&session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{FINISHING}'"))
-        .await?;
+    change_subscription(
+        &session,
+        &format!("COMMENT ON SUBSCRIPTION {name} IS '{STAGE_FINISHING}'"),
+    )
+    .await?;
     change_subscription(&session, &format!("ALTER SUBSCRIPTION {name} DISABLE")).await?;
     while is_worker_running(&session, name).await? {
         sleep(POLL_INTERVAL).await;
     }
-    let archive = SchemaDump::for_node(node);
+    let schema_dump = SchemaDump::for_node(node);
     let mut notes = policies::create_roles(node, &from).await?;
-    let others = split_keys(
-        &archive.entries(node).await?,
+    let others = split_key_entries(
+        &schema_dump.entries(node).await?,
         &identity_indexes(node, login::target(node), CLUSTER).await?,
     )
     .1;
-    archive.restore(node, &others, "--section=post-data").await?;
+    schema_dump.restore(node, &others, "--section=post-data").await?;
     change_subscription(&session, &format!("ALTER SUBSCRIPTION {name} ENABLE")).await?;
     // This is a rehearsal, so that what would fail at the cutover fails now.
     unreplicated::copy(node, &from, &publication::unreplicable_tables(node, &from).await?).await?;
@@ -263,14 +283,15 @@ async fn finish(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
 }
 
 pub(super) async fn mark_complete(session: &Session, name: &str) -> Result<()> {
-    change_subscription(session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{COMPLETE}'")).await
+    change_subscription(session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{STAGE_COMPLETE}'"))
+        .await
 }
 
 /// Returns the replication lag in bytes. Fails with a transient error while the source has other
 /// definitions than the cluster.
 pub(super) async fn lag(node: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
     // A restart of the node revokes this right.
-    policies::set_bypass_rls(node, true).await?;
+    policies::grant_bypass_rls(node).await?;
     let mut sides = SessionPair::open(node, &login::source(node, source).await?).await?;
     let bytes = unconfirmed_bytes(&mut sides.source, source, name).await?;
     require_same_definitions(node, &mut sides).await?;
@@ -315,7 +336,7 @@ async fn unconfirmed_bytes(
     source: &SourceDatabase,
     name: &str,
 ) -> Result<u64> {
-    publication::check_unchanged(session, name).await?;
+    publication::require_unchanged(session, name).await?;
     let query = format!(
         "SELECT json_build_array(
              greatest(0, pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint),
@@ -356,7 +377,7 @@ pub(super) async fn detach(node: &Node, name: &str) -> Result<()> {
         change_subscription(&session, &format!("DROP SUBSCRIPTION {name}")).await?;
     }
     change_subscription(&session, &format!("DROP ROLE IF EXISTS {name}")).await?;
-    policies::set_bypass_rls(node, false).await?;
+    policies::revoke_bypass_rls(node).await?;
     remove_file(&node.paths.run.join("migration.pgpass")).await
 }
 

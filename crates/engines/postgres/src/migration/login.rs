@@ -135,9 +135,9 @@ pub(super) fn do_block(body: &str) -> String {
 
 /// Refuses statements with a NUL, which may come from a name at the source. `psql` drops the rest
 /// of such a line, including the closing quote, and could then run a name as a command.
-pub(super) fn without_nul(statements: &str) -> Result<&str> {
+pub(super) fn require_no_nul(statements: &str) -> Result<&str> {
     if statements.contains('\0') {
-        Err(not_understood(SOURCE, "a name has a NUL"))
+        Err(unreadable_reply_error(SOURCE, "a name has a NUL"))
     } else {
         Ok(statements)
     }
@@ -150,7 +150,7 @@ pub(super) async fn query_text(
     server_name: &str,
     statements: &str,
 ) -> Result<String> {
-    let stdin = format!("{SESSION_SETUP}{}\n", without_nul(statements)?).into_bytes();
+    let stdin = format!("{SESSION_SETUP}{}\n", require_no_nul(statements)?).into_bytes();
     let out = Tool { stdin, ..psql(login, &["-f", "-"]) }.run(node).await?;
     if out.status == 0 {
         Ok(String::from_utf8_lossy(&out.stdout).trim().to_string())
@@ -180,10 +180,10 @@ pub(super) async fn query_json<T: DeserializeOwned>(
     query: &str,
 ) -> Result<T> {
     serde_json::from_str(&query_text(node, login, server_name, query).await?)
-        .map_err(|e| not_understood(server_name, e))
+        .map_err(|e| unreadable_reply_error(server_name, e))
 }
 
-pub(super) fn not_understood(server_name: &str, reason: impl Display) -> Error {
+pub(super) fn unreadable_reply_error(server_name: &str, reason: impl Display) -> Error {
     Error::failed(
         ErrorCode::SourceUnreadable,
         format!("the answer of {server_name} is not understood"),

@@ -16,9 +16,17 @@ use tokio_postgres::Client;
 /// The comment of a role that [`create_roles`] created.
 const ROLE_COMMENT: &str = "migrated because a policy names it";
 
+pub(super) async fn grant_bypass_rls(node: &Node) -> Result<()> {
+    set_bypass_rls(node, true).await
+}
+
+pub(super) async fn revoke_bypass_rls(node: &Node) -> Result<()> {
+    set_bypass_rls(node, false).await
+}
+
 /// Sets or clears `BYPASSRLS` for the cluster's user. With `FORCE ROW LEVEL SECURITY`, policies
 /// apply to the owner too: replication would stop, and rows would not be counted.
-pub(super) async fn set_bypass_rls(node: &Node, is_on: bool) -> Result<()> {
+async fn set_bypass_rls(node: &Node, is_on: bool) -> Result<()> {
     const IS_ON: &str = "SELECT rolbypassrls FROM pg_roles WHERE rolname = $1::text";
     const ACTION: &str = "changing row-level security";
     let admin = connect_target(node).await?;
@@ -122,7 +130,7 @@ pub(super) async fn undo(node: &Node) -> Result<()> {
             .await
             .map_err(sql("deleting a role"))?;
     }
-    set_bypass_rls(node, false).await
+    revoke_bypass_rls(node).await
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ impl PsqlSession {
     /// Runs the statements, and returns one line for each row. The last statement must end with a
     /// semicolon too.
     pub async fn query_text(&mut self, statements: &str) -> Result<String> {
-        let sent = format!("{}\n\\echo {END_MARKER}", login::without_nul(statements)?);
+        let sent = format!("{}\n\\echo {END_MARKER}", login::require_no_nul(statements)?);
         let mut output = (&mut self.output).take(MAX_RESULT_BYTES);
         let mut result = vec![];
         let reading = async {
@@ -70,7 +70,7 @@ impl PsqlSession {
         match length? {
             Some(length) => Ok(String::from_utf8_lossy(&result[..length]).trim().to_string()),
             None if output.limit() == 0 => {
-                Err(login::not_understood(self.server_name, "the answer is too long"))
+                Err(login::unreadable_reply_error(self.server_name, "the answer is too long"))
             }
             None => Err(login::psql_error(
                 (&mut self.psql).await.map_err(Error::internal)??,
@@ -82,7 +82,7 @@ impl PsqlSession {
     /// Runs a query, and parses its result as JSON.
     pub async fn query_json<T: DeserializeOwned>(&mut self, query: &str) -> Result<T> {
         serde_json::from_str(&self.query_text(query).await?)
-            .map_err(|e| login::not_understood(self.server_name, e))
+            .map_err(|e| login::unreadable_reply_error(self.server_name, e))
     }
 }
 

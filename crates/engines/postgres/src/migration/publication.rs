@@ -8,7 +8,7 @@
 
 use super::{
     FROM_USER_TABLES, OriginalSource,
-    content::{QualifiedName, is_among, quoted},
+    content::{QualifiedName, is_among, quoted_name},
     logical_readiness::{HAS_IDENTITY, is_replicable},
     login::{self, CLUSTER, Login, do_block, query_json, query_text},
     psql_session::PsqlSession,
@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Returns a `FROM` clause for the rows `r` of `pg_publication_rel` that publish the table `c`: its
 /// own, or that of its partitioned table. `OFFSET` forces an index lookup: the server's statistics
 /// do not know the new rows, so it would read all of them for each table.
-pub(super) fn memberships(name: &str) -> String {
+pub(super) fn memberships_sql(name: &str) -> String {
     format!(
         "FROM (SELECT xmin, prpubid FROM pg_publication_rel WHERE prrelid = c.oid
                UNION ALL SELECT xmin, prpubid FROM pg_publication_rel WHERE c.relispartition AND prrelid = pg_partition_root(c.oid) OFFSET 0) r
@@ -72,7 +72,7 @@ EXCEPTION WHEN insufficient_privilege THEN NULL; END",
 
 /// Fails if the publication was changed or dropped. It also does the work of the event trigger, in
 /// case there is none.
-pub(super) async fn check_unchanged(source: &mut PsqlSession, name: &str) -> Result<()> {
+pub(super) async fn require_unchanged(source: &mut PsqlSession, name: &str) -> Result<()> {
     let statements = format!(
         "SET lock_timeout = '2s'; {}
 SELECT to_json(EXISTS (SELECT FROM pg_publication p WHERE pubname = '{name}' AND pubinsert AND pubupdate AND pubdelete AND pubtruncate
@@ -94,20 +94,24 @@ pub(super) async fn unpublished_tables(
     from: &Login,
     name: &str,
 ) -> Result<Vec<QualifiedName>> {
-    on_both_sides(
+    tables_on_both_sides(
         node,
         from,
-        &format!("NOT EXISTS (SELECT {}) AND {}", memberships(name), is_replicable()),
+        &format!("NOT EXISTS (SELECT {}) AND {}", memberships_sql(name), is_replicable()),
     )
     .await
 }
 
 pub(super) async fn unreplicable_tables(node: &Node, from: &Login) -> Result<Vec<QualifiedName>> {
-    on_both_sides(node, from, &format!("NOT {}", is_replicable())).await
+    tables_on_both_sides(node, from, &format!("NOT {}", is_replicable())).await
 }
 
 /// Lists the source's tables `c` that meet the condition and also exist in the cluster.
-async fn on_both_sides(node: &Node, from: &Login, condition: &str) -> Result<Vec<QualifiedName>> {
+async fn tables_on_both_sides(
+    node: &Node,
+    from: &Login,
+    condition: &str,
+) -> Result<Vec<QualifiedName>> {
     let tables = format!(
         "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]') {FROM_USER_TABLES} AND c.relkind = 'r'"
     );
@@ -120,7 +124,7 @@ async fn on_both_sides(node: &Node, from: &Login, condition: &str) -> Result<Vec
 
 /// Publishes the tables, each in its own transaction. The first lock blocks no writer, and waits
 /// long enough for autovacuum to be cancelled.
-pub(super) async fn add(
+pub(super) async fn add_tables(
     node: &Node,
     from: &Login,
     name: &str,
@@ -141,15 +145,15 @@ FOR t IN SELECT c.oid {FROM_USER_TABLES} AND {} AND NOT EXISTS (SELECT {}) LOOP
     COMMIT;
 END LOOP; END",
         is_among(tables),
-        memberships(name),
-        changed_identities(name)
+        memberships_sql(name),
+        changed_identities_sql(name)
     );
     run_with_retries(node, from, &do_block(&body)).await
 }
 
 /// Returns an expression for the original replica identities, as JSON with the OID of each table as
 /// the key.
-fn changed_identities(name: &str) -> String {
+fn changed_identities_sql(name: &str) -> String {
     format!(
         "coalesce((SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = '{name}'), '{{}}')::jsonb"
     )
@@ -160,7 +164,7 @@ fn changed_identities(name: &str) -> String {
 pub(super) fn flush_wal_sql(name: &str) -> String {
     let comment = format!(
         "EXECUTE format('COMMENT ON PUBLICATION {name} IS %L', {});",
-        changed_identities(name)
+        changed_identities_sql(name)
     );
     do_block(&format!(
         "BEGIN SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '2s'; {comment} END"
@@ -192,7 +196,7 @@ SELECT pg_drop_replication_slot(slot_name) {slot};
 DROP SCHEMA IF EXISTS {name} CASCADE;
 {}
 DROP PUBLICATION IF EXISTS {name};",
-        do_block(&restore_identities(name, original))
+        do_block(&restore_identities_sql(name, original))
     );
     let hint = format!(
         "to remove what is left there, run: SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION {name}; \
@@ -203,9 +207,9 @@ DROP PUBLICATION IF EXISTS {name};",
 
 /// Returns a PL/pgSQL block that restores the replica identities. The publication first stops
 /// publishing, or updates would fail. If it no longer exists, `original` has the identities.
-fn restore_identities(name: &str, original: &OriginalSource) -> String {
+fn restore_identities_sql(name: &str, original: &OriginalSource) -> String {
     let surveyed = original.keyless.iter().map(|table| {
-        (quoted(&(table.schema.clone(), table.name.clone())), table.identity.clone().into())
+        (quoted_name(&(table.schema.clone(), table.name.clone())), table.identity.clone().into())
     });
     format!(
         "DECLARE t regclass; old text; BEGIN
@@ -219,7 +223,7 @@ FOR t, old IN SELECT c.oid, k.value FROM pg_class c JOIN (
     EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY %s', t, CASE old WHEN 'n' THEN 'NOTHING' ELSE 'DEFAULT' END);
     COMMIT;
 END LOOP; END",
-        changed_identities(name),
+        changed_identities_sql(name),
         literal(&serde_json::Value::Object(surveyed.collect()).to_string())
     )
 }

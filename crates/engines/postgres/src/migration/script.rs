@@ -64,8 +64,8 @@ pub(super) async fn load(node: &Node, dump: DumpFile, is_archive: bool) -> Resul
             if is_archive { e } else { e.context(format!("line {line_number} of the dump")) }
         })?;
     }
-    loader.refuse_unfinished().await?;
-    Ok(loader.notes.sentences())
+    loader.require_complete().await?;
+    Ok(loader.notes.into_lines())
 }
 
 async fn open_session(node: &Node) -> Result<Client> {
@@ -81,7 +81,7 @@ fn invalid_dump(reason: impl Into<String>) -> Error {
     Error::invalid("file", reason)
 }
 
-fn incomplete(reason: &str) -> Error {
+fn incomplete_dump_error(reason: &str) -> Error {
     invalid_dump(format!("the dump is not complete: {reason}; create or copy it again"))
 }
 
@@ -93,6 +93,7 @@ struct Loader<'a> {
     /// Whether the file has a byte order mark. An editor that saved it as Unicode has not updated
     /// the encoding that the dump names.
     has_bom: bool,
+    /// Whether the program that saved the file has changed its line ends, as PowerShell's `>` does.
     has_new_line_ends: bool,
     splitter: Splitter,
     decoder: Decoder,
@@ -106,6 +107,7 @@ struct Loader<'a> {
     missing_extensions: Vec<String>,
     /// The line of a first comment of `pg_dump` whose last comment is still missing.
     open_dump_line: Option<u64>,
+    /// Whether a `\restrict` has had no `\unrestrict` yet. Newer dumps begin and end with these.
     is_restricted: bool,
 }
 
@@ -147,13 +149,15 @@ impl Loader<'_> {
         match command {
             Command::Ignored => {}
             Command::Restrict(true) if self.is_restricted => {
-                return Err(incomplete("one dump in it ends early, and another follows"));
+                return Err(incomplete_dump_error(
+                    "one dump in it ends early, and another follows",
+                ));
             }
             Command::Restrict(is_on) => self.is_restricted = is_on,
             Command::Encoding(encoding) => self.decode_from(encoding).await?,
             Command::Copy(text) => self.run_statement(Statement::new(text, &self.splitter)).await?,
             Command::Connect(database) => {
-                self.refuse_open_transaction().await?;
+                self.require_no_open_transaction().await?;
                 if let Some(name) = database.filter(|name| self.database.as_deref() != Some(name)) {
                     if self.has_objects().await? {
                         return Err(invalid_dump(format!(
@@ -210,7 +214,7 @@ impl Loader<'_> {
             }
             _ => {}
         }
-        self.is_before_first_create &= !statement.starts("CREATE");
+        self.is_before_first_create &= !statement.starts_with_words("CREATE");
         if let Some((name, schema)) = statement.extension()
             && self.create_extension(&statement, &name, schema).await?
         {
@@ -285,7 +289,7 @@ impl Loader<'_> {
         statement: &Statement,
     ) -> Result<Option<String>, tokio_postgres::Error> {
         const KIND: &str = "SELECT category ~ '^(Reporting and Logging|Statistics)' FROM pg_settings WHERE name = $1 AND context = 'superuser'";
-        if let Some((table, is_off, user_triggers)) = statement.all_triggers() {
+        if let Some((table, is_off, user_triggers)) = statement.parse_trigger_all() {
             self.triggers.set_disabled(&self.client, table, is_off).await?;
             return Ok(Some(user_triggers));
         }
@@ -306,7 +310,7 @@ impl Loader<'_> {
             }
         }
         Ok(if dropped.is_empty() {
-            statement.for_cluster(&ident(login::database(self.node)))
+            statement.rewrite_for_cluster(&ident(login::database(self.node)))
         } else {
             Some(statement.replace_tokens(&dropped, ""))
         })
@@ -322,7 +326,7 @@ impl Loader<'_> {
     ) -> Result<(), tokio_postgres::Error> {
         // `SET TRANSACTION` is not allowed after a query or a savepoint.
         let has_savepoint =
-            !statement.starts("SET TRANSACTION") && self.is_in_transaction().await?;
+            !statement.starts_with_words("SET TRANSACTION") && self.is_in_transaction().await?;
         if has_savepoint {
             self.client.batch_execute("SAVEPOINT mainstay").await?;
         }
@@ -445,7 +449,7 @@ impl Loader<'_> {
         self.client
             .query_one_scalar(
                 MAY_INSERT,
-                &[&statement.target(), &self.missing_extensions.is_empty()],
+                &[&statement.written_table(), &self.missing_extensions.is_empty()],
             )
             .await
     }
@@ -459,7 +463,7 @@ impl Loader<'_> {
                 .lines
                 .next()
                 .await?
-                .ok_or_else(|| incomplete("it ends in the middle of a table"))?;
+                .ok_or_else(|| incomplete_dump_error("it ends in the middle of a table"))?;
             is_last = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");
             if !is_last {
                 rows.extend_from_slice(&line);
@@ -478,9 +482,9 @@ impl Loader<'_> {
         Ok(result.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
     }
 
-    async fn refuse_open_transaction(&self) -> Result<()> {
+    async fn require_no_open_transaction(&self) -> Result<()> {
         match self.is_in_transaction().await.map_err(sql("reading the state of the session"))? {
-            true => Err(incomplete("it begins a transaction and has no COMMIT for it")),
+            true => Err(incomplete_dump_error("it begins a transaction and has no COMMIT for it")),
             false => Ok(()),
         }
     }
@@ -497,19 +501,20 @@ impl Loader<'_> {
         self.client.query_one_scalar(ANY, &[]).await.map_err(sql("looking at what arrived"))
     }
 
-    async fn refuse_unfinished(&self) -> Result<()> {
+    async fn require_complete(&self) -> Result<()> {
         if self.splitter.is_unfinished() {
-            return Err(incomplete("it ends in the middle of a statement, or without a semicolon"));
+            return Err(incomplete_dump_error(
+                "it ends in the middle of a statement, or without a semicolon",
+            ));
         }
         if self.open_dump_line.is_some() || self.is_restricted {
             let reason = format!("it lacks the line with which pg_dump ends, `{LAST_COMMENT}`");
-            return Err(
-                incomplete(&reason).with_hint("if the file was edited and is whole, add that line")
-            );
+            return Err(incomplete_dump_error(&reason)
+                .with_hint("if the file was edited and is whole, add that line"));
         }
-        self.refuse_open_transaction().await?;
+        self.require_no_open_transaction().await?;
         if let Some(table) = self.triggers.still_disabled() {
-            return Err(incomplete(&format!(
+            return Err(incomplete_dump_error(&format!(
                 "it disables the triggers of {} and has no ENABLE TRIGGER ALL for them",
                 sanitize(table)
             )));

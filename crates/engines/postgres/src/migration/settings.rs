@@ -42,7 +42,7 @@ const SERVER_SPECIFIC: [&str; 7] = [
 ];
 
 /// Selects the settings stored for the databases `{databases}`. Later ones override earlier ones.
-const STORED: &str = "
+const STORED_SETTINGS: &str = "
 SELECT coalesce(
     json_agg(
         json_build_array(
@@ -62,7 +62,7 @@ WHERE d.datname = current_database()
 /// Selects a new session's values of the settings that change the meaning of statements, including
 /// those from the server's configuration. `$user` in the search path becomes the schema of that
 /// name, if there is one.
-const EFFECTIVE: &str = "
+const EFFECTIVE_SETTINGS: &str = "
 SELECT json_object_agg(
     name,
     CASE
@@ -82,9 +82,10 @@ WHERE name IN (
 
 /// Returns the settings that the cluster should get, and the source's effective ones.
 async fn read_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<String, String>)> {
-    let stored = STORED.replace("{databases}", "0, d.oid").replace("{user}", "session_user");
+    let stored =
+        STORED_SETTINGS.replace("{databases}", "0, d.oid").replace("{user}", "session_user");
     let query = format!(
-        "SELECT json_build_array(({stored}), ({EFFECTIVE}), EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user));"
+        "SELECT json_build_array(({stored}), ({EFFECTIVE_SETTINGS}), EXISTS (SELECT FROM pg_namespace WHERE nspname = session_user));"
     );
     let (stored, effective, has_schema): (Vec<(Key, String)>, BTreeMap<String, String>, bool) =
         source.query_json(&query).await?;
@@ -100,7 +101,7 @@ async fn read_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<Str
 async fn read_cluster(node: &Node) -> Result<Settings> {
     let query = format!(
         "SELECT ({})::text",
-        STORED.replace("{databases}", "d.oid").replace("{user}", "$1::text")
+        STORED_SETTINGS.replace("{databases}", "d.oid").replace("{user}", "$1::text")
     );
     let admin = connect_target(node).await?;
     let user = &node.plan.accounts.user.user;
@@ -136,13 +137,13 @@ async fn original_settings(node: &Node) -> Result<Settings> {
     Ok(settings)
 }
 
-/// Restores the settings that the cluster had at the first call since [`commit`].
-pub(super) async fn restore(node: &Node) -> Result<()> {
+/// Restores the settings that the cluster had at the first call since [`discard_original`].
+pub(super) async fn restore_original(node: &Node) -> Result<()> {
     apply(node, original_settings(node).await?).await
 }
 
 /// Makes the current settings permanent, by deleting the record of the original ones.
-pub(super) async fn commit(node: &Node) -> Result<()> {
+pub(super) async fn discard_original(node: &Node) -> Result<()> {
     remove_file(&record_path(node)).await
 }
 
@@ -222,7 +223,7 @@ async fn apply(node: &Node, wanted: Settings) -> Result<()> {
 pub(super) async fn notes(node: &Node, source: &mut PsqlSession) -> Result<Vec<String>> {
     let as_any_client =
         login::target(node).into_iter().chain([("PGOPTIONS", String::new())]).collect();
-    let query = format!("{EFFECTIVE};");
+    let query = format!("{EFFECTIVE_SETTINGS};");
     let ((in_source, source_effective), in_cluster, cluster_effective) = tokio::try_join!(
         read_source(source),
         read_cluster(node),

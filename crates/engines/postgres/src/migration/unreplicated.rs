@@ -2,7 +2,7 @@
 //! [`super::logical_readiness`] finds. They are copied as a whole while writes pause.
 
 use super::{
-    content::{QualifiedName, quoted},
+    content::{QualifiedName, quoted_name},
     login::{self, CLUSTER, Login, query_json, query_text},
     pipe::copy_rows,
     target::connect_target,
@@ -25,7 +25,7 @@ pub(super) async fn copy(node: &Node, from: &Login, tables: &[QualifiedName]) ->
     }
     let into = delete_rows(node, tables).await?;
     let mut selection: Vec<String> =
-        tables.iter().map(|name| format!("--table={}", quoted(name))).collect();
+        tables.iter().map(|name| format!("--table={}", quoted_name(name))).collect();
     selection.extend(tables.is_empty().then(|| "--exclude-table=*.*".into()));
     selection.push("-b".into());
     copy_rows(node, from.clone(), selection, into).await
@@ -34,7 +34,7 @@ pub(super) async fn copy(node: &Node, from: &Login, tables: &[QualifiedName]) ->
 /// Empties the tables, and returns the login of [`replica_login`].
 pub(super) async fn delete_rows(node: &Node, tables: &[QualifiedName]) -> Result<Login> {
     let statements: String =
-        tables.iter().map(|name| format!("DELETE FROM ONLY {};\n", quoted(name))).collect();
+        tables.iter().map(|name| format!("DELETE FROM ONLY {};\n", quoted_name(name))).collect();
     let login = replica_login(node).await?;
     query_text(node, login.clone(), CLUSTER, &statements).await?;
     Ok(login)

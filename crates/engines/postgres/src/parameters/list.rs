@@ -22,7 +22,7 @@ fn duration(min: u64, max: u64) -> ParameterKind {
 fn integer(min: i64, max: i64) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: None }
 }
-fn count(min: i64, max: i64, unit: ParameterUnit) -> ParameterKind {
+fn integer_with_unit(min: i64, max: i64, unit: ParameterUnit) -> ParameterKind {
     ParameterKind::Integer { min, max, unit: Some(unit) }
 }
 fn decimal(min: f64, max: f64) -> ParameterKind {
@@ -353,7 +353,7 @@ fn logging() -> Vec<Row> {
     vec![
         Row(
             "log_min_duration_statement",
-            count(-1, 86_400_000, ParameterUnit::Milliseconds),
+            integer_with_unit(-1, 86_400_000, ParameterUnit::Milliseconds),
             "-1",
             RELOAD,
             slow_statement_help,
@@ -383,7 +383,7 @@ fn logging() -> Vec<Row> {
         ),
         Row(
             "log_temp_files",
-            count(-1, i32::MAX.into(), ParameterUnit::Kilobytes),
+            integer_with_unit(-1, i32::MAX.into(), ParameterUnit::Kilobytes),
             "-1",
             RELOAD,
             "Log temporary files larger than this, in kB; -1 turns it off",
@@ -391,7 +391,7 @@ fn logging() -> Vec<Row> {
         Row("log_checkpoints", BOOLEAN, "on", RELOAD, "Log checkpoints"),
         Row(
             "log_autovacuum_min_duration",
-            count(-1, i32::MAX.into(), ParameterUnit::Milliseconds),
+            integer_with_unit(-1, i32::MAX.into(), ParameterUnit::Milliseconds),
             "600000",
             RELOAD,
             autovacuum_help,

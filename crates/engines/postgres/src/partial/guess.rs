@@ -23,6 +23,12 @@ const PG_DEPEND: u32 = 2608;
 const PG_NAMESPACE: u32 = 2615;
 const PG_EXTENSION: u32 = 3079;
 
+/// The rows of `pg_database`, `pg_namespace` and `pg_class` begin with an OID and a name.
+const OID_OFFSET: usize = 0;
+const NAME_OFFSET: usize = 4;
+const RELNAMESPACE_OFFSET: usize = 68;
+const RELFILENODE_OFFSET: usize = 88;
+
 pub(super) struct PartialTarget {
     /// The name that the database has in the backup.
     pub database: String,
@@ -57,7 +63,7 @@ pub(super) fn next_files(
             continue;
         }
         let catalogues = Catalogues::read(data.join(format!("base/{database}")), wanted.major)?;
-        let needs = catalogues.needs(wanted.table.as_deref().filter(|_| is_wanted))?;
+        let needs = catalogues.needed_by_filenode(wanted.table.as_deref().filter(|_| is_wanted))?;
         // A file that `pg_class` does not know yet may be anything.
         let if_unknown = |filenode| !catalogues.classes.is_empty() || is_catalogue(filenode);
         chosen.extend(in_database.filter(|relation| {
@@ -76,7 +82,7 @@ fn is_catalogue(oid: u32) -> bool {
 }
 
 fn oid_and_name(row: Tuple) -> Option<(u32, String)> {
-    row.oid(0).zip(row.name(4))
+    row.oid(OID_OFFSET).zip(row.name(NAME_OFFSET))
 }
 
 /// One version of a row of `pg_class`.
@@ -91,6 +97,7 @@ struct Class {
 /// The catalogues of one database, as far as they were fetched.
 struct Catalogues {
     directory: PathBuf,
+    /// The filenodes from `pg_filenode.map`, by OID.
     mapped: BTreeMap<u32, u32>,
     classes: Vec<Class>,
 }
@@ -98,16 +105,16 @@ struct Catalogues {
 impl Catalogues {
     fn read(directory: PathBuf, major: u32) -> Result<Catalogues> {
         // Version 18 has added `relallfrozen`.
-        let relkind = if major >= 18 { 119 } else { 115 };
+        let relkind_offset = if major >= 18 { 119 } else { 115 };
         let mapped = filenode_map(&directory)?;
         let classes =
             scan(&directory, mapped.get(&PG_CLASS).copied().unwrap_or(PG_CLASS), |row| {
-                let is_sequence = row.byte(relkind)? == b'S';
+                let is_sequence = row.byte(relkind_offset)? == b'S';
                 Some(Class {
-                    oid: row.oid(0)?,
-                    name: row.name(4)?,
-                    schema: row.oid(68)?,
-                    filenode: row.oid(88)?,
+                    oid: row.oid(OID_OFFSET)?,
+                    name: row.name(NAME_OFFSET)?,
+                    schema: row.oid(RELNAMESPACE_OFFSET)?,
+                    filenode: row.oid(RELFILENODE_OFFSET)?,
                     is_sequence,
                 })
             })?;
@@ -129,7 +136,7 @@ impl Catalogues {
     }
 
     /// Returns for each known filenode whether it is needed.
-    fn needs(&self, table: Option<&str>) -> Result<BTreeMap<u32, bool>> {
+    fn needed_by_filenode(&self, table: Option<&str>) -> Result<BTreeMap<u32, bool>> {
         let always = self
             .classes
             .iter()
@@ -173,6 +180,7 @@ impl Catalogues {
     /// partitions and tables that inherit.
     fn with_dependants(&self, mut pending: Vec<u32>) -> Result<BTreeSet<u32>> {
         let mut dependants = BTreeMap::<u32, Vec<u32>>::new();
+        // The columns are `classid`, `objid`, `refclassid` and `refobjid`.
         for dependency in self
             .rows(PG_DEPEND, |row| Some((row.oid(0)?, row.oid(4)?, row.oid(12)?, row.oid(16)?)))?
         {

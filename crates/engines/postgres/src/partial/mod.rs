@@ -30,14 +30,14 @@ impl PartialRestores for Postgres {
     async fn choose_files(
         &self,
         node: &Node,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         subset: &RestoreSubset,
         omitted: &OmittedFiles,
     ) -> Result<BTreeSet<PathBuf>> {
         let database = database(node, subset);
         // The cluster's own database gets its present name only after recovery.
         let former_name =
-            facts.names.get("database").filter(|_| database == cluster_database(node));
+            metadata.names.get("database").filter(|_| database == cluster_database(node));
         let wanted = guess::PartialTarget {
             database: former_name.map_or(database, String::as_str).into(),
             table: subset.table.clone(),
@@ -72,7 +72,7 @@ impl PartialRestores for Postgres {
         subset: &RestoreSubset,
         omitted: &OmittedFiles,
     ) -> Result<BTreeSet<PathBuf>> {
-        needed::missing(node, database(node, subset), subset.table.as_deref(), omitted).await
+        needed::missing_files(node, database(node, subset), subset.table.as_deref(), omitted).await
     }
 }
 

@@ -3,7 +3,7 @@
 use super::relation::{FIRST_USER_OID, LARGE_OBJECTS, Relation};
 use crate::{
     connect::{connect_admin_by_name, sql},
-    extract::find::{FAMILY, Table, find_table, list_tables},
+    extract::find::{INHERITANCE_TREE, Table, find_table, list_tables},
     names::Name,
     reader::Reader,
 };
@@ -18,7 +18,7 @@ const ACTION: &str = "listing the files that are needed";
 
 /// Returns the omitted files that the table or database needs. One that does not exist needs none;
 /// the step that reads it reports the error.
-pub(super) async fn missing(
+pub(super) async fn missing_files(
     node: &Node,
     database: &str,
     table: Option<&str>,
@@ -51,7 +51,7 @@ pub(super) async fn missing(
 /// hypertable.
 fn paths_query() -> String {
     format!(
-        "WITH RECURSIVE own AS ({FAMILY}),
+        "WITH RECURSIVE own AS ({INHERITANCE_TREE}),
          referring (id) AS (
              SELECT conrelid
              FROM pg_constraint

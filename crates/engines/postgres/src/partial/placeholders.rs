@@ -11,11 +11,11 @@ use mainstay_drivers::{Result, files, partial::OmittedFiles};
 use mainstay_model::{Error, ErrorCode};
 use std::path::Path;
 
-const MARKER: &str = "mainstay_placeholders_";
+const MARKER_PREFIX: &str = "mainstay_placeholders_";
 
 pub(super) fn add(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     for database in databases(&relations(omitted)) {
-        files::create(data.join(format!("base/{database}/{MARKER}{database}")))?;
+        files::create(data.join(format!("base/{database}/{MARKER_PREFIX}{database}")))?;
     }
     for (path, size) in omitted {
         files::create(data.join(path))?.set_len(*size)?;
@@ -35,7 +35,7 @@ pub(super) fn remove(data: &Path, omitted: &OmittedFiles) -> Result<()> {
         for file in files::read_dir(directory.path())? {
             let name = file?.file_name();
             let path = Path::new("base").join(directory.file_name()).join(&name);
-            let marked = name.to_str().and_then(|name| name.strip_prefix(MARKER));
+            let marked = name.to_str().and_then(|name| name.strip_prefix(MARKER_PREFIX));
             if marked.is_some_and(|database| directory.file_name() != database) {
                 return Err(Error::conflict(
                     ErrorCode::NoExtract,

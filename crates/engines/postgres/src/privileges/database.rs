@@ -1,7 +1,7 @@
 //! Builds the statements that set the privileges inside one database. None of them reads a user's
 //! table or runs a user's function.
 
-use super::members::{READS, WRITES_LARGE_OBJECTS};
+use super::members::{LARGE_OBJECT_WRITER_ROLE, READ_DATA_ROLE};
 use crate::connect::literal;
 
 #[derive(Debug, Clone, Copy)]
@@ -85,7 +85,7 @@ fn missing_grants_query(schemas: &str, relations: &str) -> String {
     MISSING_GRANTS
         .replace("{schemas}", schemas)
         .replace("{relations}", relations)
-        .replace("{reads}", READS)
+        .replace("{reads}", READ_DATA_ROLE)
 }
 
 /// Returns the statements, each to be sent separately. The trigger comes before the grants, so that
@@ -95,12 +95,13 @@ pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
     let mut blocks = vec![
         LARGE_OBJECTS
             .replace("{is_limited}", &is_limited)
-            .replace("{writers}", WRITES_LARGE_OBJECTS),
+            .replace("{writers}", LARGE_OBJECT_WRITER_ROLE),
     ];
     if wanted.has_readers {
         let for_new_objects =
             missing_grants_query("n.oid = ANY (schemas)", "c.oid = ANY (relations)");
-        let body = ON_CREATE.replace("{missing}", &for_new_objects).replace("{reads}", READS);
+        let body =
+            ON_CREATE.replace("{missing}", &for_new_objects).replace("{reads}", READ_DATA_ROLE);
         blocks.push(INSTALL.replace("{body}", &literal(&body)));
         blocks.push(GRANT_ALL.replace("{missing}", &missing_grants_query("true", "true")));
     }

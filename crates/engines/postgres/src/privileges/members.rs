@@ -4,15 +4,15 @@ use crate::connect::literal;
 use mainstay_drivers::engine::Node;
 
 /// The role that reads every table, view and sequence, except the catalogues.
-pub(crate) const READS: &str = "mainstay_read_all_data";
+pub(crate) const READ_DATA_ROLE: &str = "mainstay_read_all_data";
 /// The predefined role that also reads the catalogues.
-pub(crate) const ALL_READS: &str = "pg_read_all_data";
+pub(crate) const PG_READ_ALL_DATA: &str = "pg_read_all_data";
 /// A role without privileges. It marks the read-only users, as the plan that a probe has may be out
 /// of date.
-pub(crate) const READ_ONLY: &str = "mainstay_read_only_users";
+pub(crate) const READ_ONLY_MARKER_ROLE: &str = "mainstay_read_only_users";
 /// The role that may write large objects. PostgreSQL cannot deny a privilege to one role, so all
 /// but the read-only users get it through this one.
-pub(crate) const WRITES_LARGE_OBJECTS: &str = "mainstay_write_large_objects";
+pub(crate) const LARGE_OBJECT_WRITER_ROLE: &str = "mainstay_write_large_objects";
 
 /// Serializes changes of memberships, as two transactions that add the same member would fail. The
 /// wait is limited, because any user can hold this lock.
@@ -96,10 +96,10 @@ END";
 
 fn with_names(template: &str) -> String {
     let names = [
-        ("{reads}", READS),
-        ("{all_reads}", ALL_READS),
-        ("{read_only}", READ_ONLY),
-        ("{large_objects}", WRITES_LARGE_OBJECTS),
+        ("{reads}", READ_DATA_ROLE),
+        ("{all_reads}", PG_READ_ALL_DATA),
+        ("{read_only}", READ_ONLY_MARKER_ROLE),
+        ("{large_objects}", LARGE_OBJECT_WRITER_ROLE),
         ("{inherits}", INHERITS),
         ("{may_set}", MAY_SET),
     ];
@@ -113,22 +113,22 @@ fn with_owner(template: &str, node: &Node) -> String {
 }
 
 /// Returns the statements that begin a transaction which changes memberships.
-pub(crate) fn create_roles() -> String {
+pub(crate) fn create_roles_sql() -> String {
     format!("{LOCK}; DO {}", literal(&with_names(CREATE_ROLES)))
 }
 
 /// Returns the statements that give the roles their members.
-pub(super) fn update_members(node: &Node) -> String {
-    format!("{}; DO {}", create_roles(), literal(&with_owner(UPDATE_MEMBERS, node)))
+pub(super) fn update_members_sql(node: &Node) -> String {
+    format!("{}; DO {}", create_roles_sql(), literal(&with_owner(UPDATE_MEMBERS, node)))
 }
 
-/// Returns a query for whether any role reads through [`READS`], and whether there are read-only
-/// users.
+/// Returns a query for whether any role reads through [`READ_DATA_ROLE`], and whether there are
+/// read-only users.
 pub(super) fn in_use_query(node: &Node) -> String {
     with_owner(IN_USE, node)
 }
 
-/// Returns the statements that revoke [`ALL_READS`] from all but replication users.
-pub(super) fn revoke_all_reads() -> String {
+/// Returns the statements that revoke [`PG_READ_ALL_DATA`] from all but replication users.
+pub(super) fn revoke_all_reads_sql() -> String {
     format!("{LOCK}; DO {}", literal(&with_names(REVOKE_ALL_READS)))
 }

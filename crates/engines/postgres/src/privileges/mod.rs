@@ -1,8 +1,8 @@
 //! Maintains users' privileges in every database, including databases that are created later.
 //!
 //! `pg_read_all_data` can also read all password verifiers, so only replication users have it.
-//! Other users are members of [`READS`], which is granted access to each table. If Mainstay's roles
-//! have no members, nothing is added to the databases.
+//! Other users are members of [`READ_DATA_ROLE`], which is granted access to each table. If
+//! Mainstay's roles have no members, nothing is added to the databases.
 
 mod database;
 mod members;
@@ -14,7 +14,10 @@ use crate::{
 };
 use database::RequiredPrivileges;
 use mainstay_drivers::{Result, engine::Node};
-pub(crate) use members::{ALL_READS, READ_ONLY, READS, WRITES_LARGE_OBJECTS, create_roles};
+pub(crate) use members::{
+    LARGE_OBJECT_WRITER_ROLE, PG_READ_ALL_DATA, READ_DATA_ROLE, READ_ONLY_MARKER_ROLE,
+    create_roles_sql,
+};
 
 const ACTION: &str = "updating the privileges of the users";
 
@@ -27,7 +30,7 @@ pub(crate) async fn ensure(node: &Node) -> Result<()> {
         return Ok(());
     }
     session.batch_execute(LOCK).await.map_err(sql(ACTION))?;
-    session.batch_execute(&members::update_members(node)).await.map_err(sql(ACTION))?;
+    session.batch_execute(&members::update_members_sql(node)).await.map_err(sql(ACTION))?;
     let row = session.query_one(&members::in_use_query(node), &[]).await.map_err(sql(ACTION))?;
     let wanted =
         RequiredPrivileges { has_readers: row.cell(0)?, has_read_only_users: row.cell(1)? };
@@ -35,7 +38,7 @@ pub(crate) async fn ensure(node: &Node) -> Result<()> {
     if wanted.has_readers || wanted.has_read_only_users || has_template_changed {
         update_all_databases(&session, node, wanted).await?;
     }
-    session.batch_execute(&members::revoke_all_reads()).await.map_err(sql(ACTION))
+    session.batch_execute(&members::revoke_all_reads_sql()).await.map_err(sql(ACTION))
 }
 
 /// Like [`ensure`], but only logs a failure, for callers whose own work is done. The periodic

@@ -1,8 +1,11 @@
 //! Judges the doubtful pages of a rewound node by the headers of the same pages on a verified node.
 //!
 //! The WAL has a full image of each page that has changed since the replay's start. So a page that
-//! the verified node has changed since then is right on the rewound node, or will be. Every other
+//! the verified node has changed since then is intact on the rewound node, or will be. Every other
 //! page must still have the content that it had at that start.
+//!
+//! The verified node is the *reference*. A page is *doubtful* if the scan after the rewind found it
+//! empty, invalid, or changed after the replay's start.
 
 use super::scan::{control_value, unless_missing};
 use crate::{
@@ -31,8 +34,8 @@ struct Flushed {
 
 #[derive(Debug, PartialEq)]
 enum Verdict {
-    Right,
-    Wrong,
+    Intact,
+    Damaged,
     Undecided,
 }
 
@@ -75,9 +78,9 @@ async fn judge_all(
         for page in doubts.pages {
             let reference_lsn = read_page_lsn(&data, &page.at)?;
             match judge(page.doubt, reference_lsn, doubts.replayed_from, flushed) {
-                Verdict::Right => {}
+                Verdict::Intact => {}
                 Verdict::Undecided => found.undecided.push(page),
-                Verdict::Wrong => {
+                Verdict::Damaged => {
                     found.wrong = Some(page);
                     break;
                 }
@@ -116,14 +119,14 @@ fn judge(
     flushed: Flushed,
 ) -> Verdict {
     let Some(reference_lsn) = reference_lsn.filter(|lsn| *lsn <= replayed_from) else {
-        return Verdict::Right;
+        return Verdict::Intact;
     };
     match doubt {
         // A page that was initialised but never used is not in the WAL, and has no LSN.
-        Doubt::Empty if reference_lsn == 0 => Verdict::Right,
-        Doubt::Empty => Verdict::Wrong,
-        Doubt::Changed(lsn) if lsn <= flushed.up_to => Verdict::Wrong,
-        Doubt::Invalid if flushed.is_after_scan => Verdict::Wrong,
+        Doubt::Empty if reference_lsn == 0 => Verdict::Intact,
+        Doubt::Empty => Verdict::Damaged,
+        Doubt::Changed(lsn) if lsn <= flushed.up_to => Verdict::Damaged,
+        Doubt::Invalid if flushed.is_after_scan => Verdict::Damaged,
         Doubt::Changed(_) | Doubt::Invalid => Verdict::Undecided,
     }
 }
@@ -133,22 +136,22 @@ mod tests {
     use super::*;
     use {
         Doubt::{Changed, Empty, Invalid},
-        Verdict::{Right, Undecided, Wrong},
+        Verdict::{Damaged, Intact, Undecided},
     };
 
     #[test]
     fn a_page_is_wrong_only_if_the_replay_does_not_replace_it() {
         for (doubt, reference_lsn, is_after_scan, expected) in [
-            (Invalid, Some(101), true, Right),
-            (Invalid, None, true, Right),
+            (Invalid, Some(101), true, Intact),
+            (Invalid, None, true, Intact),
             (Invalid, Some(100), false, Undecided),
-            (Invalid, Some(100), true, Wrong),
-            (Empty, Some(0), true, Right),
-            (Empty, Some(101), true, Right),
-            (Empty, Some(100), false, Wrong),
-            (Changed(150), Some(120), true, Right),
-            (Changed(150), Some(100), false, Wrong),
-            (Changed(150), Some(0), false, Wrong),
+            (Invalid, Some(100), true, Damaged),
+            (Empty, Some(0), true, Intact),
+            (Empty, Some(101), true, Intact),
+            (Empty, Some(100), false, Damaged),
+            (Changed(150), Some(120), true, Intact),
+            (Changed(150), Some(100), false, Damaged),
+            (Changed(150), Some(0), false, Damaged),
             (Changed(201), Some(100), true, Undecided),
         ] {
             let verdict = judge(doubt, reference_lsn, 100, Flushed { up_to: 200, is_after_scan });

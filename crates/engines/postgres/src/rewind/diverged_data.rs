@@ -50,7 +50,7 @@ WHERE c.oid >= 16384
 
 /// Fills `into` with all files of the old directory, which keeps those that it still needs. The
 /// writes to keep are in the relations `changed`, or anywhere if those are unknown.
-pub(super) async fn split(
+pub(super) async fn split_data_directory(
     server: &SingleUser,
     changed: Option<BTreeSet<PathBuf>>,
     into: &Path,

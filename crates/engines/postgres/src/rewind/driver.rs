@@ -1,4 +1,7 @@
 //! Implements `Rewinder`: runs the steps of a rewind in order.
+//!
+//! `old` is the former primary. The *fork* is the point at which the new primary's timeline left
+//! that of `old`.
 
 use super::{
     compare, diverged_data, lost_transactions, scan,
@@ -127,7 +130,7 @@ impl RewindPlan for PgRewindPlan {
                 let changed =
                     lost_transactions::changed_relations(old, self.fork, transaction, self.end)
                         .await;
-                diverged_data::split(&server, changed, into).await?;
+                diverged_data::split_data_directory(&server, changed, into).await?;
             }
         }
         server.remove_configuration().await?;

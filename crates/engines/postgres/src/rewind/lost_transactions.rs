@@ -1,4 +1,7 @@
 //! Finds the transactions that only the former primary has committed, by reading its WAL.
+//!
+//! `old` is the former primary. The *fork* is the point at which the new primary's timeline left
+//! that of `old`.
 
 use super::source::Fork;
 use crate::tools::{LONG_TIMEOUT, Tool, parse_lsn, waldump_range};
@@ -114,8 +117,8 @@ fn committed_transaction(line: &str) -> Option<u32> {
     }
 }
 
-/// Returns the first files of the relations in the default tablespace whose blocks the record
-/// changes.
+/// Returns the first files of the relations in the default tablespace (OID 1663) whose blocks the
+/// record changes.
 fn named_relations(line: &str) -> Vec<PathBuf> {
     let file = |rest: &str| Some(PathBuf::from("base").join(rest.split(' ').next()?));
     line.split(": rel 1663/").skip(1).filter_map(file).collect()

@@ -1,5 +1,8 @@
 //! Reads the pages of all tables and indexes of a rewound node while it runs, a part at a time.
 //! `pg_rewind` has replaced every other file.
+//!
+//! A page is *doubtful* if it is empty, has a wrong checksum, or has a later LSN than expected. It
+//! is then compared with the same page on a verified node.
 
 use crate::{
     capture::pages::{is_intact, is_new, page_lsn, segment_number},
@@ -25,10 +28,11 @@ use tokio::task::spawn_blocking;
 const READ_BYTES: u64 = 4 << 20;
 /// How many bytes are checked before a rewind.
 const RECENT_BYTES: u64 = 32 << 20;
-const CONTROL: &str = "global/pg_control";
-/// A part ends after this time, or at `PART_DOUBTS` doubtful pages, so that its reply stays small.
-const PART_TIME: Duration = Duration::from_secs(3);
-const PART_DOUBTS: usize = 4096;
+const CONTROL_FILE: &str = "global/pg_control";
+/// A part ends after this time, or at `MAX_PART_DOUBTS` doubtful pages, so that its reply stays
+/// small.
+const MAX_PART_TIME: Duration = Duration::from_secs(3);
+const MAX_PART_DOUBTS: usize = 4096;
 /// A page with a wrong checksum may have been read while the server wrote it.
 const REREADS: usize = 3;
 const REREAD_PAUSE: Duration = Duration::from_millis(2);
@@ -47,7 +51,7 @@ struct Scanner {
 pub(super) async fn scan(node: &Node, from: ScanPosition) -> Result<PageScan> {
     // The marker has the LSN at which the replay began after the rewind.
     let mark = unblocked::read_to_string(node.paths.data.join(UNVERIFIED_FILE)).await?;
-    let replayed_from = mark.parse::<u64>().map_err(|_| unreadable(UNVERIFIED_FILE))?;
+    let replayed_from = mark.parse::<u64>().map_err(|_| unreadable_file_error(UNVERIFIED_FILE))?;
     let scanner = Scanner::new(node, replayed_from).await?;
     spawn_blocking(move || scanner.read_part(&from)).await.map_err(Error::internal)?
 }
@@ -60,7 +64,7 @@ pub(super) async fn has_recent_change_after(old: &Node, end: u64) -> Result<bool
     spawn_blocking(move || scanner.has_recent_change()).await.map_err(Error::internal)?
 }
 
-fn unreadable(file: &str) -> Error {
+fn unreadable_file_error(file: &str) -> Error {
     Error::integrity(format!("its file {file} is not readable"))
 }
 
@@ -83,16 +87,16 @@ impl Scanner {
         let number = |key: &str| control_value(&control, key)?.parse::<u32>().ok();
         let page_bytes = number("Database block size")
             .filter(|bytes| bytes.is_power_of_two() && (1024..=32_768).contains(bytes))
-            .ok_or_else(|| unreadable(CONTROL))?;
-        let file_pages =
-            number("Blocks per segment of large relation").ok_or_else(|| unreadable(CONTROL))?;
+            .ok_or_else(|| unreadable_file_error(CONTROL_FILE))?;
+        let file_pages = number("Blocks per segment of large relation")
+            .ok_or_else(|| unreadable_file_error(CONTROL_FILE))?;
         let data = node.paths.data.clone();
         Ok(Scanner { data, page_bytes: page_bytes as usize, file_pages, max_lsn })
     }
 
     fn has_recent_change(&self) -> Result<bool> {
         // The WAL reaches the last checkpoint, so a newer page was written after that.
-        let checkpoint = files::metadata(self.data.join(CONTROL))?.modified()?;
+        let checkpoint = files::metadata(self.data.join(CONTROL_FILE))?.modified()?;
         let mut recent = vec![];
         for (file, number) in self.main_forks()? {
             let metadata = files::metadata(self.data.join(&file))?;
@@ -131,7 +135,8 @@ impl Scanner {
             let first_page = number.wrapping_mul(self.file_pages);
             let mut location = ScanPosition { file, offset };
             loop {
-                if started.elapsed() >= PART_TIME || scan.doubts.pages.len() >= PART_DOUBTS {
+                if started.elapsed() >= MAX_PART_TIME || scan.doubts.pages.len() >= MAX_PART_DOUBTS
+                {
                     scan.next = Some(location);
                     return Ok(scan);
                 }
@@ -184,7 +189,7 @@ impl Scanner {
     ) -> io::Result<u64> {
         let page_bytes = self.page_bytes as u64;
         let judge = |page: &[u8], offset: u64| {
-            self.doubt_about(page, first_page.wrapping_add((offset / page_bytes) as u32))
+            self.classify_page(page, first_page.wrapping_add((offset / page_bytes) as u32))
         };
         let pages = reader.read(location.offset..location.offset + READ_BYTES)?;
         let read = pages.len() as u64;
@@ -211,7 +216,7 @@ impl Scanner {
         Ok(read)
     }
 
-    fn doubt_about(&self, page: &[u8], number: u32) -> Option<Doubt> {
+    fn classify_page(&self, page: &[u8], number: u32) -> Option<Doubt> {
         if is_new(page) {
             let is_empty = page.iter().all(|byte| *byte == 0);
             return Some(if is_empty { Doubt::Empty } else { Doubt::Invalid });
@@ -272,8 +277,8 @@ mod tests {
         assert_eq!(scan.next, None);
         assert_eq!(scanner.read_part(&all[1].at).unwrap().doubts.pages, all[1..]);
 
-        write(CONTROL, &[]);
-        let control = std::fs::File::open(dir.path().join(CONTROL)).unwrap();
+        write(CONTROL_FILE, &[]);
+        let control = std::fs::File::open(dir.path().join(CONTROL_FILE)).unwrap();
         control.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         assert!(scanner.has_recent_change().unwrap());
         control.set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();

@@ -3,8 +3,11 @@
 //! A client's proof is its key, masked with a signature by the stored key of the server's verifier.
 //! So the login that was seen and the stored key together give the client's key, and neither alone
 //! does. The key exists only during a move.
+//!
+//! A `PinReason` says why a session cannot move to the new primary.
 
 use super::messages::{NodeExchange, UNTAGGED, message};
+use super::tags::{backend, frontend};
 use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use mainstay_drivers::sessions::{LOGIN_REFUSED, PinReason};
@@ -84,7 +87,7 @@ impl Login {
         node.send(&message(UNTAGGED, &[&self.startup])).await?;
         receive_auth_request(node).await?;
         node.send(&message(
-            b'p',
+            frontend::PASSWORD,
             &[
                 b"SCRAM-SHA-256\0",
                 &(client_first.len() as u32 + 3).to_be_bytes(),
@@ -104,14 +107,14 @@ impl Login {
             &format!("{client_first},{server_first},{client_final}"),
         );
         let client_final = format!("{client_final},p={}", BASE64_STANDARD.encode(proof));
-        node.send(&message(b'p', &[client_final.as_bytes()])).await?;
+        node.send(&message(frontend::PASSWORD, &[client_final.as_bytes()])).await?;
         self.exchange = vec![client_first, server_first, client_final];
         let mut cancel_key = vec![];
         loop {
             match node.receive().await? {
-                (b'R', _) => {}
-                (b'K', body) => cancel_key = body,
-                (b'Z', _) => return Ok(cancel_key),
+                (backend::AUTHENTICATION, _) => {}
+                (backend::BACKEND_KEY_DATA, body) => cancel_key = body,
+                (backend::READY_FOR_QUERY, _) => return Ok(cancel_key),
                 _ => return Err(LOGIN_REFUSED),
             }
         }
@@ -120,7 +123,7 @@ impl Login {
 
 async fn receive_auth_request(node: &mut NodeExchange<'_>) -> Result<Vec<u8>, PinReason> {
     let (tag, body) = node.receive().await?;
-    (tag == b'R').then_some(body).ok_or(LOGIN_REFUSED)
+    (tag == backend::AUTHENTICATION).then_some(body).ok_or(LOGIN_REFUSED)
 }
 
 /// XORs `bytes` with the client signature, which turns a key into a proof, and a proof into a key.

@@ -1,7 +1,10 @@
 //! Splits a byte stream into messages of the frontend/backend protocol, and builds the few that the
 //! gateway itself exchanges with a node. `postgres_protocol` cannot do either: it needs whole
 //! messages, and statements in UTF-8.
+//!
+//! A `PinReason` says why a session cannot move to the new primary.
 
+use super::tags::{backend, frontend};
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
 use mainstay_drivers::sessions::{Duplex, NO_ANSWER, PinReason, UNKNOWN_PROTOCOL};
@@ -78,20 +81,28 @@ pub(super) fn statement_messages(statement: &[u8], parameters: &[&[u8]]) -> Vec<
         .iter()
         .flat_map(|value| [&(value.len() as u32).to_be_bytes()[..], value].concat())
         .collect();
+    // Bind has the portal, the statement, no parameter formats, the values, and one result format:
+    // 1 for binary.
     let bind = message(
-        b'B',
+        frontend::BIND,
         &[b"\0", NAME, &[0; 2], &(parameters.len() as u16).to_be_bytes(), &values, &[0, 1, 0, 1]],
     );
-    let close = || message(b'C', &[b"S", NAME]);
-    [close(), message(b'P', &[NAME, statement, &[0; 3]]), bind, message(b'E', &[&[0; 5]]), close()]
-        .concat()
+    let close = || message(frontend::CLOSE, &[b"S", NAME]);
+    [
+        close(),
+        message(frontend::PARSE, &[NAME, statement, &[0; 3]]),
+        bind,
+        message(frontend::EXECUTE, &[&[0; 5]]),
+        close(),
+    ]
+    .concat()
 }
 
 /// The values of a row. NULL is an empty value.
 pub(super) type Row = Vec<Vec<u8>>;
 
 fn parse_row(body: &[u8]) -> Option<Row> {
-    let mut framed = BytesMut::from(&message(b'D', &[body])[..]);
+    let mut framed = BytesMut::from(&message(backend::DATA_ROW, &[body])[..]);
     let Ok(Some(Message::DataRow(row))) = Message::parse(&mut framed) else { return None };
     row.ranges()
         .map(|range| Ok(row.buffer()[range.unwrap_or_default()].to_vec()))
@@ -132,7 +143,12 @@ impl<'a> NodeExchange<'a> {
                 .ok_or("more than 16 MB of statements and functions")?;
             let mut body = vec![0; length.checked_sub(4).ok_or(UNKNOWN_PROTOCOL)?];
             self.node.read_exact(&mut body).await.map_err(|_| NO_ANSWER)?;
-            if !matches!(tag, b'N' | b'S' | b'v') {
+            if !matches!(
+                tag,
+                backend::NOTICE_RESPONSE
+                    | backend::PARAMETER_STATUS
+                    | backend::NEGOTIATE_PROTOCOL_VERSION
+            ) {
                 return Ok((tag, body));
             }
         }
@@ -144,14 +160,19 @@ impl<'a> NodeExchange<'a> {
         &mut self,
         messages: &[u8],
     ) -> Result<Result<NodeReply, Vec<u8>>, PinReason> {
-        self.send(&[messages, &message(b'S', &[])].concat()).await?;
+        self.send(&[messages, &message(frontend::SYNC, &[])].concat()).await?;
         let mut reply = NodeReply::default();
         let mut failure = None;
         loop {
             match self.receive().await? {
-                (b'D', body) => reply.rows.push(parse_row(&body).ok_or(UNKNOWN_PROTOCOL)?),
-                (b't' | b'T' | b'n', body) => reply.descriptions.push(body),
-                (b'E', body) => {
+                (backend::DATA_ROW, body) => {
+                    reply.rows.push(parse_row(&body).ok_or(UNKNOWN_PROTOCOL)?)
+                }
+                (
+                    backend::PARAMETER_DESCRIPTION | backend::ROW_DESCRIPTION | backend::NO_DATA,
+                    body,
+                ) => reply.descriptions.push(body),
+                (backend::ERROR_RESPONSE, body) => {
                     failure = Some(
                         body.split(|byte| *byte == 0)
                             .find_map(|field| field.strip_prefix(b"C"))
@@ -159,9 +180,17 @@ impl<'a> NodeExchange<'a> {
                             .to_vec(),
                     );
                 }
-                (b'1' | b'2' | b'3' | b'C', _) => {}
-                (b'Z', status) if status == b"I" => return Ok(failure.map_or(Ok(reply), Err)),
-                (b'A', _) => return Err("LISTEN"),
+                (
+                    backend::PARSE_COMPLETE
+                    | backend::BIND_COMPLETE
+                    | backend::CLOSE_COMPLETE
+                    | backend::COMMAND_COMPLETE,
+                    _,
+                ) => {}
+                (backend::READY_FOR_QUERY, status) if status == b"I" => {
+                    return Ok(failure.map_or(Ok(reply), Err));
+                }
+                (backend::NOTIFICATION_RESPONSE, _) => return Err("LISTEN"),
                 _ => return Err(UNKNOWN_PROTOCOL),
             }
         }

@@ -1,6 +1,8 @@
 //! Moves a session's settings and role. The values that the session has set are applied on the new
 //! primary. All settings, and the values that `RESET` returns to, must then be equal to those on
 //! the old primary.
+//!
+//! A `PinReason` says why a session cannot move to the new primary.
 
 use super::messages::{CANCELLED, NodeExchange, Row, statement_messages};
 use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
@@ -15,14 +17,14 @@ const TEMP_FILE_LIMIT: &[u8] = b"temp_file_limit";
 
 /// Turns off the settings that would cancel or slow the gateway's queries, and returns their
 /// previous values.
-const LIFT_LIMITS: &str = "
+const DISABLE_LIMITS: &str = "
 SELECT name, pg_catalog.current_setting(name), pg_catalog.set_config(name, '0', false)
 FROM pg_catalog.unnest(
     '{statement_timeout,lock_timeout,transaction_timeout,jit}'::pg_catalog.text[]
 ) AS name
 WHERE pg_catalog.current_setting(name, true) IS NOT NULL";
-/// The session's timeout still applies to [`LIFT_LIMITS`], so that is retried.
-const LIFT_ATTEMPTS: usize = 100;
+/// The session's timeout still applies to [`DISABLE_LIMITS`], so that is retried.
+const MAX_DISABLE_ATTEMPTS: usize = 100;
 /// Sets all limits in one statement, so that no timeout starts before it has ended. An empty value
 /// resets a setting.
 const SET_LIMITS: &str = "
@@ -53,13 +55,13 @@ WHERE pg_catalog.strpos(name, '.') > 0
     AND 'NO_SHOW_ALL' = ANY (pg_catalog.pg_settings_get_flags(name))";
 const ROLE: &str = "SELECT 'role', pg_catalog.current_setting('role'), pg_catalog.set_config('role', NULL, true), 'session'";
 
-/// The names and values of the settings that [`lift_limits`] has turned off.
+/// The names and values of the settings that [`disable_limits`] has turned off.
 #[derive(Default)]
 pub(super) struct Limits(BTreeMap<Vec<u8>, Vec<u8>>);
 
-pub(super) async fn lift_limits(node: &mut NodeExchange<'_>) -> Result<Limits, PinReason> {
-    for _ in 0..LIFT_ATTEMPTS {
-        match node.execute(&statement_messages(LIFT_LIMITS.as_bytes(), &[])).await? {
+pub(super) async fn disable_limits(node: &mut NodeExchange<'_>) -> Result<Limits, PinReason> {
+    for _ in 0..MAX_DISABLE_ATTEMPTS {
+        match node.execute(&statement_messages(DISABLE_LIMITS.as_bytes(), &[])).await? {
             // Any other reply belongs to a request of the client.
             Ok(reply)
                 if reply

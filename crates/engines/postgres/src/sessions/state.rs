@@ -1,10 +1,12 @@
 //! A session's server-side state between transactions: read from the old primary, recreated on the
 //! new one, and compared.
+//!
+//! A `PinReason` says why a session cannot move to the new primary.
 
 use super::{
     custom::{CustomParameters, SOURCES},
     messages::{NodeExchange, statement_messages},
-    settings::{Limits, SETTINGS_REASON, Settings, lift_limits},
+    settings::{Limits, SETTINGS_REASON, Settings, disable_limits},
     statements::Statements,
 };
 use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
@@ -52,7 +54,7 @@ impl State {
         if custom.has_seed {
             return Err("setseed");
         }
-        let limits = lift_limits(node).await?;
+        let limits = disable_limits(node).await?;
         if let Some(kind) = first_column(node, PINNING_STATE).await?.first() {
             return Err(PIN_REASONS
                 .into_iter()
@@ -69,7 +71,7 @@ impl State {
     }
 
     pub(super) async fn apply(self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
-        let defaults = lift_limits(node).await?;
+        let defaults = disable_limits(node).await?;
         self.settings.apply(node).await?;
         self.statements.apply(node).await?;
         self.limits.restore(node, &defaults).await

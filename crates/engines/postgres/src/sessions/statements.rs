@@ -1,8 +1,11 @@
 //! Moves a session's prepared statements. The client decodes rows by the description that it once
 //! got, and a server refuses to describe or run a statement whose result has changed since. So the
 //! old primary's description is the client's, and the new primary must give the same.
+//!
+//! A `PinReason` says why a session cannot move to the new primary.
 
 use super::messages::{NodeExchange, Row, message, statement_messages};
+use super::tags::frontend;
 use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
 
 pub(super) const STATEMENTS_REASON: PinReason = "prepared statements";
@@ -28,13 +31,16 @@ impl Statement {
             // The text is the whole query that had the PREPARE. If that has further statements, the
             // server refuses it without running any.
             true => statement_messages(&self.text, &[]),
-            false => message(b'P', &[&self.name, b"\0", &self.text, b"\0", &self.description[0]]),
+            false => message(
+                frontend::PARSE,
+                &[&self.name, b"\0", &self.text, b"\0", &self.description[0]],
+            ),
         }
     }
 }
 
 fn describe(name: &[u8]) -> Vec<u8> {
-    message(b'D', &[b"S", name, b"\0"])
+    message(frontend::DESCRIBE, &[b"S", name, b"\0"])
 }
 
 #[derive(Default)]

@@ -8,6 +8,7 @@ use mainstay_model::{Error, error::sanitize};
 pub(super) enum Command<'a> {
     /// A command that changes only what `psql` prints.
     Ignored,
+    /// `\restrict` (true) or `\unrestrict` (false).
     Restrict(bool),
     /// `\connect`, with the database as it is written. `None` stays in the same database.
     Connect(Option<&'a str>),

@@ -1,5 +1,4 @@
-//! Reports the statements that were skipped while loading a dump, with one sentence for each
-//! reason.
+//! Reports the statements that were skipped while loading a dump, with one note for each reason.
 
 use mainstay_model::text::pluralize;
 
@@ -24,7 +23,7 @@ impl Notes {
         }
     }
 
-    pub fn sentences(self) -> Vec<String> {
+    pub fn into_lines(self) -> Vec<String> {
         let format_note = |(reason, first, more): (String, String, u64)| match more {
             0 => format!("left out: {first} ({reason})"),
             _ => format!("left out: {first}, and {} ({reason})", pluralize(more, "more statement")),

@@ -1,4 +1,6 @@
 //! Classifies a dump's statement by its keywords, and decides whether to run, skip or only try it.
+//!
+//! An index is the position of a token. `words` are keywords, separated by spaces, in any case.
 
 use crate::console::Splitter;
 use mainstay_model::error::sanitize;
@@ -109,31 +111,32 @@ impl Statement {
     }
 
     /// Returns the index after `words`, if the tokens at `index` are those words.
-    fn after(&self, index: usize, words: &str) -> Option<usize> {
+    fn index_after(&self, index: usize, words: &str) -> Option<usize> {
         words.split(' ').try_fold(index, |index, word| {
             self.token(index).eq_ignore_ascii_case(word).then_some(index + 1)
         })
     }
 
-    fn skip(&self, index: usize, words: &str) -> usize {
-        self.after(index, words).unwrap_or(index)
+    /// Returns the index after `words` if they are at `index`, and otherwise `index`.
+    fn skip_optional(&self, index: usize, words: &str) -> usize {
+        self.index_after(index, words).unwrap_or(index)
     }
 
-    pub fn starts(&self, words: &str) -> bool {
-        self.after(0, words).is_some()
+    pub fn starts_with_words(&self, words: &str) -> bool {
+        self.index_after(0, words).is_some()
     }
 
     fn starts_any(&self, alternatives: &[&str]) -> bool {
-        alternatives.iter().any(|words| self.starts(words))
+        alternatives.iter().any(|words| self.starts_with_words(words))
     }
 
     /// Returns the index of the name, if the statement creates, alters, comments on or drops an
     /// object of this kind.
     fn name_index(&self, kind: &str) -> Option<usize> {
-        self.after(
+        self.index_after(
             ["CREATE", "ALTER", "DROP", "COMMENT ON"]
                 .iter()
-                .find_map(|verb| self.after(0, verb))?,
+                .find_map(|verb| self.index_after(0, verb))?,
             kind,
         )
     }
@@ -144,17 +147,17 @@ impl Statement {
         (0..self.tokens.len()).filter(move |&index| {
             depth += i64::from(self.token(index) == "(") - i64::from(self.token(index) == ")");
             depth == 0
-                && self.after(index, words).is_some()
+                && self.index_after(index, words).is_some()
                 && (index == 0 || self.token(index - 1) != ".")
         })
     }
 
-    fn has(&self, words: &'static str) -> bool {
+    fn has_words(&self, words: &'static str) -> bool {
         self.indexes_of(words).next().is_some()
     }
 
     /// Returns the name at this index with its schema, as it is written.
-    fn name(&self, index: usize) -> Option<&str> {
+    fn qualified_name_at(&self, index: usize) -> Option<&str> {
         let last = (index..).step_by(2).find(|index| self.token(index + 1) != ".")?;
         Some(&self.text[self.tokens.get(index)?.start..self.tokens.get(last)?.end])
     }
@@ -188,22 +191,27 @@ impl Statement {
     /// Decides what to do with the statement.
     pub fn action(&self, is_before_first_create: bool) -> DumpAction {
         let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.name_index(kind).is_some());
-        let only_drops = self.starts("ALTER") && self.has("DROP") && !self.has(",")
-            || is_before_first_create && self.calls("lo_unlink");
+        let only_drops =
+            self.starts_with_words("ALTER") && self.has_words("DROP") && !self.has_words(",")
+                || is_before_first_create && self.calls("lo_unlink");
         let languages =
             ["CREATE LANGUAGE", "CREATE PROCEDURAL LANGUAGE", "CREATE TRUSTED PROCEDURAL LANGUAGE"];
         match self.reason_to_skip() {
             Some(reason) => DumpAction::Skip(reason),
-            None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"]) || self.starts("SET") => {
+            None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"])
+                || self.starts_with_words("SET") =>
+            {
                 DumpAction::Try(ToleratedError::Unavailable)
             }
-            None if self.starts("DROP") || only_drops => DumpAction::Try(ToleratedError::Missing),
-            None if self.starts("CREATE SCHEMA") && self.tokens.len() <= 5
+            None if self.starts_with_words("DROP") || only_drops => {
+                DumpAction::Try(ToleratedError::Missing)
+            }
+            None if self.starts_with_words("CREATE SCHEMA") && self.tokens.len() <= 5
                 || self.starts_any(&languages) =>
             {
                 DumpAction::Try(ToleratedError::Exists)
             }
-            None if self.starts("COMMENT") || self.calls("setval") => {
+            None if self.starts_with_words("COMMENT") || self.calls("setval") => {
                 DumpAction::Try(ToleratedError::Foreign)
             }
             None => DumpAction::Run,
@@ -230,7 +238,7 @@ impl Statement {
             Some((reason, _)) => Some(reason),
             None if self.only_changes_owner() => Some(ACCOUNTS_REASON),
             None if is_set("default_tablespace", "") => Some(SERVER_REASON),
-            None if self.starts("ALTER DATABASE") && !self.sets_copied_setting() => {
+            None if self.starts_with_words("ALTER DATABASE") && !self.sets_copied_setting() => {
                 Some(DATABASE_REASON)
             }
             None if statistics.iter().any(|function| self.calls(function)) => {
@@ -243,10 +251,10 @@ impl Statement {
 
     /// Whether the statement ends with `OWNER TO` and a name, and does nothing else.
     fn only_changes_owner(&self) -> bool {
-        self.starts("ALTER")
+        self.starts_with_words("ALTER")
             && self.indexes_of("OWNER TO").any(|index| index + 3 == self.tokens.len())
-            && !self.has(",")
-            && !self.has("RENAME")
+            && !self.has_words(",")
+            && !self.has_words("RENAME")
     }
 
     /// Whether an `ALTER DATABASE` stores a setting that is copied. A source is read-only during
@@ -260,15 +268,18 @@ impl Statement {
             "default_transaction_read_only",
             REPLICATION_ROLE,
         ];
-        self.after(3, "SET").is_some_and(|index| {
+        self.index_after(3, "SET").is_some_and(|index| {
             !NOT_KEPT.contains(&self.value(index).to_ascii_lowercase().as_str())
         })
     }
 
     /// Returns the index of the first argument in `SELECT function(…)`.
     fn arguments_index(&self, function: &str) -> Option<usize> {
-        let index = self.skip(self.after(0, "SELECT")?, "* FROM");
-        self.after(self.after(self.skip(index, "pg_catalog ."), function)?, "(")
+        let index = self.skip_optional(self.index_after(0, "SELECT")?, "* FROM");
+        self.index_after(
+            self.index_after(self.skip_optional(index, "pg_catalog ."), function)?,
+            "(",
+        )
     }
 
     fn calls(&self, function: &str) -> bool {
@@ -289,9 +300,9 @@ impl Statement {
 
     /// Whether the statement creates a chunk, or guards or registers a hypertable.
     pub fn involves_hypertable(&self) -> bool {
-        self.starts("CREATE TABLE") && self.value(2) == "_timescaledb_internal"
-            || self.starts("CREATE TRIGGER") && self.value(2) == "ts_insert_blocker"
-            || self.starts("INSERT") && self.writes_hypertable_catalogue()
+        self.starts_with_words("CREATE TABLE") && self.value(2) == "_timescaledb_internal"
+            || self.starts_with_words("CREATE TRIGGER") && self.value(2) == "ts_insert_blocker"
+            || self.starts_with_words("INSERT") && self.writes_hypertable_catalogue()
     }
 
     pub fn writes_hypertable_catalogue(&self) -> bool {
@@ -302,28 +313,30 @@ impl Statement {
 
     /// Returns the name and the first value of a `SET`.
     pub fn setting(&self) -> Option<(String, String)> {
-        let index = self.skip(self.skip(self.after(0, "SET")?, "SESSION"), "LOCAL");
-        if let Some(value) = self.after(index, "NAMES") {
+        let index =
+            self.skip_optional(self.skip_optional(self.index_after(0, "SET")?, "SESSION"), "LOCAL");
+        if let Some(value) = self.index_after(index, "NAMES") {
             return Some(("client_encoding".into(), self.value(value)));
         }
-        let value = self.after(index + 1, "=").or_else(|| self.after(index + 1, "TO"))?;
+        let value =
+            self.index_after(index + 1, "=").or_else(|| self.index_after(index + 1, "TO"))?;
         Some((self.value(index), self.value(value)))
     }
 
     pub fn is_copy_from_stdin(&self) -> bool {
-        self.starts("COPY") && self.has("FROM STDIN")
+        self.starts_with_words("COPY") && self.has_words("FROM STDIN")
     }
 
     fn target_index(&self) -> Option<usize> {
         let index = ["INSERT INTO", "COPY", "UPDATE", "DELETE FROM"]
             .iter()
-            .find_map(|verb| self.after(0, verb))?;
-        Some(self.skip(index, "ONLY"))
+            .find_map(|verb| self.index_after(0, verb))?;
+        Some(self.skip_optional(index, "ONLY"))
     }
 
     /// Returns the table whose rows the statement writes.
-    pub fn target(&self) -> Option<&str> {
-        self.name(self.target_index()?)
+    pub fn written_table(&self) -> Option<&str> {
+        self.qualified_name_at(self.target_index()?)
     }
 
     /// Whether the statement writes a text that has a line end.
@@ -334,9 +347,11 @@ impl Statement {
 
     /// Parses `DISABLE TRIGGER ALL` or `ENABLE TRIGGER ALL`. Returns the table, whether the
     /// triggers are disabled, and the same statement with `TRIGGER USER`.
-    pub fn all_triggers(&self) -> Option<(&str, bool, String)> {
-        let table =
-            self.name(self.skip(self.skip(self.after(0, "ALTER TABLE")?, "IF EXISTS"), "ONLY"))?;
+    pub fn parse_trigger_all(&self) -> Option<(&str, bool, String)> {
+        let table = self.qualified_name_at(self.skip_optional(
+            self.skip_optional(self.index_after(0, "ALTER TABLE")?, "IF EXISTS"),
+            "ONLY",
+        ))?;
         let verb = self.indexes_of("TRIGGER ALL").last()?;
         let all = verb + 1..verb + 2;
         Some((table, self.value(verb - 1) == "disable", self.replace_tokens(&[all], "USER")))
@@ -344,7 +359,7 @@ impl Statement {
 
     /// Returns the name and the schema of the extension that the statement creates.
     pub fn extension(&self) -> Option<(String, Option<String>)> {
-        let index = self.skip(self.after(0, "CREATE EXTENSION")?, "IF NOT EXISTS");
+        let index = self.skip_optional(self.index_after(0, "CREATE EXTENSION")?, "IF NOT EXISTS");
         Some((
             self.value(index),
             self.indexes_of("SCHEMA").last().map(|index| self.value(index + 1)),
@@ -356,7 +371,7 @@ impl Statement {
         let spelled = |token: &str| {
             if token.starts_with('"') { token.into() } else { token.to_ascii_uppercase() }
         };
-        self.starts("CREATE POLICY").then(|| {
+        self.starts_with_words("CREATE POLICY").then(|| {
             (0..self.tokens.len())
                 .map(|index| spelled(self.token(index)))
                 .collect::<Vec<_>>()
@@ -366,9 +381,9 @@ impl Statement {
 
     /// Returns the text for the cluster, if the statement names the old database or the owner of a
     /// schema.
-    pub fn for_cluster(&self, database: &str) -> Option<String> {
+    pub fn rewrite_for_cluster(&self, database: &str) -> Option<String> {
         let owner = self
-            .starts("CREATE SCHEMA")
+            .starts_with_words("CREATE SCHEMA")
             .then(|| self.indexes_of("AUTHORIZATION").find(|index| *index > 2))
             .flatten();
         let (index, name) = self
@@ -382,7 +397,9 @@ impl Statement {
     /// Returns the `SET` clauses of the routine that the statement creates, each with the setting's
     /// name and its range of tokens.
     pub fn routine_settings(&self) -> Vec<(String, Range<usize>)> {
-        let kind = self.after(0, "CREATE").map(|index| self.value(self.skip(index, "OR REPLACE")));
+        let kind = self
+            .index_after(0, "CREATE")
+            .map(|index| self.value(self.skip_optional(index, "OR REPLACE")));
         if !matches!(kind.as_deref(), Some("function" | "procedure")) {
             return vec![];
         }
@@ -469,9 +486,9 @@ mod tests {
             drop((
                 statement.action(true),
                 statement.heading(),
-                statement.target(),
-                statement.all_triggers(),
-                statement.for_cluster("d"),
+                statement.written_table(),
+                statement.parse_trigger_all(),
+                statement.rewrite_for_cluster("d"),
             ));
         }
     }

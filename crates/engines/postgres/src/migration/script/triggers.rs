@@ -49,9 +49,9 @@ impl Triggers {
                  ),
                  current_setting('session_replication_role')";
         let next = statement
-            .target()
+            .written_table()
             .filter(|_| !self.disabled.is_empty())
-            .map(|table| (table.to_string(), statement.starts("COPY")));
+            .map(|table| (table.to_string(), statement.starts_with_words("COPY")));
         if next == self.last_write {
             return Ok(());
         }
