@@ -32,7 +32,7 @@ const STEPS_FILE: &str = "restore-steps.txt";
 /// The files and the metadata of one backup.
 pub(crate) struct CapturedFiles {
     pub items: BTreeMap<PathBuf, ChecksummedItem>,
-    pub facts: BackupMetadata,
+    pub metadata: BackupMetadata,
     /// Called after the files were read. It owns any lock or directory that must last until then.
     pub finish: Box<dyn FnMut() -> Result<()> + Send>,
 }
@@ -158,7 +158,8 @@ impl<E: BackupSource> AttachedEngine<E> {
 #[async_trait]
 impl<E: BackupSource> Backups for AttachedEngine<E> {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-        let CapturedFiles { mut items, facts, mut finish } = self.0.capture(node, progress).await?;
+        let CapturedFiles { mut items, metadata, mut finish } =
+            self.0.capture(node, progress).await?;
         let format_step = |(index, step): (usize, &RestoreStep)| {
             format!(
                 "\n# {}. {}\n# {}\n{}\n",
@@ -169,25 +170,29 @@ impl<E: BackupSource> Backups for AttachedEngine<E> {
             )
         };
         let steps: String =
-            self.0.restore_steps(&facts).iter().enumerate().map(format_step).collect();
+            self.0.restore_steps(&metadata).iter().enumerate().map(format_step).collect();
         items.insert(
             STEPS_FILE.into(),
             ChecksummedItem::Bytes(
                 format!("# Set DIR to the folder of this file.\n{steps}").into(),
             ),
         );
-        Ok(Box::new(ChecksummedSource::new(items, move || finish().map(|()| facts.clone()))))
+        Ok(Box::new(ChecksummedSource::new(items, move || finish().map(|()| metadata.clone()))))
     }
 
     fn caveat(&self) -> Option<&'static str> {
         Some(E::CAVEAT)
     }
 
-    async fn prepare_restore(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn prepare_restore(
+        &self,
+        _node: &Node,
+        _metadata: &BackupMetadata,
+    ) -> Result<Vec<Check>> {
         Err(self.manual_restore_error())
     }
 
-    async fn check_restore(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, _node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         Err(self.manual_restore_error())
     }
 

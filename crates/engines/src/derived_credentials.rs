@@ -11,10 +11,10 @@ use rcgen::{
 use serde_json::Value;
 
 /// The PKCS #8 bytes that precede the 32 bytes of an Ed25519 key.
-pub(crate) const ED25519: &[u8] =
+pub(crate) const ED25519_KEY_PREFIX: &[u8] =
     b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 /// The PKCS #8 bytes that precede the 32 bytes of a P-256 key.
-pub(crate) const P256: &[u8] =
+pub(crate) const P256_KEY_PREFIX: &[u8] =
     b"\x30\x41\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x27\x30\x25\x02\x01\x01\x04\x20";
 
 /// Returns the HMAC key that signs the cluster's tokens.
@@ -23,7 +23,7 @@ pub(crate) fn token_key(node: &Node) -> String {
 }
 
 /// Returns a JWT with these claims that is valid for five minutes.
-pub(crate) fn token(node: &Node, mut claims: Value) -> String {
+pub(crate) fn sign_token(node: &Node, mut claims: Value) -> String {
     claims["exp"] = (jiff::Timestamp::now().as_second() + 300).into();
     let signing_input = [r#"{"alg":"HS256","typ":"JWT"}"#, &claims.to_string()]
         .map(|part| URL_SAFE_NO_PAD.encode(part))
@@ -36,8 +36,8 @@ pub(crate) fn token(node: &Node, mut claims: Value) -> String {
 }
 
 /// Returns the cluster's CA certificate, and the node's certificate and key for `name`, in PEM.
-/// `key_prefix` is [`ED25519`] or [`P256`].
-pub(crate) fn certificates(
+/// `key_prefix` is [`ED25519_KEY_PREFIX`] or [`P256_KEY_PREFIX`].
+pub(crate) fn derive_certificates(
     node: &Node,
     name: &str,
     key_prefix: &[u8],
@@ -45,7 +45,7 @@ pub(crate) fn certificates(
     let derive_key = |key_prefix: &[u8], purpose: &str| {
         KeyPair::try_from([key_prefix, &derive_secret(node, purpose)].concat())
     };
-    let ca_key = derive_key(ED25519, "ca")?;
+    let ca_key = derive_key(ED25519_KEY_PREFIX, "ca")?;
     let leaf_key = derive_key(key_prefix, name)?;
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "nodes");

@@ -180,12 +180,12 @@ impl Api {
         if response.status.is_success() {
             Ok(response.body)
         } else {
-            Err(self.refused(action, &response))
+            Err(self.refusal_error(action, &response))
         }
     }
 
     /// Converts a response with an error status to an error.
-    pub fn refused(&self, action: &str, response: &JsonResponse) -> Error {
+    pub fn refusal_error(&self, action: &str, response: &JsonResponse) -> Error {
         let message =
             format!("{} refused while Mainstay was {action}: {}", self.name, response.reason());
         match response.status {

@@ -34,14 +34,19 @@ pub(crate) fn enabled_logins(node: &Node) -> Vec<Login<'_>> {
     logins
 }
 
-/// Returns the name of the user's second login. [`check_user`] refuses that name for other users.
-pub(crate) fn second_login(name: &str) -> String {
+/// Returns the name of the user's second login. [`validate_name_and_limits`] refuses that name for
+/// other users.
+pub(crate) fn second_login_name(name: &str) -> String {
     format!("{name}{SECOND_SUFFIX}")
 }
 
 /// Validates a user, except for its databases and keys. A valid name needs no escaping in a URL, in
 /// an HTTP login or as the name of an XML element. `title` is the engine's title.
-pub(crate) fn check_user(title: &str, reserved_names: &[&str], user: &DbUser) -> Result<()> {
+pub(crate) fn validate_name_and_limits(
+    title: &str,
+    reserved_names: &[&str],
+    user: &DbUser,
+) -> Result<()> {
     let name = user.name.as_str();
     if is_mainstay_name(name) || reserved_names.contains(&name) || name.ends_with(SECOND_SUFFIX) {
         return Err(reserved(name));
@@ -74,7 +79,7 @@ pub(crate) fn check_user(title: &str, reserved_names: &[&str], user: &DbUser) ->
 }
 
 /// Returns the warning that the server refuses the password of the user `name`.
-pub(crate) fn login_refused(node: &Node, name: &str) -> EngineWarning {
+pub(crate) fn login_refused_warning(node: &Node, name: &str) -> EngineWarning {
     let cluster = &node.plan.cluster_name;
     let rotate = if name == node.plan.accounts.user.user {
         ActionKind::RotateCredentials.on(cluster)
@@ -101,7 +106,7 @@ mod tests {
     }
 
     fn passes(user: &DbUser) -> bool {
-        check_user("etcd", &["root"], user).is_ok()
+        validate_name_and_limits("etcd", &["root"], user).is_ok()
     }
 
     #[test]

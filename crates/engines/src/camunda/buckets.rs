@@ -14,6 +14,10 @@ use std::{
     collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc, time::Duration,
 };
 
+const MAX_KEY_FILE_BYTES: u64 = 1 << 16;
+/// The permission bits of users other than the file's owner and group.
+const OTHERS_PERMISSIONS: u32 = 0o007;
+
 pub(super) const SCHEME: &str = "s3://";
 
 /// Opens a bucket. `location` is `BUCKET[/PATH]`, and comes from the setting `name`.
@@ -69,9 +73,9 @@ pub(super) fn open(
 fn read_key_file(path: &str) -> Result<(String, Secret), String> {
     let metadata = host_files::metadata(path)
         .ok()
-        .filter(|file| path.starts_with('/') && file.is_file() && file.len() < 1 << 16)
+        .filter(|file| path.starts_with('/') && file.is_file() && file.len() < MAX_KEY_FILE_BYTES)
         .ok_or("must be the full path of a small file on Mainstay's host")?;
-    if metadata.mode() & 0o007 != 0 {
+    if metadata.mode() & OTHERS_PERMISSIONS != 0 {
         return Err("is open to all users of the host; restrict it with chmod 600".into());
     }
     let format_error = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and at most one aws_session_token";
@@ -110,7 +114,9 @@ fn parse_credentials(text: &str) -> Option<(String, Secret)> {
 }
 
 /// Lists the bucket's objects as files, without their directories. This call blocks.
-pub(super) fn items(bucket: &Arc<dyn BucketReader>) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
+pub(super) fn list_items(
+    bucket: &Arc<dyn BucketReader>,
+) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
     let item = |(key, size): (String, u64)| {
         if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part))
         {

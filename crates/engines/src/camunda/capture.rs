@@ -11,7 +11,7 @@ use super::{
     exporting::ExportLock,
     is_safe_name, setting,
     steps::{BACKUP_ID, INDEX_PATTERNS, PARTITIONS, SNAPSHOT_NAMES},
-    stores::{Stores, check_partitions, check_shards, listing},
+    stores::{Stores, file_sizes, require_all_partitions, require_all_shards},
 };
 use crate::{
     attached::CapturedFiles,
@@ -67,7 +67,7 @@ pub(super) async fn capture(
     open_bucket: OpenBucket,
     progress: &Progress,
 ) -> Result<CapturedFiles> {
-    let lock = ExportLock::take(node)?.ok_or_else(|| {
+    let lock = ExportLock::try_acquire(node)?.ok_or_else(|| {
         Error::unavailable(
             ErrorCode::BackupRunning,
             "an earlier backup of this cluster is still ending",
@@ -79,7 +79,7 @@ pub(super) async fn capture(
     progress.start_phase("deleting the previous backup from Camunda's own stores");
     let id = reserve_backup_id(node, &components).await?;
     let attempt = BackupAttempt { components: &components, stores: &stores, progress, id };
-    let mut facts = new_backup_metadata(node);
+    let mut metadata = new_backup_metadata(node);
     let reports = async {
         lock.pause(node).await?;
         attempt.back_up().await
@@ -91,10 +91,10 @@ pub(super) async fn capture(
     let () = resumed?;
 
     let items = stores.items(Some(reports.zeebe_id)).await?;
-    let listed_files = listing(&items);
-    check_partitions(&listed_files, &reports.zeebe)?;
-    reports.snapshots().try_for_each(|snapshot| check_shards(&listed_files, snapshot))?;
-    fill_in_metadata(&mut facts, node, &components, &reports)?;
+    let listed_files = file_sizes(&items);
+    require_all_partitions(&listed_files, &reports.zeebe)?;
+    reports.snapshots().try_for_each(|snapshot| require_all_shards(&listed_files, snapshot))?;
+    fill_in_metadata(&mut metadata, node, &components, &reports)?;
     let finish = Box::new(move || {
         // The closure owns the lock, so that it is held until the files were read.
         let _lock = &lock;
@@ -104,13 +104,13 @@ pub(super) async fn capture(
                 "another program changed Camunda's backup stores while they were read",
             )
         };
-        if listing(&stores.items_blocking(Some(reports.zeebe_id))?) == listed_files {
+        if file_sizes(&stores.items_blocking(Some(reports.zeebe_id))?) == listed_files {
             Ok(())
         } else {
             Err(changed_error())
         }
     });
-    Ok(CapturedFiles { items, facts, finish })
+    Ok(CapturedFiles { items, metadata, finish })
 }
 
 /// Returns a backup ID above every ID that was ever used, even by a failed or deleted backup, and
@@ -148,7 +148,7 @@ impl BackupAttempt<'_> {
             Err(Error::failed(ErrorCode::ComponentFailed, format!("{title} {reason}")))
         };
         for application in applications {
-            application.start(id).await?;
+            application.start_backup(id).await?;
         }
         for application in applications {
             let report = self
@@ -177,12 +177,12 @@ impl BackupAttempt<'_> {
                 );
             }
         }
-        search.start(id).await?;
+        search.start_backup(id).await?;
         let name = SearchServer::records_name(id);
         let records = self
             .wait_for_report("the exported records", |_| search.report_if_complete(&name))
             .await?;
-        let zeebe_id = zeebe.start(id).await?;
+        let zeebe_id = zeebe.start_backup(id).await?;
         let report = self
             .wait_for_report(zeebe.title, |is_early| zeebe.report_if_complete(zeebe_id, is_early))
             .await?;
@@ -214,7 +214,7 @@ impl BackupAttempt<'_> {
                     .stores
                     .items(None)
                     .await
-                    .map_or(last_bytes, |items| listing(&items).values().sum());
+                    .map_or(last_bytes, |items| file_sizes(&items).values().sum());
                 if std::mem::replace(&mut last_bytes, bytes) != bytes {
                     last_growth = Instant::now();
                 }
@@ -249,7 +249,7 @@ fn indices_in(snapshots: &[Value]) -> Vec<&str> {
 
 /// Records what a manual restore needs: the version, the settings, and the names of all parts.
 fn fill_in_metadata(
-    facts: &mut BackupMetadata,
+    metadata: &mut BackupMetadata,
     node: &Node,
     components: &Components,
     reports: &ComponentReports,
@@ -257,12 +257,12 @@ fn fill_in_metadata(
     let version = elements(&reports.zeebe["details"])
         .map(|partition| text(&partition["brokerVersion"]))
         .find(|version| is_safe_name(version));
-    facts.engine_version = version.map_or(facts.engine_version.clone(), Into::into);
+    metadata.engine_version = version.map_or(metadata.engine_version.clone(), Into::into);
     let titles = components
         .all()
         .map(|component| component.title)
         .chain(reports.records.as_ref().map(|_| "exported records"));
-    facts.contents = Some(titles.collect::<Vec<_>>().join(", "));
+    metadata.contents = Some(titles.collect::<Vec<_>>().join(", "));
     let names: Vec<_> = reports.snapshots().map(|snapshot| text(&snapshot["snapshot"])).collect();
     let patterns = components.search.selection.patterns_to_delete(
         &indices_in(&reports.applications),
@@ -270,8 +270,8 @@ fn fill_in_metadata(
     )?;
     let settings =
         [URL_SETTING, SEARCH_URL, REPOSITORY, REPOSITORY_DIR, STORE_DIR, S3_URL, S3_REGION, S3_CA];
-    facts.names.extend(settings.map(|name| (name.into(), setting(node, name))));
-    facts.names.extend([
+    metadata.names.extend(settings.map(|name| (name.into(), setting(node, name))));
+    metadata.names.extend([
         (BACKUP_ID.into(), reports.zeebe_id.to_string()),
         (PARTITIONS.into(), elements(&reports.zeebe["details"]).count().to_string()),
         (SNAPSHOT_NAMES.into(), names.join(",")),

@@ -43,7 +43,7 @@ pub(super) struct SearchServer {
 }
 
 /// Returns a client for the management API whose URL is in the setting `url_setting`.
-pub(super) fn api(node: &Node, title: &str, url_setting: &str) -> Api {
+pub(super) fn management_api(node: &Node, title: &str, url_setting: &str) -> Api {
     let url = setting(node, url_setting);
     Api::new(&format!("{title} at {url}"), HttpTarget::Remote(url, None), String::new())
 }
@@ -52,10 +52,10 @@ impl Components {
     /// Finds the cluster's components. Fails if one is not set up for backups, or if a backup would
     /// miss some of the data.
     pub async fn find(node: &Node) -> Result<Components> {
-        let gateway = api(node, "Zeebe", URL_SETTING);
+        let gateway = management_api(node, "Zeebe", URL_SETTING);
         let is_unified = gateway.fetch(Method::GET, RUNTIME_PATH, None).await?.status != 404;
         if is_unified {
-            tenants::check_cluster(&gateway).await?;
+            tenants::require_one_tenant_in_cluster(&gateway).await?;
         }
         let has_history =
             is_unified && gateway.fetch(Method::GET, HISTORY_PATH, None).await?.status != 404;
@@ -75,7 +75,7 @@ impl Components {
             if (!has_history || title == "Optimize") && !setting(node, url_setting).is_empty() {
                 applications.push(Component {
                     title,
-                    api: api(node, title, url_setting),
+                    api: management_api(node, title, url_setting),
                     path: BACKUPS_PATH,
                 });
             }
@@ -122,7 +122,7 @@ impl Components {
                 .fetch(Method::DELETE, &path, None)
                 .await?;
             if !response.status.is_success() && response.status != 404 {
-                return Err(api.refused("deleting an earlier backup", &response));
+                return Err(api.refusal_error("deleting an earlier backup", &response));
             }
         }
         Ok(())
@@ -148,7 +148,7 @@ impl Component {
 
     /// Starts the component's backup, and returns the backup ID. With scheduled or continuous
     /// backups, Zeebe refuses `id`, and assigns an ID itself.
-    pub async fn start(&self, id: u64) -> Result<u64> {
+    pub async fn start_backup(&self, id: u64) -> Result<u64> {
         let response =
             self.api.fetch(Method::POST, self.path, Some(&json!({ "backupId": id }))).await?;
         if response.status.is_success() {
@@ -163,7 +163,7 @@ impl Component {
         response.body["backupId"]
             .as_u64()
             .filter(|_| response.status.is_success())
-            .ok_or_else(|| self.api.refused("starting its backup", &response))
+            .ok_or_else(|| self.api.refusal_error("starting its backup", &response))
     }
 
     /// Returns the backup's report, or `None` while the backup is in progress.
@@ -178,7 +178,7 @@ impl Component {
             _ if response.status == 404 && may_be_unknown || response.status.is_server_error() => {
                 Ok(None)
             }
-            "" => Err(self.api.refused("asking for its backup", &response)),
+            "" => Err(self.api.refusal_error("asking for its backup", &response)),
             state => {
                 let reason = Some(text(&response.body["failureReason"]))
                     .filter(|reason| !reason.is_empty())
@@ -272,7 +272,7 @@ impl SearchServer {
     }
 
     /// Starts the snapshot of the exported records.
-    pub async fn start(&self, id: u64) -> Result<()> {
+    pub async fn start_backup(&self, id: u64) -> Result<()> {
         let mut request =
             json!({ "indices": self.selection.records(), "include_global_state": false });
         if !self.is_opensearch {

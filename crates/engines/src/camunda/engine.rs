@@ -63,8 +63,8 @@ impl BackupSource for Camunda {
                             keeps trying to resume it";
             return Ok(Some(message.into()));
         }
-        let zeebe =
-            components::api(node, "Zeebe", URL_SETTING).with_timeout(Duration::from_millis(2500));
+        let zeebe = components::management_api(node, "Zeebe", URL_SETTING)
+            .with_timeout(Duration::from_millis(2500));
         zeebe
             .call("asking for its status", Method::GET, "/actuator/health", None)
             .await
@@ -72,7 +72,7 @@ impl BackupSource for Camunda {
     }
 
     async fn clean_up(&self, node: &Node) -> Result<()> {
-        match exporting::ExportLock::take(node)? {
+        match exporting::ExportLock::try_acquire(node)? {
             Some(lock) => lock.resume(node).await,
             // A backup is running, and resumes exporting itself.
             None => Ok(()),
@@ -102,7 +102,7 @@ impl AttachedBackups for Camunda {
             });
         }
         let components = Components::find(node).await?;
-        stores::check_repository(node, &components.search.description)?;
+        stores::validate_repository(node, &components.search.description)?;
         // A user is waiting, so the timeout is shorter than in a backup.
         let items = stores::Stores::for_node(node, self.open_bucket, Duration::from_secs(15))?
             .items(None)
@@ -113,11 +113,13 @@ impl AttachedBackups for Camunda {
         let newest = elements(&backups)
             .filter(|backup| backup["state"] == "COMPLETED")
             .max_by_key(|backup| backup["backupId"].as_u64());
-        newest.map_or(Ok(()), |backup| stores::check_partitions(&stores::listing(&items), backup))
+        newest.map_or(Ok(()), |backup| {
+            stores::require_all_partitions(&stores::file_sizes(&items), backup)
+        })
     }
 
-    fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep> {
-        steps::steps(facts)
+    fn restore_steps(&self, metadata: &BackupMetadata) -> Vec<RestoreStep> {
+        steps::restore_steps(metadata)
     }
 
     fn retention_count(&self) -> Option<u32> {

@@ -5,7 +5,7 @@
 //! running backup holds a file lock, which the kernel releases if the process dies. If the marker
 //! exists and nobody holds the lock, the probe reports a problem.
 
-use super::components::api;
+use super::components::management_api;
 use mainstay_drivers::{Result, attached::URL_SETTING, engine::Node, files};
 use mainstay_engine_support::{private_file, remove_file};
 use mainstay_model::{Error, ErrorCode};
@@ -21,7 +21,7 @@ fn marker_path(node: &Node) -> PathBuf {
 
 /// Whether an interrupted backup may have left exporting paused.
 pub(super) fn is_left_paused(node: &Node) -> Result<bool> {
-    Ok(files::exists(marker_path(node)) && ExportLock::take(node)?.is_some())
+    Ok(files::exists(marker_path(node)) && ExportLock::try_acquire(node)?.is_some())
 }
 
 /// The file lock whose holder may pause and resume exporting.
@@ -31,7 +31,7 @@ pub(super) struct ExportLock {
 
 impl ExportLock {
     /// Takes the lock, or returns `None` if it is held already.
-    pub fn take(node: &Node) -> Result<Option<ExportLock>> {
+    pub fn try_acquire(node: &Node) -> Result<Option<ExportLock>> {
         let file = files::open(&node.paths.data)?;
         match file.try_lock() {
             Ok(()) => Ok(Some(ExportLock { _locked: file })),
@@ -58,7 +58,7 @@ impl ExportLock {
 /// Calls the exporting endpoint. The HTTP status is 200 even for a failure, and the body has the
 /// real status.
 async fn call_exporting(node: &Node, action: &str, verb: &str) -> Result<()> {
-    let zeebe = api(node, "Zeebe", URL_SETTING);
+    let zeebe = management_api(node, "Zeebe", URL_SETTING);
     let response = zeebe.fetch(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
     match response.status.as_u16() {
         204 => Ok(()),
@@ -75,6 +75,6 @@ async fn call_exporting(node: &Node, action: &str, verb: &str) -> Result<()> {
                 format!("{} refused while Mainstay was {action}: {reason}", zeebe.name),
             ))
         }
-        _ => Err(zeebe.refused(action, &response)),
+        _ => Err(zeebe.refusal_error(action, &response)),
     }
 }

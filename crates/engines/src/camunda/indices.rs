@@ -49,7 +49,7 @@ impl IndexSelection {
         let own_indices: Vec<&str> = indices
             .iter()
             .map(String::as_str)
-            .filter(|index| !selects(&self.others, index))
+            .filter(|index| !is_selected_by(&self.others, index))
             .collect();
         for index in &own_indices {
             match guess_owner(index) {
@@ -65,7 +65,7 @@ impl IndexSelection {
                         reason + ", which the backup would lack",
                     );
                 }
-                Some(Owner::Records) if !selects(&self.records, index) => {
+                Some(Owner::Records) if !is_selected_by(&self.records, index) => {
                     let reason = format!(
                         "does not match {}, so the backup would lack these exported records",
                         sanitize(index)
@@ -79,9 +79,9 @@ impl IndexSelection {
             }
         }
         for pattern in self.records.split(',').filter(|pattern| !pattern.starts_with('-')) {
-            let mut matching = own_indices
-                .iter()
-                .filter(|index| matches(pattern, index) && selects(&self.records, index));
+            let mut matching = own_indices.iter().filter(|index| {
+                matches_pattern(pattern, index) && is_selected_by(&self.records, index)
+            });
             let Some(first) = matching.next() else {
                 // From 8.8 on, a cluster without Optimize needs no exported records.
                 if pattern == DEFAULT_RECORD_INDICES {
@@ -113,17 +113,16 @@ impl IndexSelection {
         applications: &[&str],
         records: &[&str],
     ) -> Result<BTreeSet<String>> {
-        if let Some(index) = applications.iter().find(|index| selects(&self.others, index)) {
+        if let Some(index) = applications.iter().find(|index| is_selected_by(&self.others, index)) {
             return Err(Error::invalid(
                 &format!("settings.{OTHER_INDICES}"),
                 format!("matches {}, which is this cluster's own", sanitize(index)),
             ));
         }
         let default_record_index = DEFAULT_RECORD_INDICES.replace('*', "_");
-        let records = records
-            .iter()
-            .copied()
-            .chain(Some(&*default_record_index).filter(|index| selects(&self.records(), index)));
+        let records = records.iter().copied().chain(
+            Some(&*default_record_index).filter(|index| is_selected_by(&self.records(), index)),
+        );
         let mut patterns: BTreeSet<_> = records
             .map(|index| {
                 index.split_once('_').map_or(index.into(), |(prefix, _)| format!("{prefix}_*"))
@@ -139,7 +138,7 @@ impl IndexSelection {
             );
         }
         for index in applications {
-            if !patterns.iter().any(|pattern| matches(pattern, index)) {
+            if !patterns.iter().any(|pattern| matches_pattern(pattern, index)) {
                 patterns.insert(
                     index
                         .rsplit_once('_')
@@ -193,15 +192,15 @@ fn guess_owner(index: &str) -> Option<Owner> {
 
 /// Whether a comma-separated list of patterns selects the index. A pattern with a leading `-`
 /// excludes indices that earlier patterns have selected.
-fn selects(patterns: &str, index: &str) -> bool {
+fn is_selected_by(patterns: &str, index: &str) -> bool {
     patterns.split(',').fold(false, |selected, pattern| match pattern.strip_prefix('-') {
-        Some(excluded) => selected && !matches(excluded, index),
-        None => selected || matches(pattern, index),
+        Some(excluded) => selected && !matches_pattern(excluded, index),
+        None => selected || matches_pattern(pattern, index),
     })
 }
 
 /// Whether the index's name matches one pattern with `*` wildcards.
-fn matches(pattern: &str, index: &str) -> bool {
+fn matches_pattern(pattern: &str, index: &str) -> bool {
     let Some((head, last)) = pattern.rsplit_once('*') else { return pattern == index };
     let mut parts = head.split('*');
     let inside = parts.next().and_then(|first| index.strip_prefix(first)?.strip_suffix(last));
@@ -299,7 +298,8 @@ mod tests {
         let patterns = selection("acme_*", "")
             .patterns_to_delete(&applications, &["acme_job_8.8.0_2025-06-03"])
             .unwrap();
-        let is_deleted = |index: &&str| patterns.iter().any(|pattern| matches(pattern, index));
+        let is_deleted =
+            |index: &&str| patterns.iter().any(|pattern| matches_pattern(pattern, index));
         let later = [
             "acme-operate-list-view-8.3.0_2025-07-01",
             "acme-o-process-instance-new_v8",
@@ -349,7 +349,8 @@ mod tests {
         for _ in 0..20_000 {
             let pattern = word(&['a', 'é', '*']);
             let index = word(&['a', 'é']);
-            let is_match = matches(&String::from_iter(&pattern), &String::from_iter(&index));
+            let is_match =
+                matches_pattern(&String::from_iter(&pattern), &String::from_iter(&index));
             assert_eq!(is_match, by_definition(&pattern, &index), "{pattern:?} {index:?}");
         }
     }

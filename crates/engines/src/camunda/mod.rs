@@ -19,6 +19,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::engine::Parameter;
 
+// The names of the cluster's settings, which `parameters` describes.
 const STORE_DIR: &str = "store_dir";
 const SEARCH_URL: &str = "search_url";
 const SEARCH_CA: &str = "search_ca_file";

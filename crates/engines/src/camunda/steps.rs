@@ -19,13 +19,13 @@ pub(super) const INDEX_PATTERNS: &str = "index_patterns";
 const LEGACY_INDEX_PATTERNS: &str = "indices";
 
 /// Returns a value from the backup's `names` without a trailing slash, or else an empty text.
-fn recorded<'a>(facts: &'a BackupMetadata, key: &str) -> &'a str {
-    facts.names.get(key).map_or("", |value| value.trim_end_matches('/'))
+fn recorded_value<'a>(metadata: &'a BackupMetadata, key: &str) -> &'a str {
+    metadata.names.get(key).map_or("", |value| value.trim_end_matches('/'))
 }
 
-pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
-    let value = |key: &str| recorded(facts, key);
-    let version = &facts.engine_version;
+pub(super) fn restore_steps(metadata: &BackupMetadata) -> Vec<RestoreStep> {
+    let value = |key: &str| recorded_value(metadata, key);
+    let version = &metadata.engine_version;
     let partitions = value(PARTITIONS);
     let prepare = RestoreStep::new(
         "Prepare the cluster, then stop Camunda",
@@ -57,29 +57,31 @@ pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
     vec![
         checksum_step(),
         prepare,
-        copy_files_back(facts),
-        delete_indices(facts),
-        restore_snapshots(facts),
+        copy_files_step(metadata),
+        delete_indices_step(metadata),
+        restore_snapshots_step(metadata),
         brokers,
         start,
     ]
 }
 
-fn curl(method: &str, path: &str) -> String {
+fn curl_command(method: &str, path: &str) -> String {
     format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", shell_quote(path))
 }
 
 /// Returns the step that copies the files into both stores. It deletes only the repository's
 /// `index-N` files, which list the snapshots, because the search server would use the newest one.
-fn copy_files_back(facts: &BackupMetadata) -> RestoreStep {
-    let is_bucket = |store: &str| recorded(facts, store).starts_with(buckets::SCHEME);
+fn copy_files_step(metadata: &BackupMetadata) -> RestoreStep {
+    let is_bucket = |store: &str| recorded_value(metadata, store).starts_with(buckets::SCHEME);
     let options = [("--endpoint-url", S3_URL), ("--region", S3_REGION), ("--ca-bundle", S3_CA)];
-    let options = options.iter().filter(|(_, key)| !recorded(facts, key).is_empty());
+    let options = options.iter().filter(|(_, key)| !recorded_value(metadata, key).is_empty());
     let aws_options: String = options
-        .map(|(option, key)| format!(" {option} {}", shell_quote(recorded(facts, key))))
+        .map(|(option, key)| format!(" {option} {}", shell_quote(recorded_value(metadata, key))))
         .collect();
-    let copy = |from: &str, store: &str| match shell_quote(&format!("{}/", recorded(facts, store)))
-    {
+    let copy = |from: &str, store: &str| match shell_quote(&format!(
+        "{}/",
+        recorded_value(metadata, store)
+    )) {
         to if is_bucket(store) => {
             format!("aws{aws_options} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}")
         }
@@ -87,22 +89,25 @@ fn copy_files_back(facts: &BackupMetadata) -> RestoreStep {
             "cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"
         ),
     };
-    let delete_index_files = match shell_quote(&format!("{}/", recorded(facts, REPOSITORY_DIR))) {
+    let delete_index_files = match shell_quote(&format!(
+        "{}/",
+        recorded_value(metadata, REPOSITORY_DIR)
+    )) {
         repository if is_bucket(REPOSITORY_DIR) => format!(
             "aws{aws_options} s3 rm --recursive --only-show-errors {repository} --exclude '*' --include 'index-*'"
         ),
         repository => format!("find {repository} -maxdepth 1 -name 'index-*' -delete"),
     };
-    let repository_path = format!("/_snapshot/{}", recorded(facts, REPOSITORY));
+    let repository_path = format!("/_snapshot/{}", recorded_value(metadata, REPOSITORY));
     let commands = [
-        format!("SEARCH={} LOGIN=''", shell_quote(recorded(facts, SEARCH_URL))),
-        curl("GET", &repository_path)
+        format!("SEARCH={} LOGIN=''", shell_quote(recorded_value(metadata, SEARCH_URL))),
+        curl_command("GET", &repository_path)
             + " | sed 's/^{\"[^\"]*\"://; s/}$//; s/\"uuid\":\"[^\"]*\",//' > \"$DIR/repository.json\"",
-        curl("DELETE", &repository_path),
+        curl_command("DELETE", &repository_path),
         delete_index_files,
         copy(SNAPSHOTS_DIR, REPOSITORY_DIR),
         copy(ZEEBE_DIR, STORE_DIR),
-        curl("PUT", &repository_path)
+        curl_command("PUT", &repository_path)
             + " -H 'Content-Type: application/json' -d @\"$DIR/repository.json\"",
     ];
     let key_note = if is_bucket(STORE_DIR) || is_bucket(REPOSITORY_DIR) {
@@ -117,11 +122,11 @@ fn copy_files_back(facts: &BackupMetadata) -> RestoreStep {
     RestoreStep::new("Put the files back into Camunda's stores", text, commands)
 }
 
-fn delete_indices(facts: &BackupMetadata) -> RestoreStep {
-    let (patterns, warning) = match facts.names.get(INDEX_PATTERNS) {
+fn delete_indices_step(metadata: &BackupMetadata) -> RestoreStep {
+    let (patterns, warning) = match metadata.names.get(INDEX_PATTERNS) {
         Some(patterns) => (patterns.as_str(), ""),
         None => (
-            recorded(facts, LEGACY_INDEX_PATTERNS),
+            recorded_value(metadata, LEGACY_INDEX_PATTERNS),
             " For this older backup, the list may have indices of other installations on the same server.",
         ),
     };
@@ -134,10 +139,14 @@ fn delete_indices(facts: &BackupMetadata) -> RestoreStep {
     let choices: Vec<String> =
         patterns.split(',').map(|pattern| pattern.chars().map(to_regex).collect()).collect();
     let filter = shell_quote(&format!("$1 ~ /^({})$/ {{ print $1 }}", choices.join("|")));
-    let list =
-        format!("{} | awk {filter} | tee \"$DIR/indices\"", curl("GET", "/_cat/indices?h=index"));
-    let delete =
-        format!("for index in $(cat \"$DIR/indices\"); do {}\"$index\"; done", curl("DELETE", "/"));
+    let list = format!(
+        "{} | awk {filter} | tee \"$DIR/indices\"",
+        curl_command("GET", "/_cat/indices?h=index")
+    );
+    let delete = format!(
+        "for index in $(cat \"$DIR/indices\"); do {}\"$index\"; done",
+        curl_command("DELETE", "/")
+    );
     let text = format!(
         "All changes since the backup are lost. The first command lists the indices in $DIR/indices, and the second deletes them. In \
          between, remove any line that is not this cluster's.{warning}"
@@ -145,17 +154,17 @@ fn delete_indices(facts: &BackupMetadata) -> RestoreStep {
     RestoreStep::new("Delete Camunda's indices", text, [list, delete])
 }
 
-fn restore_snapshots(facts: &BackupMetadata) -> RestoreStep {
+fn restore_snapshots_step(metadata: &BackupMetadata) -> RestoreStep {
     let restore = |name| {
-        curl(
+        curl_command(
             "POST",
             &format!(
                 "/_snapshot/{}/{name}/_restore?wait_for_completion=true",
-                recorded(facts, REPOSITORY)
+                recorded_value(metadata, REPOSITORY)
             ),
         )
     };
-    let names = recorded(facts, SNAPSHOT_NAMES).split(',').filter(|name| !name.is_empty());
+    let names = recorded_value(metadata, SNAPSHOT_NAMES).split(',').filter(|name| !name.is_empty());
     RestoreStep::new(
         "Restore every snapshot",
         "Each answer must have \"failed\":0.",

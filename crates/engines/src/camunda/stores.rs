@@ -24,6 +24,9 @@ use std::{
     time::Duration,
 };
 
+/// The mode bit of a directory that all users share, such as `/tmp`.
+const STICKY_BIT: u32 = 0o1000;
+
 /// The names of the stores' directories in a backup.
 pub(super) const ZEEBE_DIR: &str = "zeebe";
 pub(super) const SNAPSHOTS_DIR: &str = "snapshots";
@@ -82,7 +85,7 @@ impl Stores {
         for (name, store) in &self.0 {
             let mut store_items = match store {
                 Store::Directory(dir) => list_tree(dir)?,
-                Store::Bucket(bucket) => buckets::items(bucket)?,
+                Store::Bucket(bucket) => buckets::list_items(bucket)?,
             };
             store_items.retain(|path, _| {
                 *name != ZEEBE_DIR
@@ -118,7 +121,7 @@ impl Stores {
     }
 }
 
-pub(super) fn listing(items: &Items) -> Listing {
+pub(super) fn file_sizes(items: &Items) -> Listing {
     let size = |item: &ChecksummedItem| {
         if let ChecksummedItem::File { size, .. } | ChecksummedItem::Remote { size, .. } = item {
             Some(*size)
@@ -130,8 +133,8 @@ pub(super) fn listing(items: &Items) -> Listing {
 }
 
 /// Fails unless the store has a manifest for every partition of this Zeebe backup.
-pub(super) fn check_partitions(files: &Listing, report: &Value) -> Result<()> {
-    tenants::check_backup(report)?;
+pub(super) fn require_all_partitions(files: &Listing, report: &Value) -> Result<()> {
+    tenants::require_one_tenant_in_backup(report)?;
     let id = &report["backupId"];
     let manifests = || {
         files.keys().filter(|path| path.starts_with(ZEEBE_DIR) && path.ends_with("manifest.json"))
@@ -153,7 +156,7 @@ pub(super) fn check_partitions(files: &Listing, report: &Value) -> Result<()> {
 
 /// Fails unless the repository has the snapshot's files: one for the snapshot, and one for each
 /// shard.
-pub(super) fn check_shards(files: &Listing, snapshot: &Value) -> Result<()> {
+pub(super) fn require_all_shards(files: &Listing, snapshot: &Value) -> Result<()> {
     let file = format!("snap-{}.dat", text(&snapshot["uuid"]));
     let name = sanitize(text(&snapshot["snapshot"]));
     let file_count = files
@@ -172,7 +175,7 @@ pub(super) fn check_shards(files: &Listing, snapshot: &Value) -> Result<()> {
 
 /// Fails if the search server's description of the repository shows that Mainstay cannot read it at
 /// `repository_dir`.
-pub(super) fn check_repository(node: &Node, repository: &Value) -> Result<()> {
+pub(super) fn validate_repository(node: &Node, repository: &Value) -> Result<()> {
     let configured = setting(node, REPOSITORY_DIR);
     let kind = text(&repository["type"]);
     let settings = &repository["settings"];
@@ -204,7 +207,7 @@ fn permitted_directory(node: &Node, name: &str) -> Result<PathBuf> {
     }
     let dir = host_files::canonicalize(&dir)
         .map_err(|e| invalid(format!("{} cannot be read: {e}", dir.display())))?;
-    if host_files::metadata(&dir)?.mode() & 0o1000 != 0 {
+    if host_files::metadata(&dir)?.mode() & STICKY_BIT != 0 {
         return Err(invalid(format!(
             "{} is shared by all users; give Camunda a directory of its own",
             dir.display()

@@ -9,18 +9,18 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Fails if the cluster's topology lists several tenants. If a cluster hides its topology,
-/// [`check_backup`] finds them.
-pub(super) async fn check_cluster(gateway: &Api) -> Result<()> {
+/// [`require_one_tenant_in_backup`] finds them.
+pub(super) async fn require_one_tenant_in_cluster(gateway: &Api) -> Result<()> {
     let response = gateway.fetch(Method::GET, "/actuator/cluster", None).await?;
     if response.status.is_server_error() {
-        return Err(gateway.refused("asking for its physical tenants", &response));
+        return Err(gateway.refusal_error("asking for its physical tenants", &response));
     }
     if lists_several_tenants(&response.body) { Err(several_tenants_error()) } else { Ok(()) }
 }
 
 /// Fails if Zeebe's backup report covers several tenants. Each tenant numbers its partitions from
 /// 1.
-pub(super) fn check_backup(report: &Value) -> Result<()> {
+pub(super) fn require_one_tenant_in_backup(report: &Value) -> Result<()> {
     let mut numbers = BTreeSet::new();
     let has_duplicate = elements(&report["details"])
         .filter_map(|partition| partition["partitionId"].as_u64())
@@ -55,7 +55,7 @@ mod tests {
             let details: Vec<Value> = numbers.iter().map(|n| json!({ "partitionId": n })).collect();
             json!({ "details": details })
         };
-        assert!(check_backup(&report(&[1, 2, 3])).is_ok());
-        assert!(check_backup(&report(&[1, 2, 1])).is_err());
+        assert!(require_one_tenant_in_backup(&report(&[1, 2, 3])).is_ok());
+        assert!(require_one_tenant_in_backup(&report(&[1, 2, 1])).is_err());
     }
 }

@@ -24,7 +24,7 @@ pub(super) type Rows = Vec<Vec<String>>;
 
 /// Returns a client for the node's HTTP interface with this login.
 pub(super) async fn api(node: &Node, user: &str, password: &Secret) -> Result<Api> {
-    let address = (netns::address(node), config::port(node)).into();
+    let address = (netns::address(node), config::http_port(node)).into();
     let target = if node.exposure == Exposure::Served {
         HttpTarget::Tcp(address)
     } else {
@@ -39,7 +39,7 @@ async fn query(api: &Api, action: &str, sql: &str, settings: &str) -> Result<Row
     let path = format!("/?default_format=JSONCompactStrings&wait_end_of_query=1{settings}");
     let response = api.fetch(Method::POST, &path, Some(&sql.into())).await?;
     if !response.status.is_success() || response.body.get("exception").is_some() {
-        return Err(api.refused(action, &response));
+        return Err(api.refusal_error(action, &response));
     }
     Ok(elements(&response.body["data"])
         .map(|row| elements(row).map(|value| text(value).to_string()).collect())

@@ -13,9 +13,9 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    arg, check_backup_not_newer,
+    arg,
     checksummed_source::{self, CHECKSUMS_FILE},
-    chown_to_node_user, remove_dir,
+    chown_to_node_user, remove_dir, require_backup_not_newer,
     staged::{SERVER_STALL_TIMEOUT, StagingDirectory, new_backup_metadata, run_while_dir_grows},
 };
 use mainstay_model::{
@@ -33,7 +33,7 @@ use std::{
 const BACKUP_DIR: &str = "backup";
 const ROWS_PREFIX: &str = "rows.";
 /// A key in a backup's `names`. The row counts of a backup without it include deleted rows.
-const WITHOUT_DELETED: &str = "rows_without_deleted";
+const EXCLUDES_DELETED_ROWS_KEY: &str = "rows_without_deleted";
 
 /// Lists the users' tables, without the inner tables of materialized views.
 const TABLES_QUERY: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND position(t.engine_full, 'TTL') = 0, p.rows, p.parts, \
@@ -92,16 +92,16 @@ async fn count_rows(node: &Node, table: &str) -> Result<u64> {
 }
 
 /// Compares the restored tables and their row counts with the backup's metadata.
-async fn compare_rows(node: &Node, facts: &BackupMetadata) -> Result<Check> {
+async fn compare_rows(node: &Node, metadata: &BackupMetadata) -> Result<Check> {
     let restored = list_tables(node).await?;
     let mut compared = 0;
     let mut differences = vec![];
-    for key in facts.estimates.keys() {
+    for key in metadata.estimates.keys() {
         let name = key.trim_start_matches(ROWS_PREFIX);
-        match (restored.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
+        match (restored.get(name).map(|table| table.stored_rows), metadata.exact.get(key)) {
             (None, _) => differences.push(format!("{} is missing", sanitize(name))),
             (Some(Some(stored)), Some(expected)) => {
-                let actual = if facts.names.contains_key(WITHOUT_DELETED) {
+                let actual = if metadata.names.contains_key(EXCLUDES_DELETED_ROWS_KEY) {
                     count_rows(node, name).await?
                 } else {
                     stored
@@ -181,7 +181,7 @@ impl Backups for ClickHouse {
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         let staging = StagingDirectory::new(node).await?;
-        let mut facts = new_backup_metadata(node);
+        let mut metadata = new_backup_metadata(node);
         let tables_before = list_tables(node).await?;
         let destination = quoted('\'', &arg(&staging.0.join(BACKUP_DIR)));
         run_in_background(
@@ -207,34 +207,34 @@ impl Backups for ClickHouse {
             .filter(|(name, _)| tables_before.contains_key(name))
         {
             let rows = row_counts.get(&name).copied();
-            facts.exact.extend(
+            metadata.exact.extend(
                 rows.filter(|_| tables_before[&name] == table)
                     .map(|rows| (format!("{ROWS_PREFIX}{name}"), rows)),
             );
-            facts.estimates.insert(format!("{ROWS_PREFIX}{name}"), rows.unwrap_or(0));
+            metadata.estimates.insert(format!("{ROWS_PREFIX}{name}"), rows.unwrap_or(0));
         }
-        facts.names.insert(WITHOUT_DELETED.into(), "true".into());
-        staging.source(facts)
+        metadata.names.insert(EXCLUDES_DELETED_ROWS_KEY.into(), "true".into());
+        staging.source(metadata)
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, facts)?;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        require_backup_not_newer(node, metadata)?;
         let checksum_check = checksummed_source::verify(&node.paths.data).await?;
         self.bootstrap(node).await?;
         chown_to_node_user(node, &node.paths.data).await.map(|()| vec![checksum_check])
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let data = &node.paths.data;
         let progress = Progress::default();
         let restore =
             format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(BACKUP_DIR))));
         run_in_background(node, &restore, ", allow_different_database_def = 1", data, &progress)
             .await?;
-        Ok(vec![compare_rows(node, facts).await?])
+        Ok(vec![compare_rows(node, metadata).await?])
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let mut tables = list_tables(node).await?;
         tables.retain(|_, table| table.has_checksums);
         for name in tables.keys() {

@@ -1,7 +1,7 @@
 //! The parameters of a ClickHouse node, its process, and its `server.xml` and `users.xml`.
 
 use super::grants;
-use crate::login_rules::second_login;
+use crate::login_rules::second_login_name;
 use mainstay_drivers::{
     engine::{Exposure, Node, ServiceSpec},
     runtime::InstanceSpec,
@@ -18,15 +18,20 @@ use mainstay_model::{
 use sha2::{Digest, Sha256};
 use std::{path::PathBuf, time::Duration};
 
+/// The values of the `with_clients` parameters: whether users other than Mainstay can log in.
+pub(super) const WITH_CLIENTS: bool = true;
+pub(super) const WITHOUT_CLIENTS: bool = false;
+const ISOLATED_HTTP_PORT: u16 = 28123;
+
 pub(super) const ADMIN: &str = "mainstay";
 pub(super) const USER: &str = "app";
-const FSYNC: &str = "fsync_after_insert";
+const FSYNC_SETTING: &str = "fsync_after_insert";
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Boolean, Integer, Size};
     vec![
         parameter(
-            FSYNC,
+            FSYNC_SETTING,
             Boolean,
             "on",
             "Acknowledge an insert only when it is on disk. Without this, a power cut can lose it.",
@@ -52,11 +57,11 @@ pub(super) fn users_path(node: &Node) -> PathBuf {
     node.paths.data.join("users.xml")
 }
 
-pub(super) fn port(node: &Node) -> u16 {
-    if node.exposure == Exposure::Served { node.plan.port } else { 28123 }
+pub(super) fn http_port(node: &Node) -> u16 {
+    if node.exposure == Exposure::Served { node.plan.port } else { ISOLATED_HTTP_PORT }
 }
 
-fn tag(name: &str, content: impl std::fmt::Display) -> String {
+fn xml_element(name: &str, content: impl std::fmt::Display) -> String {
     format!("<{name}>{content}</{name}>\n")
 }
 
@@ -66,15 +71,15 @@ fn xml_path(path: &std::path::Path) -> String {
 
 /// Returns a user's element of `users.xml`. A user without `grants` has all privileges.
 fn user_element(name: &str, authentication: &str, allowed_ips: &str, grants: &[String]) -> String {
-    let grants: String = grants.iter().map(|grant| tag("query", grant)).collect();
-    let rights = if grants.is_empty() { grants } else { tag("grants", grants) };
-    let network = tag("networks", tag("ip", allowed_ips));
-    tag(
+    let grants: String = grants.iter().map(|grant| xml_element("query", grant)).collect();
+    let rights = if grants.is_empty() { grants } else { xml_element("grants", grants) };
+    let network = xml_element("networks", xml_element("ip", allowed_ips));
+    xml_element(
         name,
         format!(
             "{authentication}{network}{}{}{rights}",
-            tag("profile", "default"),
-            tag("quota", "default")
+            xml_element("profile", "default"),
+            xml_element("quota", "default")
         ),
     )
 }
@@ -83,7 +88,7 @@ fn user_element(name: &str, authentication: &str, allowed_ips: &str, grants: &[S
 fn password_element(password: Option<&Secret>) -> String {
     let hash = password
         .map_or_else(|| "0".repeat(64), |password| hex::encode(Sha256::digest(password.reveal())));
-    tag("password_sha256_hex", hash)
+    xml_element("password_sha256_hex", hash)
 }
 
 pub(super) fn users_xml(node: &Node, with_clients: bool) -> String {
@@ -93,30 +98,30 @@ pub(super) fn users_xml(node: &Node, with_clients: bool) -> String {
     // A dictionary over a local table logs in as `default`. No client connects from the only
     // address that this user is allowed.
     let read_grants = ["GRANT SELECT, dictGet ON *.*".to_string()];
-    elements += &user_element("default", &tag("no_password", ""), "0.0.0.0", &read_grants);
+    elements += &user_element("default", &xml_element("no_password", ""), "0.0.0.0", &read_grants);
     if with_clients {
         let password = Some(&accounts.user.password);
         elements += &user_element(
             USER,
             &password_element(password),
             "::/0",
-            &grants::cluster_user(version),
+            &grants::cluster_user_grants(version),
         );
     }
     for account in &accounts.users {
-        let grants = grants::additional_user(version, &account.user);
+        let grants = grants::additional_user_grants(version, &account.user);
         let is_admitted = with_clients && !account.user.disabled;
         // An unused login keeps its privileges, because it may be the definer of views.
-        for name in [account.user.name.clone(), second_login(&account.user.name)] {
+        for name in [account.user.name.clone(), second_login_name(&account.user.name)] {
             let password = account.password_of(&name).filter(|_| is_admitted);
             elements += &user_element(&name, &password_element(password), "::/0", &grants);
         }
     }
-    tag(
+    xml_element(
         "clickhouse",
-        tag("profiles", tag("default", ""))
-            + &tag("quotas", tag("default", ""))
-            + &tag("users", elements),
+        xml_element("profiles", xml_element("default", ""))
+            + &xml_element("quotas", xml_element("default", ""))
+            + &xml_element("users", elements),
     )
 }
 
@@ -124,48 +129,59 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     let parameters = parameters();
     let data = xml_path(&node.paths.data);
     let mut settings = vec![
-        tag("logger", tag("level", "warning") + &tag("console", 1)),
-        tag("listen_host", netns::address(node)),
-        tag("http_port", port(node)),
-        tag("path", format!("{data}/server/")),
-        tag("tmp_path", format!("{data}/server/tmp/")),
-        tag("user_files_path", format!("{data}/server/user_files/")),
-        tag("user_directories", tag("users_xml", tag("path", xml_path(&users_path(node))))),
-        tag("backups", tag("allowed_path", format!("{}/", xml_path(&node.paths.root)))),
+        xml_element("logger", xml_element("level", "warning") + &xml_element("console", 1)),
+        xml_element("listen_host", netns::address(node)),
+        xml_element("http_port", http_port(node)),
+        xml_element("path", format!("{data}/server/")),
+        xml_element("tmp_path", format!("{data}/server/tmp/")),
+        xml_element("user_files_path", format!("{data}/server/user_files/")),
+        xml_element(
+            "user_directories",
+            xml_element("users_xml", xml_element("path", xml_path(&users_path(node)))),
+        ),
+        xml_element(
+            "backups",
+            xml_element("allowed_path", format!("{}/", xml_path(&node.paths.root))),
+        ),
         // Some system tables show the queries of other users.
-        tag("access_control_improvements", tag("select_from_system_db_requires_grant", true)),
-        tag("send_crash_reports", tag("enabled", false)),
+        xml_element(
+            "access_control_improvements",
+            xml_element("select_from_system_db_requires_grant", true),
+        ),
+        xml_element("send_crash_reports", xml_element("enabled", false)),
         // An empty list allows no host.
-        tag("remote_url_allow_hosts", ""),
+        xml_element("remote_url_allow_hosts", ""),
     ];
     // The port is open even while the extra endpoint is off, so that turning that on needs no
     // restart.
     if node.exposure == Exposure::Served {
-        settings.push(tag("tcp_port", extra_endpoint::node_port(node.plan.port)));
+        settings.push(xml_element("tcp_port", extra_endpoint::node_port(node.plan.port)));
     }
     // An isolated server must not merge parts: a merge drops deleted rows, which the row counts of
     // older backups include.
     let merge_limit = if node.exposure == Exposure::Isolated {
-        tag("max_bytes_to_merge_at_max_space_in_pool", 0)
+        xml_element("max_bytes_to_merge_at_max_space_in_pool", 0)
     } else {
         String::new()
     };
     settings.extend(start_parameters::planned_values(&parameters, node).map(
         |(parameter, value)| {
             match &*parameter.name {
-                FSYNC => tag(
+                FSYNC_SETTING => xml_element(
                     "merge_tree",
-                    [FSYNC, "fsync_part_directory"]
-                        .map(|name| tag(name, u8::from(value == "on")))
+                    [FSYNC_SETTING, "fsync_part_directory"]
+                        .map(|name| xml_element(name, u8::from(value == "on")))
                         .concat()
                         + &merge_limit,
                 ),
-                name => tag(name, start_parameters::in_base_units(parameter, value)),
+                name => xml_element(name, start_parameters::in_base_units(parameter, value)),
             }
         },
     ));
-    let server_xml =
-        private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));
+    let server_xml = private_file(
+        node.paths.run.join("server.xml"),
+        xml_element("clickhouse", settings.concat()),
+    );
     let spec = InstanceSpec {
         // ClickHouse's watchdog would be a second process that restarts the server.
         env: [("CLICKHOUSE_WATCHDOG_ENABLE".to_string(), "0".to_string())].into(),
@@ -177,7 +193,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     };
     let files = vec![
         server_xml,
-        private_file(users_path(node), users_xml(node, true)),
+        private_file(users_path(node), users_xml(node, WITH_CLIENTS)),
         start_parameters::file(&parameters, node),
     ];
     ServiceSpec { files, spec, ready_within: Duration::from_secs(120) }

@@ -113,7 +113,7 @@ impl ManagedServer for ClickHouse {
     /// Writes only the accounts. The server creates its other files at its first start.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         node.put_dir(&node.paths.data).await?;
-        users::write_accounts(node, true).await
+        users::write_accounts(node, config::WITH_CLIENTS).await
     }
 }
 
@@ -124,11 +124,11 @@ impl AccountManager for ClickHouse {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        users::load_accounts(node, true).await
+        users::load_accounts(node, config::WITH_CLIENTS).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        users::load_accounts(node, false).await?;
+        users::load_accounts(node, config::WITHOUT_CLIENTS).await?;
         let mut names = vec![config::USER];
         names.extend(node.plan.accounts.users.iter().map(|account| account.user.name.as_str()));
         users::kill_queries(node, &names).await

@@ -14,7 +14,7 @@ const OWNER_PRIVILEGES: &str = "INSERT, ALTER, CREATE DATABASE, CREATE TABLE, CR
     CREATE TEMPORARY TABLE, DROP, TRUNCATE, OPTIMIZE, SYSTEM RELOAD DICTIONARY, SYSTEM VIEWS";
 
 /// Returns the `GRANT` statement of the cluster's user.
-pub(super) fn cluster_user(version: &str) -> Vec<String> {
+pub(super) fn cluster_user_grants(version: &str) -> Vec<String> {
     // Before 25.1, `SHOW` includes this privilege, and its unknown name would keep the server from
     // starting.
     let check = if version_key(version) < vec![25, 1] { "" } else { ", CHECK" };
@@ -23,9 +23,9 @@ pub(super) fn cluster_user(version: &str) -> Vec<String> {
 
 /// Returns the `GRANT` statements of an additional user, whose databases pass
 /// [`is_grantable_database`].
-pub(super) fn additional_user(version: &str, user: &DbUser) -> Vec<String> {
+pub(super) fn additional_user_grants(version: &str, user: &DbUser) -> Vec<String> {
     let privileges = match user.access {
-        DbAccess::Owner if user.databases.is_empty() => return cluster_user(version),
+        DbAccess::Owner if user.databases.is_empty() => return cluster_user_grants(version),
         DbAccess::ReadWrite if user.databases.is_empty() => {
             format!("{READ_PRIVILEGES}, INSERT, {MUTATION_PRIVILEGES}")
         }
@@ -55,10 +55,10 @@ mod tests {
     #[test]
     fn only_an_owner_of_all_databases_creates_tables() {
         let owner = DbUser::new("web".into(), DbAccess::Owner, Time(0));
-        assert!(additional_user("25.1", &owner).concat().contains("CREATE TABLE"));
+        assert!(additional_user_grants("25.1", &owner).concat().contains("CREATE TABLE"));
         let limited = DbUser { databases: vec!["a".into(), "b-c".into()], ..owner };
         assert_eq!(
-            additional_user("24.8", &limited),
+            additional_user_grants("24.8", &limited),
             ["a", "b-c"].map(|name| format!("GRANT {READ_PRIVILEGES}, INSERT ON `{name}`.*"))
         );
     }
@@ -66,9 +66,9 @@ mod tests {
     #[test]
     fn only_a_writer_of_all_databases_runs_mutations() {
         let writer = DbUser::new("web".into(), DbAccess::ReadWrite, Time(0));
-        assert!(additional_user("25.1", &writer).concat().contains(MUTATION_PRIVILEGES));
+        assert!(additional_user_grants("25.1", &writer).concat().contains(MUTATION_PRIVILEGES));
         let limited = DbUser { databases: vec!["a".into()], ..writer };
-        assert!(!additional_user("25.1", &limited).concat().contains("ALTER"));
+        assert!(!additional_user_grants("25.1", &limited).concat().contains("ALTER"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! additional users, which are in the same file, are not tried.
 
 use super::{ClickHouse, api::api, config::USER};
-use crate::login_rules::login_refused;
+use crate::login_rules::login_refused_warning;
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{Time, health::HealthReport};
@@ -18,8 +18,8 @@ impl HealthChecks for ClickHouse {
         // The query needs no privilege, so both 401 and 403 mean that the login failed.
         let warnings = match response.status.as_u16() {
             200 => vec![],
-            401 | 403 => vec![login_refused(node, USER)],
-            _ => return Err(client.refused("trying a login", &response)),
+            401 | 403 => vec![login_refused_warning(node, USER)],
+            _ => return Err(client.refusal_error("trying a login", &response)),
         };
         Ok(HealthReport { warnings, ..HealthReport::default() })
     }

@@ -7,7 +7,7 @@ use super::{
     config::{self, USER},
     grants,
 };
-use crate::login_rules::{check_user, second_login};
+use crate::login_rules::{second_login_name, validate_name_and_limits};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, files, users::UserManager};
 use mainstay_engine_support::private_file;
@@ -40,13 +40,13 @@ impl UserManager for ClickHouse {
     }
 
     async fn second_login(&self, _node: &Node, name: &str) -> Result<Option<String>> {
-        Ok(Some(second_login(name)))
+        Ok(Some(second_login_name(name)))
     }
 
     /// Refuses to delete the definer of a view: the view would fail, and so would each insert that
     /// feeds it.
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
-        let definer = format!(" DEFINER = `?({name}|{})(:definer)?`? ", second_login(name));
+        let definer = format!(" DEFINER = `?({name}|{})(:definer)?`? ", second_login_name(name));
         let sql = format!(
             "SELECT concat(database, '.', name) FROM system.tables \
              WHERE match(create_table_query, {}) LIMIT 5",
@@ -71,7 +71,7 @@ impl UserManager for ClickHouse {
         if !files::is_file(config::users_path(node)) {
             return Ok(());
         }
-        ignore_stopped_server(load_accounts(node, true).await)?;
+        ignore_stopped_server(load_accounts(node, config::WITH_CLIENTS).await)?;
         if node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled) {
             return Ok(());
         }
@@ -85,7 +85,7 @@ impl UserManager for ClickHouse {
 
 /// Validates a user. Its databases need not exist, because the server grants privileges by name.
 fn validate_user(user: &DbUser) -> Result<()> {
-    check_user("ClickHouse", &RESERVED_NAMES, user)?;
+    validate_name_and_limits("ClickHouse", &RESERVED_NAMES, user)?;
     if !user.keys.is_empty() {
         let message = "ClickHouse has no keys; limit the user to databases instead";
         return Err(Error::invalid("keys", message));
@@ -128,7 +128,7 @@ pub(super) async fn load_accounts(node: &Node, with_clients: bool) -> Result<()>
 pub(super) async fn kill_queries(node: &Node, users: &[&str]) -> Result<()> {
     let logins: Vec<String> = users
         .iter()
-        .flat_map(|name| [quoted('\'', name), quoted('\'', &second_login(name))])
+        .flat_map(|name| [quoted('\'', name), quoted('\'', &second_login_name(name))])
         .collect();
     let sql = format!("KILL QUERY WHERE user IN ({}) SYNC", logins.join(", "));
     match query_rows(node, "ending queries", &sql).await {

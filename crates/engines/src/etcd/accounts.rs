@@ -43,11 +43,11 @@ impl AccountManager for Etcd {
                 call_unless_exists(&api, path, body).await?;
             }
         }
-        users::sync(node, None).await
+        users::reconcile_users(node, None).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        users::admit_clients(node, false).await
+        users::set_clients_admitted(node, users::REFUSED).await
     }
 }
 
@@ -57,6 +57,6 @@ async fn call_unless_exists(api: &Api, path: &str, body: Value) -> Result<()> {
     if response.status.is_success() || response.reason().contains("already exists") {
         Ok(())
     } else {
-        Err(api.refused(ACTION, &response))
+        Err(api.refusal_error(ACTION, &response))
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn root_api(node: &Node) -> Api {
         Exposure::Served => HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
         Exposure::Isolated => HttpTarget::Socket(node.paths.sockets.join(CLIENT_SOCKET)),
     };
-    Api::new(&node.plan.name, target, token(node, FUTURE_AUTH_REVISION))
+    Api::new(&node.plan.name, target, root_token(node, FUTURE_AUTH_REVISION))
 }
 
 /// Returns a client for another node of the cluster that is logged in as `root`.
@@ -36,12 +36,15 @@ pub(super) fn peer_root_api(node: &Node, peer: &ClusterPeer) -> Api {
     Api::new(
         &peer.name,
         HttpTarget::Tcp((peer.address, peer.port).into()),
-        token(node, FUTURE_AUTH_REVISION),
+        root_token(node, FUTURE_AUTH_REVISION),
     )
 }
 
-fn token(node: &Node, revision: u64) -> String {
-    crate::derived_credentials::token(node, json!({ "username": "root", "revision": revision }))
+fn root_token(node: &Node, revision: u64) -> String {
+    crate::derived_credentials::sign_token(
+        node,
+        json!({ "username": "root", "revision": revision }),
+    )
 }
 
 /// Posts a request to the v3 API, and returns the body of a successful response.
@@ -80,11 +83,17 @@ pub(super) async fn read_range(node: &Node, request: Value, timeout: Duration) -
     let api = root_api(node).with_timeout(timeout);
     let revision =
         parse_number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
-    call(&Api { authorization: token(node, revision), ..api }, "reading keys", "kv/range", request)
-        .await
+    call(
+        &Api { authorization: root_token(node, revision), ..api },
+        "reading keys",
+        "kv/range",
+        request,
+    )
+    .await
 }
 
-/// A member's response to a status request.
+/// A member's response to a status request. Its `position.bytes` is the revision, and `bytes` is
+/// the size of its database.
 pub(super) struct Status {
     pub member: String,
     pub position: WalPosition,
@@ -95,7 +104,7 @@ pub(super) struct Status {
 }
 
 /// Reads the cluster ID and the revision from a response's header.
-pub(super) fn position(response: &Value) -> WalPosition {
+pub(super) fn parse_position(response: &Value) -> WalPosition {
     let header = &response["header"];
     let revision = parse_number(&header["revision"]);
     WalPosition {
@@ -106,11 +115,11 @@ pub(super) fn position(response: &Value) -> WalPosition {
     }
 }
 
-pub(super) async fn status(api: &Api) -> Result<Status> {
+pub(super) async fn read_status(api: &Api) -> Result<Status> {
     let response = call(api, "asking for its status", "maintenance/status", json!({})).await?;
     Ok(Status {
         member: text(&response["header"]["member_id"]).into(),
-        position: position(&response),
+        position: parse_position(&response),
         has_leader: parse_number(&response["leader"]) != 0,
         is_learner: response["isLearner"] == true,
         bytes: parse_number(&response["dbSize"]),
@@ -130,7 +139,7 @@ impl Status {
     }
 
     /// Returns the reason why the member refuses writes, if it does.
-    fn blocked(&self, node: &Node, quota: Option<u64>) -> Option<Message> {
+    fn write_block_reason(&self, node: &Node, quota: Option<u64>) -> Option<Message> {
         if self.has_alarm("CORRUPT") {
             return Some(
                 "etcd reports that its nodes have different data; restore a backup".into(),
@@ -157,9 +166,9 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         link_up: Some(false),
         ..NodeObservation::unknown(now, NO_MAJORITY)
     };
-    match status(&root_api(node).with_timeout(Duration::from_millis(1800))).await {
+    match read_status(&root_api(node).with_timeout(Duration::from_millis(1800))).await {
         Ok(status) if status.has_leader => {
-            let blocked = status.blocked(node, current_quota(node).await);
+            let blocked = status.write_block_reason(node, current_quota(node).await);
             NodeObservation {
                 state: EngineState::Ready,
                 role: Some(NodeRole::Primary),
@@ -203,7 +212,7 @@ async fn lacks_leader(node: &Node) -> bool {
 /// If the database is still too large, the next write raises the alarm again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     let api = root_api(node).with_timeout(Duration::from_secs(600));
-    let status = status(&api).await?;
+    let status = read_status(&api).await?;
     let quota = current_quota(node).await;
     if status.is_full(quota) {
         // Compaction is not needed if the quota was raised. Clients cannot compact, as only `root`
@@ -212,7 +221,7 @@ pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
             let compaction = json!({ "revision": status.position.bytes, "physical": true });
             let response = api.fetch(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
             if !response.status.is_success() && !response.reason().contains("has been compacted") {
-                return Err(api.refused("compacting its database", &response));
+                return Err(api.refusal_error("compacting its database", &response));
             }
         }
         call(&api, "defragmenting its database", "maintenance/defragment", json!({})).await?;

@@ -1,7 +1,7 @@
 //! Takes a backup by streaming a snapshot from the server. A snapshot is the database file,
 //! followed by its SHA-256.
 
-use super::api::{call, encode_key, parse_number, position, read_range, root_api};
+use super::api::{call, encode_key, parse_number, parse_position, read_range, root_api};
 use crate::http::{Api, elements};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
@@ -29,8 +29,9 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-pub(super) const SNAPSHOT: &str = "snapshot.db";
-pub(super) const KEY_COUNT: &str = "keys.all";
+pub(super) const SNAPSHOT_FILE: &str = "snapshot.db";
+/// The entry in a backup's metadata that has the number of etcd keys.
+pub(super) const KEY_COUNT_KEY: &str = "keys.all";
 pub(super) const CHECKSUM_BYTES: usize = 32;
 
 /// Returns the number of keys and the current revision. The read is linearizable, so the node then
@@ -39,7 +40,7 @@ pub(super) async fn count_keys(node: &Node) -> Result<(u64, WalPosition)> {
     let request =
         json!({ "key": encode_key([0]), "range_end": encode_key([0]), "count_only": true });
     let response = read_range(node, request, Duration::from_secs(300)).await?;
-    Ok((parse_number(&response["count"]), position(&response)))
+    Ok((parse_number(&response["count"]), parse_position(&response)))
 }
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
@@ -47,12 +48,12 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     let (keys, start) = count_keys(node).await?;
     let leases = call(&root_api(node), "listing leases", "lease/leases", json!({})).await?;
     let has_leases = elements(&leases["leases"]).next().is_some();
-    let facts = BackupMetadata {
+    let metadata = BackupMetadata {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
         history: start.history.clone(),
         start: Some(start),
-        estimates: [(KEY_COUNT.to_string(), keys)].into(),
+        estimates: [(KEY_COUNT_KEY.to_string(), keys)].into(),
         node: node.plan.name.clone(),
         role: Some(NodeRole::Primary),
         as_of,
@@ -64,7 +65,7 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         handle: Handle::current(),
         node,
         progress,
-        facts,
+        metadata,
         has_leases,
         is_opened: false,
         is_complete: Arc::default(),
@@ -76,7 +77,7 @@ struct SnapshotCapture {
     handle: Handle,
     node: Node,
     progress: Progress,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     /// Keys with a lease also expire in a restored copy, so the key count is then not exact.
     has_leases: bool,
     is_opened: bool,
@@ -113,7 +114,7 @@ impl SnapshotSource for SnapshotCapture {
             reuse: BaseReuse::Nothing,
         };
         Some(Ok(SourceEntry {
-            path: SNAPSHOT.into(),
+            path: SNAPSHOT_FILE.into(),
             mode: 0o600,
             mtime: jiff::Timestamp::now().into(),
             kind,
@@ -128,14 +129,16 @@ impl SnapshotSource for SnapshotCapture {
             )));
         }
         let (_, stop) = self.handle.block_on(count_keys(&self.node))?;
-        let mut facts = self.facts.clone();
+        let mut metadata = self.metadata.clone();
         // The snapshot does not report its revision. The revision is known only if nothing was
         // written during the backup.
-        if facts.start.as_ref() == Some(&stop) {
-            facts.stop = Some(stop);
-            facts.exact.extend(facts.estimates.clone().into_iter().filter(|_| !self.has_leases));
+        if metadata.start.as_ref() == Some(&stop) {
+            metadata.stop = Some(stop);
+            metadata
+                .exact
+                .extend(metadata.estimates.clone().into_iter().filter(|_| !self.has_leases));
         }
-        Ok(facts)
+        Ok(metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {

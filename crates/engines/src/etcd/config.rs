@@ -1,6 +1,6 @@
 //! The parameters of an etcd node, and the command line and files of its process.
 
-use crate::derived_credentials::{ED25519, certificates, token_key};
+use crate::derived_credentials::{ED25519_KEY_PREFIX, derive_certificates, token_key};
 use mainstay_drivers::{
     engine::{Exposure, Node, ServiceSpec},
     peers::PeerPorts,
@@ -114,7 +114,8 @@ pub(super) fn service(node: &Node, state: &str) -> ServiceSpec {
     }
     // Without client certificates, anyone who reaches the peer port could write. If they cannot be
     // generated, the files are empty, and the server reports that it cannot read them.
-    let [ca, certificate, key] = certificates(node, "peer", ED25519).unwrap_or_default();
+    let [ca, certificate, key] =
+        derive_certificates(node, "peer", ED25519_KEY_PREFIX).unwrap_or_default();
     let files = [
         ("ca.pem", ca),
         ("peer.pem", certificate),

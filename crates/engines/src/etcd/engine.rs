@@ -104,7 +104,7 @@ impl Engine for Etcd {
         mainstay_engine_support::remove_file(&node.paths.data.join(config::INITIAL_CLUSTER))
             .await?;
         api::reclaim_space(node).await?;
-        users::admit_clients(node, true).await
+        users::set_clients_admitted(node, users::ADMITTED).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {

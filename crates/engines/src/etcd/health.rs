@@ -6,7 +6,7 @@ use super::{
     api::{log_in, root_api},
     users::USER,
 };
-use crate::login_rules::login_refused;
+use crate::login_rules::login_refused_warning;
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{Time, health::HealthReport};
@@ -22,9 +22,9 @@ impl HealthChecks for Etcd {
         let warnings = if response.status.is_success() {
             vec![]
         } else if response.body["code"] == INVALID_ARGUMENT {
-            vec![login_refused(node, USER)]
+            vec![login_refused_warning(node, USER)]
         } else {
-            return Err(api.refused("trying a login", &response));
+            return Err(api.refusal_error("trying a login", &response));
         };
         Ok(HealthReport { warnings, ..HealthReport::default() })
     }

@@ -3,7 +3,7 @@
 
 use super::{
     Etcd,
-    api::{NO_MAJORITY, call, peer_root_api, probe, root_api, status},
+    api::{NO_MAJORITY, call, peer_root_api, probe, read_status, root_api},
     config::{self, INITIAL_CLUSTER, MEMBER_DIR, peer_url},
 };
 use crate::http::{Api, elements, text};
@@ -60,7 +60,7 @@ impl MultiPrimary for Etcd {
     /// Promotes the node if it is a learner. A learner cannot send that request, so its peers are
     /// tried. The leader refuses until the learner has caught up.
     async fn admit_member(&self, node: &Node) -> Result<()> {
-        let Some(own_status) = status(&root_api(node).with_timeout(STATUS_TIMEOUT))
+        let Some(own_status) = read_status(&root_api(node).with_timeout(STATUS_TIMEOUT))
             .await
             .ok()
             .filter(|own_status| own_status.is_learner)
@@ -83,10 +83,10 @@ impl MultiPrimary for Etcd {
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let own_status = status(&root_api(node).with_timeout(Duration::from_secs(2))).await?;
+        let own_status = read_status(&root_api(node).with_timeout(Duration::from_secs(2))).await?;
         let name_if_voting = async |peer: &ClusterPeer| {
             let peer_status =
-                status(&peer_root_api(node, peer).with_timeout(STATUS_TIMEOUT)).await.ok()?;
+                read_status(&peer_root_api(node, peer).with_timeout(STATUS_TIMEOUT)).await.ok()?;
             (peer_status.has_leader
                 && !peer_status.is_learner
                 && peer_status.position.history == own_status.position.history)
@@ -138,7 +138,7 @@ async fn change_membership(api: &Api, verb: &str, body: Value) -> Result<Value> 
             return Ok(response.body);
         }
         if !is_too_early {
-            return Err(api.refused("changing the members", &response));
+            return Err(api.refusal_error("changing the members", &response));
         }
         if !wait.tick().await {
             let message = "etcd changes its nodes only while the others run; start or remove those that do not, then try again";

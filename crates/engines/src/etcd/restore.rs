@@ -3,7 +3,7 @@
 use super::{
     Etcd,
     api::{call, root_api},
-    capture::{CHECKSUM_BYTES, KEY_COUNT, SNAPSHOT, capture, count_keys},
+    capture::{CHECKSUM_BYTES, KEY_COUNT_KEY, SNAPSHOT_FILE, capture, count_keys},
     config::{MEMBER_DIR, peer_url, single_member_cluster},
 };
 use async_trait::async_trait;
@@ -16,8 +16,8 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    arg, check_backup_not_newer, checksummed_source::file_sha256, chown_to_node_user, remove_dir,
-    remove_file, stderr_summary,
+    arg, checksummed_source::file_sha256, chown_to_node_user, remove_dir, remove_file,
+    require_backup_not_newer, stderr_summary,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -43,9 +43,9 @@ impl Backups for Etcd {
         capture(node, progress).await
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, facts)?;
-        let file = node.paths.data.join(SNAPSHOT);
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        require_backup_not_newer(node, metadata)?;
+        let file = node.paths.data.join(SNAPSHOT_FILE);
         if !tokio::task::spawn_blocking(move || is_intact_snapshot(&file))
             .await
             .map_err(Error::internal)??
@@ -53,17 +53,17 @@ impl Backups for Etcd {
             return Ok(vec![Check::new(
                 "snapshot_file",
                 false,
-                format!("{SNAPSHOT} is missing or differs from its checksum"),
+                format!("{SNAPSHOT_FILE} is missing or differs from its checksum"),
             )]);
         }
-        restore_snapshot(node, facts).await?;
+        restore_snapshot(node, metadata).await?;
         Ok(vec![Check::new("snapshot_file", true, "the snapshot matches its checksum")])
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         let (keys, _) = count_keys(node).await?;
-        Ok(vec![match facts.exact.get(KEY_COUNT) {
+        Ok(vec![match metadata.exact.get(KEY_COUNT_KEY) {
             Some(source_keys) => Check::new(
                 "key_counts",
                 keys == *source_keys,
@@ -80,7 +80,7 @@ impl Backups for Etcd {
         }])
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         call(
             &root_api(node).with_timeout(LONG_CALL_TIMEOUT),
             "reading all keys",
@@ -103,20 +103,20 @@ impl Backups for Etcd {
     }
 
     fn download_file(&self) -> Option<&'static str> {
-        Some(SNAPSHOT)
+        Some(SNAPSHOT_FILE)
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
-        (captured == Path::new(SNAPSHOT)).then(|| SNAPSHOT.into())
+        (captured == Path::new(SNAPSHOT_FILE)).then(|| SNAPSHOT_FILE.into())
     }
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         vec![
             format!(
-                "# etcd {version} or later; DIR is the folder to which {SNAPSHOT} was restored"
+                "# etcd {version} or later; DIR is the folder to which {SNAPSHOT_FILE} was restored"
             ),
             format!(
-                "{RESTORE_TOOL} snapshot restore DIR/{SNAPSHOT} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"
+                "{RESTORE_TOOL} snapshot restore DIR/{SNAPSHOT_FILE} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"
             ),
             "# The user app has the password that it had at the time of the backup.".into(),
             "etcd --data-dir DIR/data".into(),
@@ -135,17 +135,17 @@ pub(crate) fn is_intact_snapshot(path: &Path) -> std::io::Result<bool> {
 
 /// Derives the revision bump from the clock, which advances faster than etcd writes. A fixed bump
 /// would reuse revisions when a backup is restored twice.
-fn revision_jump(facts: &BackupMetadata) -> u64 {
+fn revision_jump(metadata: &BackupMetadata) -> u64 {
     let by_clock = jiff::Timestamp::now().as_microsecond().unsigned_abs() / 10;
-    by_clock.saturating_sub(facts.start.as_ref().map_or(0, |position| position.bytes)).max(1)
+    by_clock.saturating_sub(metadata.start.as_ref().map_or(0, |position| position.bytes)).max(1)
 }
 
 /// Turns the snapshot in the data directory into a member directory. A failed `etcdutl` leaves a
 /// partial directory, from which etcd would start empty, so only a complete one is moved into
 /// place.
-pub(super) async fn restore_snapshot(node: &Node, facts: &BackupMetadata) -> Result<()> {
+pub(super) async fn restore_snapshot(node: &Node, metadata: &BackupMetadata) -> Result<()> {
     let data = &node.paths.data;
-    let snapshot = data.join(SNAPSHOT);
+    let snapshot = data.join(SNAPSHOT_FILE);
     let staging_dir = data.join("unpacked");
     chown_to_node_user(node, data).await?;
     let args = vec![
@@ -158,7 +158,7 @@ pub(super) async fn restore_snapshot(node: &Node, facts: &BackupMetadata) -> Res
         format!("--initial-advertise-peer-urls={}", peer_url(node.plan.address)),
         // With a new token, nodes that still have the old data belong to another cluster.
         format!("--initial-cluster-token={}", hex::encode(rand::random::<[u8; 16]>())),
-        format!("--bump-revision={}", revision_jump(facts)),
+        format!("--bump-revision={}", revision_jump(metadata)),
         "--mark-compacted".into(),
     ];
     let command = ToolCommand {

@@ -3,7 +3,7 @@
 
 use super::{
     Etcd,
-    api::{root_api, status},
+    api::{read_status, root_api},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -38,7 +38,7 @@ impl MinorUpgrades for Etcd {
             );
             return Err(Error::conflict(ErrorCode::WrongVersion, message).with_action(upgrade));
         }
-        if !status(&root_api(node)).await?.has_leader {
+        if !read_status(&root_api(node)).await?.has_leader {
             let message = format!("{} has no leader; start the other nodes", node.plan.name);
             return Err(Error::conflict(ErrorCode::NoLeader, message));
         }

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     http::{Api, elements, text},
-    login_rules::{Login, check_user, enabled_logins, second_login},
+    login_rules::{Login, enabled_logins, second_login_name, validate_name_and_limits},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
@@ -19,6 +19,10 @@ use mainstay_model::{
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
+/// The values of the `admitted` parameter of [`set_clients_admitted`].
+pub(super) const ADMITTED: bool = true;
+pub(super) const REFUSED: bool = false;
+
 /// The cluster's own user, and the name of its role.
 pub(super) const USER: &str = "app";
 const ROOT: &str = "root";
@@ -27,8 +31,8 @@ const MAX_PREFIX_BYTES: usize = 255;
 
 #[async_trait]
 impl UserManager for Etcd {
-    /// A snapshot contains users, but [`sync`] deletes any user that is not in the plan, so a
-    /// restore brings none back.
+    /// A snapshot contains users, but [`reconcile_users`] deletes any user that is not in the plan,
+    /// so a restore brings none back.
     fn are_in_data(&self) -> bool {
         false
     }
@@ -44,19 +48,19 @@ impl UserManager for Etcd {
         after: &DbUser,
     ) -> Result<Vec<String>> {
         validate_user(after)?;
-        Ok(if before.has_same_rights(after) { vec![] } else { side_effects(node) })
+        Ok(if before.has_same_rights(after) { vec![] } else { rights_change_warnings(node) })
     }
 
     async fn second_login(&self, _node: &Node, name: &str) -> Result<Option<String>> {
-        Ok(Some(second_login(name)))
+        Ok(Some(second_login_name(name)))
     }
 
     async fn check_removal(&self, node: &Node, _name: &str) -> Result<Vec<String>> {
-        Ok(side_effects(node))
+        Ok(rights_change_warnings(node))
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
-        sync(node, Some(name)).await
+        reconcile_users(node, Some(name)).await
     }
 
     async fn enforce(&self, _node: &Node, _name: &str) -> Result<()> {
@@ -70,7 +74,7 @@ impl UserManager for Etcd {
     }
 }
 
-fn side_effects(node: &Node) -> Vec<String> {
+fn rights_change_warnings(node: &Node) -> Vec<String> {
     let restart = ActionKind::RestartCluster.on(&node.plan.cluster_name);
     vec![
         "all clients of the cluster have to log in again".into(),
@@ -79,7 +83,7 @@ fn side_effects(node: &Node) -> Vec<String> {
 }
 
 fn validate_user(user: &DbUser) -> Result<()> {
-    check_user("etcd", &RESERVED_NAMES, user)?;
+    validate_name_and_limits("etcd", &RESERVED_NAMES, user)?;
     if !user.databases.is_empty() {
         let message = "etcd has no databases; limit the user to key prefixes instead";
         return Err(Error::invalid("databases", message));
@@ -87,7 +91,7 @@ fn validate_user(user: &DbUser) -> Result<()> {
     for key in &user.keys {
         if !(1..=MAX_PREFIX_BYTES).contains(&key.len())
             || key.contains(char::is_control)
-            || prefix(key).contains('*')
+            || key_prefix(key).contains('*')
         {
             let message = format!(
                 "\"{}\" is not a valid key prefix: it needs 1 to {MAX_PREFIX_BYTES} bytes without \
@@ -101,7 +105,7 @@ fn validate_user(user: &DbUser) -> Result<()> {
 }
 
 /// Returns a key pattern without its optional trailing `*`.
-fn prefix(key: &str) -> &str {
+fn key_prefix(key: &str) -> &str {
     key.strip_suffix('*').unwrap_or(key)
 }
 
@@ -113,10 +117,10 @@ struct Permission {
     writes: bool,
 }
 
-fn permissions(user: &DbUser) -> BTreeSet<Permission> {
+fn planned_permissions(user: &DbUser) -> BTreeSet<Permission> {
     let writes = matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner);
     let all_keys = user.keys.is_empty().then_some("");
-    let prefixes = user.keys.iter().map(|key| prefix(key)).chain(all_keys);
+    let prefixes = user.keys.iter().map(|key| key_prefix(key)).chain(all_keys);
     prefixes
         .map(prefix_range)
         .map(|[key, range_end]| Permission { key, range_end, writes })
@@ -135,8 +139,8 @@ async fn list_names(api: &Api, kind: &str) -> Result<Vec<String>> {
 
 /// Deletes the logins that are not in the plan, sets up the logins of the user `only_user` or of
 /// all users, and admits clients. A role is created before its login and deleted after it, so that
-/// [`admit_clients`] finds the role even after an interruption.
-pub(super) async fn sync(node: &Node, only_user: Option<&str>) -> Result<()> {
+/// [`set_clients_admitted`] finds the role even after an interruption.
+pub(super) async fn reconcile_users(node: &Node, only_user: Option<&str>) -> Result<()> {
     let api = root_api(node);
     let logins = enabled_logins(node);
     let wanted: Vec<&str> = logins.iter().map(|login| login.name).chain(RESERVED_NAMES).collect();
@@ -167,7 +171,7 @@ pub(super) async fn sync(node: &Node, only_user: Option<&str>) -> Result<()> {
             call_auth(&api, "user/changepw", account).await?;
         }
     }
-    admit_clients(node, true).await
+    set_clients_admitted(node, ADMITTED).await
 }
 
 async fn set_permissions(api: &Api, login: &Login<'_>) -> Result<()> {
@@ -180,7 +184,7 @@ async fn set_permissions(api: &Api, login: &Login<'_>) -> Result<()> {
             writes: matches!(text(&permission["permType"]), "WRITE" | "READWRITE"),
         })
         .collect();
-    let wanted = permissions(login.user);
+    let wanted = planned_permissions(login.user);
     for Permission { key, range_end, .. } in current.difference(&wanted) {
         let range = json!({ "role": login.name, "key": key, "range_end": range_end });
         call_auth(api, "role/revoke", range).await?;
@@ -194,7 +198,7 @@ async fn set_permissions(api: &Api, login: &Login<'_>) -> Result<()> {
 }
 
 /// Grants each login except `root` its role, or revokes it.
-pub(super) async fn admit_clients(node: &Node, admitted: bool) -> Result<()> {
+pub(super) async fn set_clients_admitted(node: &Node, admitted: bool) -> Result<()> {
     let api = root_api(node);
     for name in list_names(&api, "user").await? {
         if name == ROOT {
@@ -228,9 +232,9 @@ mod tests {
                 Permission { key: key.into(), range_end: range_end.into(), writes: false };
             BTreeSet::from([permission])
         };
-        assert_eq!(permissions(&reader(&["n/", "n/*"])), range("bi8=", "bjA="));
-        assert_eq!(permissions(&reader(&["*"])), range("AA==", "AA=="));
-        assert_eq!(permissions(&reader(&[])), range("AA==", "AA=="));
+        assert_eq!(planned_permissions(&reader(&["n/", "n/*"])), range("bi8=", "bjA="));
+        assert_eq!(planned_permissions(&reader(&["*"])), range("AA==", "AA=="));
+        assert_eq!(planned_permissions(&reader(&[])), range("AA==", "AA=="));
     }
 
     #[test]

@@ -45,7 +45,7 @@ fn planned_acls(node: &Node) -> BTreeSet<Acl> {
     planned
 }
 
-fn upsertion(login: &str, password: &Secret) -> ScramCredentialUpsertion {
+fn scram_credential(login: &str, password: &Secret) -> ScramCredentialUpsertion {
     let salt = rand::random::<[u8; 16]>();
     let mut hash = vec![0; 64];
     let password = password.reveal().as_bytes();
@@ -73,7 +73,7 @@ async fn set_passwords(node: &Node, only_user: Option<&str>) -> Result<()> {
         }
     }
     let hash_all = move || -> Vec<ScramCredentialUpsertion> {
-        passwords.iter().map(|(login, password)| upsertion(login, password)).collect()
+        passwords.iter().map(|(login, password)| scram_credential(login, password)).collect()
     };
     let upsertions = tokio::task::spawn_blocking(hash_all).await.map_err(Error::internal)?;
     retry(|| alter_logins(node, &upsertions, &wanted)).await
@@ -119,7 +119,7 @@ pub(super) async fn apply_user(node: &Node, name: &str) -> Result<()> {
 pub(super) async fn admit_clients(node: &Node) -> Result<()> {
     let wanted = acls::cluster_user_acls(USER);
     acls::reconcile(node, &wanted, |login| login == USER || login == WILDCARD).await?;
-    retention::follow_setting(node).await
+    retention::reset_expired_raises(node).await
 }
 
 #[async_trait]

@@ -80,22 +80,22 @@ fn deny(login: &str, resource_type: i8, name: &str, operation: i8) -> Acl {
 /// Returns the ACLs of the cluster's own user. It may do everything with topics, groups and
 /// transactions, but cannot change the cluster or Kafka's internal topics.
 pub(super) fn cluster_user_acls(login: &str) -> BTreeSet<Acl> {
-    let changes = [WRITE, DELETE, ALTER, ALTER_CONFIGS];
-    let harmless = [DESCRIBE, DESCRIBE_CONFIGS, IDEMPOTENT_WRITE];
+    let write_operations = [WRITE, DELETE, ALTER, ALTER_CONFIGS];
+    let cluster_operations = [DESCRIBE, DESCRIBE_CONFIGS, IDEMPOTENT_WRITE];
     let mut acls = BTreeSet::new();
     for topic in INTERNAL_TOPICS {
-        acls.extend(changes.map(|operation| deny(login, TOPIC, topic, operation)));
+        acls.extend(write_operations.map(|operation| deny(login, TOPIC, topic, operation)));
     }
     acls.extend(
         [TOPIC, GROUP, TRANSACTIONAL_ID]
             .map(|resource_type| allow(login, resource_type, WILDCARD, ALL)),
     );
-    acls.extend(harmless.map(|operation| allow(login, CLUSTER, CLUSTER_NAME, operation)));
+    acls.extend(cluster_operations.map(|operation| allow(login, CLUSTER, CLUSTER_NAME, operation)));
     acls
 }
 
 /// Returns the topic prefix in one of a user's `keys`. It is empty for all topics.
-pub(super) fn prefix(key: &str) -> &str {
+pub(super) fn topic_prefix(key: &str) -> &str {
     key.strip_suffix('*').unwrap_or(key)
 }
 
@@ -112,7 +112,7 @@ pub(super) fn user_acls(user: &DbUser, login: &str) -> BTreeSet<Acl> {
         DbAccess::Replication => (&[], &[], &[]),
     };
     let mut topics: Vec<(i8, String)> =
-        user.keys.iter().map(|key| (PREFIXED, prefix(key).to_string())).collect();
+        user.keys.iter().map(|key| (PREFIXED, topic_prefix(key).to_string())).collect();
     let mut groups_and_ids = topics.clone();
     groups_and_ids.push((LITERAL, user.name.clone()));
     groups_and_ids
@@ -214,7 +214,7 @@ async fn apply_changes(connection: &mut Connection, extra: &[Acl], missing: &[Ac
         }
     }
     for acls in missing.chunks(ACLS_PER_REQUEST) {
-        let creations = acls.iter().map(creation).collect();
+        let creations = acls.iter().map(creation_request).collect();
         let response =
             connection.send(&CreateAclsRequest::default().with_creations(creations)).await?;
         for result in response.results {
@@ -235,7 +235,7 @@ fn deletion_filter(acl: &Acl) -> DeleteAclsFilter {
         .with_permission_type(acl.permission)
 }
 
-fn creation(acl: &Acl) -> AclCreation {
+fn creation_request(acl: &Acl) -> AclCreation {
     AclCreation::default()
         .with_principal(str_bytes(&format!("User:{}", acl.login)))
         .with_host(str_bytes(WILDCARD))

@@ -1,10 +1,12 @@
 //! Gives a node its share of the partitions. With up to three nodes, each has all partitions. A
 //! further node has none until replicas are reassigned to it.
+//!
+//! A node's share is the number of all replicas, divided by the number of running brokers.
 
 use super::{
     cluster::{Cluster, Partition, reassign},
     config::{MAX_REPLICAS, broker_id},
-    members::{has_peers, running_voters, wait_until_none},
+    members::{has_peers, running_voters, wait_while_any_partition},
     wire::{Connection, retry},
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -19,7 +21,7 @@ const METADATA_DELAY: Duration = Duration::from_secs(10);
 
 /// Reassigns replicas to a node that has less than half of its share, and waits until they are in
 /// sync. For any other node it does nothing.
-pub(super) async fn take_share(node: &Node) -> Result<()> {
+pub(super) async fn rebalance_onto_node(node: &Node) -> Result<()> {
     if !has_peers(node) {
         return Ok(());
     }
@@ -28,7 +30,7 @@ pub(super) async fn take_share(node: &Node) -> Result<()> {
         let mut connection = Connection::open_local(node).await?;
         let cluster = Cluster::read_from(&mut connection).await?;
         let members = running_voters(&mut connection, &cluster).await?;
-        Ok(lacks_share(&cluster.partitions, &members, own_id))
+        Ok(has_too_few_replicas(&cluster.partitions, &members, own_id))
     })
     .await?;
     if !needs_replicas {
@@ -44,11 +46,11 @@ pub(super) async fn take_share(node: &Node) -> Result<()> {
     .await?;
     // This wait is short, because another node may have taken the same partition meanwhile.
     let is_unlisted = |p: &Partition| moved.contains(&p.name()) && !p.replicas.contains(&own_id);
-    timeout(METADATA_DELAY, wait_until_none(node, is_unlisted)).await.unwrap_or(Ok(()))?;
-    wait_until_none(node, |p| p.leader >= 0 && p.is_behind_on(own_id)).await
+    timeout(METADATA_DELAY, wait_while_any_partition(node, is_unlisted)).await.unwrap_or(Ok(()))?;
+    wait_while_any_partition(node, |p| p.has_leader() && p.is_out_of_sync_on(own_id)).await
 }
 
-fn lacks_share(partitions: &[Partition], members: &[i32], own_id: i32) -> bool {
+fn has_too_few_replicas(partitions: &[Partition], members: &[i32], own_id: i32) -> bool {
     let total: usize = partitions.iter().map(|partition| partition.replicas.len()).sum();
     let own_count =
         partitions.iter().filter(|partition| partition.replicas.contains(&own_id)).count();
@@ -70,12 +72,12 @@ fn plan_reassignments(partitions: &[Partition], own_id: i32) -> Vec<(&Partition,
         // A move must not take an in-sync replica from a partition that is already
         // under-replicated.
         let may_move = partition.in_sync.len() == replicas.len() && !replicas.contains(&own_id);
-        let fullest = replicas.iter().copied().max_by_key(|id| count(&replica_counts, id));
-        if let Some(fullest) = fullest
+        let busiest_broker = replicas.iter().copied().max_by_key(|id| count(&replica_counts, id));
+        if let Some(busiest_broker) = busiest_broker
             && may_move
-            && count(&replica_counts, &fullest) > count(&replica_counts, &own_id)
+            && count(&replica_counts, &busiest_broker) > count(&replica_counts, &own_id)
         {
-            replicas.retain(|id| *id != fullest);
+            replicas.retain(|id| *id != busiest_broker);
             replicas.insert(0, own_id);
             replicas.sort_by_key(|id| count(&leader_counts, id));
             changes.push((partition, replicas.clone()));
@@ -118,14 +120,14 @@ mod tests {
         let mut partitions = on_three_brokers();
         for nodes in [4, 5] {
             let members: Vec<i32> = (1..=nodes).collect();
-            assert!(lacks_share(&partitions, &members, nodes));
+            assert!(has_too_few_replicas(&partitions, &members, nodes));
             partitions = with_broker(&partitions, nodes);
             for member in &members {
                 let copies = partitions.iter().filter(|p| p.replicas.contains(member)).count();
                 let led = partitions.iter().filter(|p| p.replicas[0] == *member).count();
                 assert!(copies.abs_diff(180 / members.len()) <= 1, "{member} has {copies}");
                 assert!(led.abs_diff(60 / members.len()) <= 2, "{member} leads {led}");
-                assert!(!lacks_share(&partitions, &members, *member));
+                assert!(!has_too_few_replicas(&partitions, &members, *member));
             }
             for partition in &partitions {
                 assert_eq!(partition.replicas.iter().collect::<BTreeSet<_>>().len(), MAX_REPLICAS);

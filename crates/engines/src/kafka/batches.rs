@@ -10,17 +10,19 @@
 use std::collections::BTreeMap;
 
 /// The positions of the fields in a batch's header, and the header's size.
-const LENGTH: usize = 8;
-const LEADER_EPOCH: usize = 12;
-const MAGIC: usize = 16;
-const CRC: usize = 17;
-const ATTRIBUTES: usize = 21;
-const LAST_DELTA: usize = 23;
-const MAX_TIME: usize = 35;
-const PRODUCER: usize = 43;
-const PRODUCER_EPOCH: usize = 51;
-const COUNT: usize = 57;
-const HEADER: usize = 61;
+const BASE_OFFSET_AT: usize = 0;
+const LENGTH_AT: usize = 8;
+const LEADER_EPOCH_AT: usize = 12;
+const MAGIC_AT: usize = 16;
+const CRC_AT: usize = 17;
+const ATTRIBUTES_AT: usize = 21;
+const FLAGS_AT: usize = ATTRIBUTES_AT + 1;
+const LAST_DELTA_AT: usize = 23;
+const MAX_TIME_AT: usize = 35;
+const PRODUCER_AT: usize = 43;
+const PRODUCER_EPOCH_AT: usize = 51;
+const COUNT_AT: usize = 57;
+const HEADER_BYTES: usize = 61;
 
 /// Flags in the low byte of the attributes.
 const TRANSACTIONAL: u8 = 0x10;
@@ -28,32 +30,32 @@ const CONTROL: u8 = 0x20;
 /// Added to each producer ID, to move it far beyond those that a cluster assigns.
 const PRODUCER_ID_SHIFT: i64 = 1 << 40;
 
-fn field<const N: usize>(batch: &[u8], position: usize) -> [u8; N] {
+fn read_field<const N: usize>(batch: &[u8], position: usize) -> [u8; N] {
     std::array::from_fn(|i| batch[position + i])
 }
 
 fn update_crc(batch: &mut [u8]) {
-    let crc = crc32c::crc32c(&batch[ATTRIBUTES..]);
-    batch[CRC..ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
+    let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// Returns the size of the batch that starts with these bytes, or `None` if there are too few
 /// bytes.
-pub(super) fn size(bytes: &[u8]) -> Option<usize> {
-    (bytes.len() >= LEADER_EPOCH)
-        .then(|| LEADER_EPOCH + u32::from_be_bytes(field(bytes, LENGTH)) as usize)
+pub(super) fn batch_size(bytes: &[u8]) -> Option<usize> {
+    (bytes.len() >= LEADER_EPOCH_AT)
+        .then(|| LEADER_EPOCH_AT + u32::from_be_bytes(read_field(bytes, LENGTH_AT)) as usize)
 }
 
 /// Validates one whole batch. Returns its offsets, or the reason why it is invalid.
-pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str> {
-    if batch.len() < HEADER || batch[MAGIC] != 2 {
+pub(super) fn validated_offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str> {
+    if batch.len() < HEADER_BYTES || batch[MAGIC_AT] != 2 {
         return Err("is not a batch of format 2");
     }
-    if crc32c::crc32c(&batch[ATTRIBUTES..]).to_be_bytes() != field(batch, CRC) {
+    if crc32c::crc32c(&batch[ATTRIBUTES_AT..]).to_be_bytes() != read_field(batch, CRC_AT) {
         return Err("differs from its checksum");
     }
-    let first = i64::from_be_bytes(field(batch, 0));
-    let delta = i32::from_be_bytes(field(batch, LAST_DELTA));
+    let first = i64::from_be_bytes(read_field(batch, BASE_OFFSET_AT));
+    let delta = i32::from_be_bytes(read_field(batch, LAST_DELTA_AT));
     first
         .checked_add(i64::from(delta) + 1)
         .filter(|end| *end > first)
@@ -61,58 +63,67 @@ pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str
         .ok_or("has impossible offsets")
 }
 
-/// Whether compaction has left all messages of a batch that has these [`offsets`].
+/// Whether compaction has left all messages of a batch that has these [`validated_offsets`].
 pub(super) fn is_complete(batch: &[u8], offsets: &std::ops::Range<i64>) -> bool {
-    i64::from(i32::from_be_bytes(field(batch, COUNT))) == offsets.end - offsets.start
+    i64::from(i32::from_be_bytes(read_field(batch, COUNT_AT))) == offsets.end - offsets.start
 }
 
-/// Whether the batch ends a transaction. `batch` has passed [`offsets`].
+/// Whether the batch ends a transaction. `batch` has passed [`validated_offsets`].
 pub(super) fn is_marker(batch: &[u8]) -> bool {
-    batch[ATTRIBUTES + 1] & CONTROL != 0
+    batch[FLAGS_AT] & CONTROL != 0
 }
 
-/// Returns the producer of a batch that belongs to a transaction. `batch` has passed [`offsets`].
+/// Returns the producer of a batch that belongs to a transaction. `batch` has passed
+/// [`validated_offsets`].
 pub(super) fn transactional_producer(batch: &[u8]) -> Option<i64> {
-    (batch[ATTRIBUTES + 1] & TRANSACTIONAL != 0).then(|| i64::from_be_bytes(field(batch, PRODUCER)))
+    (batch[FLAGS_AT] & TRANSACTIONAL != 0)
+        .then(|| i64::from_be_bytes(read_field(batch, PRODUCER_AT)))
 }
 
 /// Replaces a transaction marker with an abort marker, unless `keeps` returns true for its
-/// producer. Other batches stay as they are. `batch` has passed [`offsets`].
+/// producer. Other batches stay as they are. `batch` has passed [`validated_offsets`].
 pub(super) fn abort_unless(batch: &mut Vec<u8>, keeps: impl FnOnce(i64) -> bool) {
-    let producer = i64::from_be_bytes(field(batch, PRODUCER));
-    if batch[ATTRIBUTES + 1] & CONTROL != 0 && !keeps(producer) {
-        let offset = i64::from_be_bytes(field(batch, 0));
-        *batch =
-            abort_marker(offset, producer, field(batch, PRODUCER_EPOCH), field(batch, MAX_TIME));
+    let producer = i64::from_be_bytes(read_field(batch, PRODUCER_AT));
+    if batch[FLAGS_AT] & CONTROL != 0 && !keeps(producer) {
+        let offset = i64::from_be_bytes(read_field(batch, BASE_OFFSET_AT));
+        *batch = abort_marker(
+            offset,
+            producer,
+            read_field(batch, PRODUCER_EPOCH_AT),
+            read_field(batch, MAX_TIME_AT),
+        );
     }
 }
 
 /// Rewrites the batches of one partition in their order, and tracks its open transactions.
 #[derive(Default)]
-pub(super) struct Adapter {
+pub(super) struct BatchRewriter {
     /// The open transactions by producer: its epoch, and the time of its last batch.
     open: BTreeMap<i64, ([u8; 2], [u8; 8])>,
     pub has_transactions: bool,
 }
 
-impl Adapter {
-    /// Rewrites the leader epoch and the producer ID. `batch` has passed [`offsets`].
-    pub fn adapt(&mut self, batch: &mut [u8]) {
-        batch[LEADER_EPOCH..MAGIC].fill(0);
-        let producer = i64::from_be_bytes(field(batch, PRODUCER));
-        let flags = batch[ATTRIBUTES + 1];
+impl BatchRewriter {
+    /// Rewrites the leader epoch and the producer ID. `batch` has passed [`validated_offsets`].
+    pub fn rewrite(&mut self, batch: &mut [u8]) {
+        batch[LEADER_EPOCH_AT..MAGIC_AT].fill(0);
+        let producer = i64::from_be_bytes(read_field(batch, PRODUCER_AT));
+        let flags = batch[FLAGS_AT];
         if producer < 0 {
             return;
         }
         let producer = producer.saturating_add(PRODUCER_ID_SHIFT);
-        batch[PRODUCER..PRODUCER_EPOCH].copy_from_slice(&producer.to_be_bytes());
+        batch[PRODUCER_AT..PRODUCER_EPOCH_AT].copy_from_slice(&producer.to_be_bytes());
         update_crc(batch);
         self.has_transactions |= flags & TRANSACTIONAL != 0;
         // Compaction leaves empty control batches, which end no transaction that has messages.
-        if flags & CONTROL != 0 && field(batch, COUNT) != [0; 4] {
+        if flags & CONTROL != 0 && read_field(batch, COUNT_AT) != [0; 4] {
             self.open.remove(&producer);
         } else if flags & TRANSACTIONAL != 0 && flags & CONTROL == 0 {
-            self.open.insert(producer, (field(batch, PRODUCER_EPOCH), field(batch, MAX_TIME)));
+            self.open.insert(
+                producer,
+                (read_field(batch, PRODUCER_EPOCH_AT), read_field(batch, MAX_TIME_AT)),
+            );
         }
     }
 
@@ -127,7 +138,8 @@ fn abort_marker(offset: i64, producer: i64, epoch: [u8; 2], time: [u8; 8]) -> Ve
     // The record's length, attributes, time and offset; a key of version 0 that means "abort"; a
     // value of version 0 and epoch 0; no headers.
     const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
-    let length = (HEADER + RECORD.len() - LEADER_EPOCH) as u32;
+    let length = (HEADER_BYTES + RECORD.len() - LEADER_EPOCH_AT) as u32;
+    // The base offset, length, leader epoch, magic, checksum, attributes and last offset delta.
     let head = [
         &offset.to_be_bytes()[..],
         &length.to_be_bytes(),
@@ -138,6 +150,7 @@ fn abort_marker(offset: i64, producer: i64, epoch: [u8; 2], time: [u8; 8]) -> Ve
         &[0; 4],
     ]
     .concat();
+    // The first and last time, producer, its epoch, base sequence and record count follow.
     let mut batch = [
         &head[..],
         &time,
@@ -160,35 +173,39 @@ mod tests {
 
     fn batch(offset: i64, producer: i64, flags: u8) -> Vec<u8> {
         let mut bytes = abort_marker(offset, producer, [0, 3], [0; 8]);
-        bytes[ATTRIBUTES + 1] = flags;
-        bytes[MAGIC - 1] = 9;
+        bytes[ATTRIBUTES_AT + 1] = flags;
+        bytes[MAGIC_AT - 1] = 9;
         update_crc(&mut bytes);
         bytes
     }
 
     #[test]
     fn only_open_transactions_are_aborted() {
-        let mut adapter = Adapter::default();
+        let mut adapter = BatchRewriter::default();
         let inputs =
             [(1, TRANSACTIONAL), (2, TRANSACTIONAL), (3, 0), (-1, 0), (1, TRANSACTIONAL | CONTROL)];
         for (offset, (producer, flags)) in (0..).zip(inputs) {
             let mut bytes = batch(offset, producer, flags);
-            adapter.adapt(&mut bytes);
+            adapter.rewrite(&mut bytes);
             assert_eq!(
-                (offsets(&bytes), size(&bytes), field(&bytes, LEADER_EPOCH)),
+                (
+                    validated_offsets(&bytes),
+                    batch_size(&bytes),
+                    read_field(&bytes, LEADER_EPOCH_AT)
+                ),
                 (Ok(offset..offset + 1), Some(bytes.len()), [0; 4])
             );
             assert_eq!(
-                i64::from_be_bytes(field(&bytes, PRODUCER)),
+                i64::from_be_bytes(read_field(&bytes, PRODUCER_AT)),
                 if producer < 0 { -1 } else { producer + PRODUCER_ID_SHIFT }
             );
         }
         let abort = adapter.abort_next(5).unwrap();
         assert_eq!(
             (
-                offsets(&abort),
-                i64::from_be_bytes(field(&abort, PRODUCER)),
-                field(&abort, PRODUCER_EPOCH)
+                validated_offsets(&abort),
+                i64::from_be_bytes(read_field(&abort, PRODUCER_AT)),
+                read_field(&abort, PRODUCER_EPOCH_AT)
             ),
             (Ok(5..6), 2 + PRODUCER_ID_SHIFT, [0, 3])
         );
@@ -197,7 +214,7 @@ mod tests {
 
     #[test]
     fn only_markers_that_are_not_kept_become_aborts() {
-        const TYPE: usize = HEADER + 8;
+        const TYPE: usize = HEADER_BYTES + 8;
         let mut commit = batch(5, 7, TRANSACTIONAL | CONTROL);
         commit[TYPE] = 1;
         update_crc(&mut commit);
@@ -219,9 +236,9 @@ mod tests {
             let position = random.random_range(0..bytes.len());
             bytes[position] ^= random.random_range(1..=255);
             bytes.truncate(random.random_range(position + 1..=bytes.len() + 200));
-            assert!(position < MAGIC || offsets(&bytes).is_err(), "byte {position}");
-            if offsets(&bytes).is_ok() {
-                Adapter::default().adapt(&mut bytes);
+            assert!(position < MAGIC_AT || validated_offsets(&bytes).is_err(), "byte {position}");
+            if validated_offsets(&bytes).is_ok() {
+                BatchRewriter::default().rewrite(&mut bytes);
             }
         }
     }

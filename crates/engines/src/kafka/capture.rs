@@ -8,6 +8,10 @@
 //! retention has moved a partition's end past that floor, a later cut is made, and another pass
 //! catches up with it. The last pass adds the tails. They come last, because an abort marker cannot
 //! be taken back once it is stored.
+//!
+//! A cut is a set of partition offsets that divides no transaction. Its floor is the offset up to
+//! which a partition is copied unchanged, and a tail is the few batches between the floor and the
+//! cut's end.
 
 use super::{
     cluster::{Cluster, Partition},
@@ -15,7 +19,7 @@ use super::{
     manifest::{IndexLimits, LAST_PASS, MANIFEST, Manifest, PartitionLog, Topic, pass_folder},
     partition_reader::{PartitionReader, overtaken_error, topic_deleted_error},
     resource_settings::{describe_settings, overridden_settings},
-    retention::{self, RETENTION},
+    retention::{self, TOPIC_RETENTION},
     transactions::{Brokers, Tail},
     wire::{Connection, retry},
 };
@@ -39,27 +43,27 @@ use std::{
 use tokio::runtime::Handle;
 
 /// A key in the `tools` of a backup that has share groups and the settings of groups.
-pub(super) const FORMAT_KEY: &str = "manifest";
+pub(super) const MANIFEST_FORMAT_KEY: &str = "manifest";
 /// The limit for the bytes and for the offsets of a segment. Kafka counts both in 31 bits.
 const MAX_SEGMENT_SIZE: u64 = 1 << 30;
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-    let mut facts = new_backup_metadata(node);
+    let mut metadata = new_backup_metadata(node);
     let state = retry(|| read_cluster_state(node)).await?;
-    facts.tools.insert(FORMAT_KEY.into(), "2".into());
-    facts.history = state.cluster.id.clone();
-    facts.estimates = [("topics".to_string(), state.manifest.topics.len() as u64)].into();
+    metadata.tools.insert(MANIFEST_FORMAT_KEY.into(), "2".into());
+    metadata.history = state.cluster.id.clone();
+    metadata.estimates = [("topics".to_string(), state.manifest.topics.len() as u64)].into();
     let mut segments = SegmentSource {
         handle: Handle::current(),
         node: node.clone(),
         progress: progress.clone(),
-        facts,
+        metadata,
         manifest: Manifest::default(),
         readers: BTreeMap::new(),
         pass: 0,
         pending: VecDeque::new(),
         current: None,
-        stage: Stage::New,
+        stage: Stage::NotStarted,
     };
     segments.extend_to(state)?;
     Ok(Box::new(segments))
@@ -85,7 +89,7 @@ async fn read_cluster_state(node: &Node) -> Result<ClusterState> {
         .into_iter()
         .map(|(name, offsets)| (name, PartitionLog { offsets, ..PartitionLog::default() }))
         .collect();
-    let tails = brokers.cut(node, &cluster, &mut manifest).await?;
+    let tails = brokers.read_tails(node, &cluster, &mut manifest).await?;
     for offsets in manifest.groups.values_mut().chain(manifest.share_groups.values_mut()) {
         offsets.retain(|offset| manifest.partitions.contains_key(&offset.partition_name()));
     }
@@ -122,7 +126,7 @@ async fn describe_topic(connection: &mut Connection, name: &str, topic: &mut Top
             )
         })
     };
-    topic.retention_ms = value(RETENTION)
+    topic.retention_ms = value(TOPIC_RETENTION)
         .parse()
         .ok()
         .filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
@@ -131,7 +135,7 @@ async fn describe_topic(connection: &mut Connection, name: &str, topic: &mut Top
         interval: number("index.interval.bytes")?,
     };
     topic.settings = overridden_settings(&configs, DYNAMIC_TOPIC_CONFIG);
-    retention::unmark(&mut topic.settings);
+    retention::remove_raised_retention(&mut topic.settings);
     Ok(())
 }
 
@@ -141,7 +145,7 @@ type SharedReader = Arc<Mutex<PartitionReader>>;
 struct SegmentReader {
     reader: SharedReader,
     name: String,
-    base: i64,
+    base_offset: i64,
     index: IndexLimits,
     batches: u64,
     batch: Cursor<Vec<u8>>,
@@ -154,13 +158,14 @@ impl Read for SegmentReader {
             let size = reader.log.segments[&self.name];
             let has_room = size < MAX_SEGMENT_SIZE && self.index.has_room(self.batches, size);
             let fits = |offsets: &Range<i64>| {
-                size == 0 || has_room && ((offsets.end - self.base) as u64) < MAX_SEGMENT_SIZE
+                size == 0
+                    || has_room && ((offsets.end - self.base_offset) as u64) < MAX_SEGMENT_SIZE
             };
-            if reader.peek().map_err(io::Error::other)?.as_ref().is_some_and(fits)
+            if reader.peek_offsets().map_err(io::Error::other)?.as_ref().is_some_and(fits)
                 && let Some((offsets, batch)) = reader.ready.pop_front()
             {
                 reader.log.segments.insert(self.name.clone(), size + batch.len() as u64);
-                reader.written = Some(offsets.end);
+                reader.written_end = Some(offsets.end);
                 self.batch = Cursor::new(batch);
                 self.batches += 1;
             }
@@ -171,9 +176,13 @@ impl Read for SegmentReader {
 
 #[derive(PartialEq)]
 enum Stage {
-    New,
-    Partitions,
-    Tails,
+    /// No entry has been returned yet.
+    NotStarted,
+    /// The passes are copying the partitions up to the floor of the cut.
+    CopyingToFloor,
+    /// The last pass is adding the tails.
+    CopyingTails,
+    /// The manifest has been returned.
     Finished,
 }
 
@@ -182,7 +191,7 @@ struct SegmentSource {
     handle: Handle,
     node: Node,
     progress: Progress,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     manifest: Manifest,
     /// The readers by the name of their partition.
     readers: BTreeMap<String, SharedReader>,
@@ -232,7 +241,7 @@ impl SegmentSource {
 
     /// Starts a pass, and returns the entry of its folder.
     fn begin_pass(&mut self) -> (PathBuf, SourceEntryKind) {
-        let unwritten = self.readers.iter().filter(|(_, reader)| !reader.lock().is_written());
+        let unwritten = self.readers.iter().filter(|(_, reader)| !reader.lock().is_fully_written());
         self.pending = unwritten.map(|(name, _)| name.clone()).collect();
         (pass_folder(self.pass).into(), SourceEntryKind::Dir)
     }
@@ -251,7 +260,7 @@ impl SegmentSource {
                 for reader in self.readers.values() {
                     reader.lock().finish();
                 }
-                self.stage = Stage::Tails;
+                self.stage = Stage::CopyingTails;
                 Ok(())
             }
         }
@@ -266,18 +275,21 @@ impl SegmentSource {
             std::thread::sleep(Duration::from_millis(1));
         }
         let mut reader = shared.lock();
-        let next = reader.peek()?;
-        if next.is_none() && reader.is_written() {
+        let next = reader.peek_offsets()?;
+        if next.is_none() && reader.is_fully_written() {
             return Ok(None);
         }
-        let mut base = next.as_ref().map_or(reader.log.offsets.end, |offsets| offsets.start);
+        let mut base_offset = next.as_ref().map_or(reader.log.offsets.end, |offsets| offsets.start);
         let start = reader.log.offsets.start;
         // Compaction may have removed the first messages. Their offsets must stay in range, because
         // a consumer whose offset is out of range skips to the end.
-        if reader.written.is_none() && next.is_some() && (0..1 << 30).contains(&(base - start)) {
-            base = start;
+        if reader.written_end.is_none()
+            && next.is_some()
+            && (0..1 << 30).contains(&(base_offset - start))
+        {
+            base_offset = start;
         }
-        let name = format!("{base:020}.log");
+        let name = format!("{base_offset:020}.log");
         // A segment may replace the empty last one of an earlier pass.
         let replaced = reader.log.segments.insert(name.clone(), 0);
         if replaced.is_some_and(|size| size > 0 || reader.log.pass_of(&name) == self.pass) {
@@ -289,16 +301,16 @@ impl SegmentSource {
         if self.pass > 0 {
             reader.log.passes.insert(name.clone(), self.pass);
         }
-        if reader.written.is_none() {
-            reader.log.offsets.start = reader.log.offsets.start.max(base);
+        if reader.written_end.is_none() {
+            reader.log.offsets.start = reader.log.offsets.start.max(base_offset);
         }
-        reader.written = next.map_or(Some(base), |_| reader.written);
+        reader.written_end = next.map_or(Some(base_offset), |_| reader.written_end);
         let index = self.manifest.topics[&reader.partition.topic].index;
         let path = reader.log.path(&partition, &name);
         let segment = SegmentReader {
             reader: shared.clone(),
             name,
-            base,
+            base_offset,
             index,
             batches: 0,
             batch: Cursor::default(),
@@ -308,8 +320,8 @@ impl SegmentSource {
     }
 
     fn next_entry(&mut self) -> Result<Option<(PathBuf, SourceEntryKind)>> {
-        if self.stage == Stage::New {
-            self.stage = Stage::Partitions;
+        if self.stage == Stage::NotStarted {
+            self.stage = Stage::CopyingToFloor;
             return Ok(Some(self.begin_pass()));
         }
         if let Some(segment) =
@@ -322,7 +334,7 @@ impl SegmentSource {
             self.current = Some(partition);
             return Ok(Some((path, SourceEntryKind::Dir)));
         }
-        if self.stage == Stage::Partitions {
+        if self.stage == Stage::CopyingToFloor {
             self.end_pass()?;
             let folder_entry = self.begin_pass();
             return if self.pending.is_empty() {
@@ -367,7 +379,7 @@ impl SnapshotSource for SegmentSource {
                 ),
             )
         };
-        (self.stage == Stage::Finished).then(|| self.facts.clone()).ok_or_else(incomplete)
+        (self.stage == Stage::Finished).then(|| self.metadata.clone()).ok_or_else(incomplete)
     }
 
     fn expected_bytes(&self) -> Option<u64> {

@@ -34,12 +34,13 @@ async fn log_in(node: &Node) -> Result<bool> {
     let mut connection = Connection::new(stream, node.plan.name.clone());
     let handshake = SaslHandshakeRequest::default().with_mechanism(str_bytes("SCRAM-SHA-512"));
     check_error_code(ACTION, connection.send(&handshake).await?.error_code)?;
-    scram(&mut connection, Scram::Sha512, &login.user, login.password.reveal()).await
+    authenticate_with_scram(&mut connection, Scram::Sha512, &login.user, login.password.reveal())
+        .await
 }
 
 /// Runs the SCRAM exchange, and returns whether the broker accepts the login. The handshake must
 /// have chosen the mechanism.
-pub(super) async fn scram(
+pub(super) async fn authenticate_with_scram(
     connection: &mut Connection,
     hash: Scram,
     user: &str,

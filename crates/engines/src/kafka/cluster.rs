@@ -34,8 +34,12 @@ impl Partition {
         format!("{}-{}", self.topic, self.index)
     }
 
+    pub fn has_leader(&self) -> bool {
+        self.leader >= 0
+    }
+
     /// Whether the broker has a replica of the partition that is not in sync.
-    pub fn is_behind_on(&self, broker: i32) -> bool {
+    pub fn is_out_of_sync_on(&self, broker: i32) -> bool {
         self.replicas.contains(&broker) && !self.in_sync.contains(&broker)
     }
 }

@@ -24,8 +24,8 @@ use std::{
     time::Duration,
 };
 
-pub(super) const HOME: &str = "KAFKA_HOME";
-pub(super) const HEAP: &str = "heap_size";
+pub(super) const HOME_VARIABLE: &str = "KAFKA_HOME";
+pub(super) const HEAP_SETTING: &str = "heap_size";
 pub(super) const ADMIN: &str = "mainstay";
 /// A file in the log directory, without which the server does not start.
 pub(super) const META_PROPERTIES: &str = "meta.properties";
@@ -75,7 +75,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "Create a topic when a client first uses it.",
         ),
         parameter(
-            HEAP,
+            HEAP_SETTING,
             Size { min: 256 << 20, max: 31 << 30 },
             "1GB",
             "Most memory of the Java heap.",
@@ -118,7 +118,7 @@ pub(super) fn broker_id(name: &str) -> i32 {
 }
 
 /// Returns the password with which the brokers and Mainstay log in.
-pub(super) fn password(node: &Node) -> String {
+pub(super) fn admin_password(node: &Node) -> String {
     hex::encode(derive_secret(node, "brokers"))
 }
 
@@ -153,7 +153,7 @@ fn advertised_address(node: &Node) -> String {
 
 fn listener_settings(node: &Node) -> Vec<(&'static str, String)> {
     let address_at = |port| SocketAddr::new(netns::address(node), port);
-    let secret = password(node);
+    let secret = admin_password(node);
     let is_served = node.exposure == Exposure::Served;
     let internal = format!(
         "INTERNAL://{},CONTROLLER://{}",
@@ -223,7 +223,7 @@ share.coordinator.state.topic.num.partitions=12
     );
     lines.extend(listener_settings(node));
     for (parameter, value) in start_parameters::planned_values(&parameters, node)
-        .filter(|(parameter, _)| ![HEAP, ADVERTISED_HOST].contains(&&*parameter.name))
+        .filter(|(parameter, _)| ![HEAP_SETTING, ADVERTISED_HOST].contains(&&*parameter.name))
     {
         let boolean =
             (parameter.kind == ParameterKind::Boolean).then(|| (value == "on").to_string());
@@ -260,9 +260,9 @@ fn logging_file(node: &Node) -> FileSpec {
 
 fn java_arguments(node: &Node, is_short_lived: bool, class: &str) -> Vec<String> {
     let parameters = parameters();
-    let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
+    let home = node.installed.env.get(HOME_VARIABLE).cloned().unwrap_or_default();
     let heap = start_parameters::planned_values(&parameters, node)
-        .filter(|(parameter, _)| parameter.name == HEAP);
+        .filter(|(parameter, _)| parameter.name == HEAP_SETTING);
     let mut args: Vec<String> = heap
         .map(|(parameter, value)| {
             format!("-Xmx{}", start_parameters::in_base_units(parameter, value))
@@ -322,7 +322,8 @@ pub(super) async fn format_storage(node: &Node, cluster_to_join: Option<&str>) -
         .map_or_else(|| URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()), Into::into);
     let quorum =
         if cluster_to_join.is_some() { "--no-initial-controllers" } else { "--standalone" };
-    let mut args = java_arguments(node, true, "kafka.tools.StorageTool");
+    let is_short_lived = true;
+    let mut args = java_arguments(node, is_short_lived, "kafka.tools.StorageTool");
     args.extend([
         "format".into(),
         format!("--cluster-id={id}"),

@@ -44,13 +44,16 @@ impl TransactionStatus {
 
 /// The requests to a running cluster that the search needs. Partitions are numbered from 0.
 #[async_trait]
-pub(super) trait Observer: Send {
+pub(super) trait TransactionObserver: Send {
     /// Lists every transactional ID with its producer ID.
-    async fn list(&mut self) -> Result<Vec<(String, i64)>>;
+    async fn list_producers(&mut self) -> Result<Vec<(String, i64)>>;
     /// Returns the status of these transactional IDs, except for expired ones.
-    async fn describe(&mut self, ids: &[String]) -> Result<BTreeMap<String, TransactionStatus>>;
+    async fn describe_transactions(
+        &mut self,
+        ids: &[String],
+    ) -> Result<BTreeMap<String, TransactionStatus>>;
     /// Returns the high watermarks of these partitions, in the same order.
-    async fn ends(&mut self, partitions: &[usize]) -> Result<Vec<i64>>;
+    async fn high_watermarks(&mut self, partitions: &[usize]) -> Result<Vec<i64>>;
 }
 
 /// A consistent cut. Each list has one offset for each partition, in the order of their numbers.
@@ -70,7 +73,7 @@ impl Cut {
 
     /// Whether the marker at this offset stays as it is. Otherwise it has to become an abort
     /// marker.
-    pub fn keeps(&self, producer: i64, partition: usize, offset: i64) -> bool {
+    pub fn keeps_marker(&self, producer: i64, partition: usize, offset: i64) -> bool {
         // A producer that was not listed has started after the floor was read.
         let producer_ends = self.by_producer.get(&producer);
         offset < producer_ends.map_or(self.floor[partition], |ends| ends[partition])
@@ -78,14 +81,17 @@ impl Cut {
 }
 
 /// Finds a cut that includes every transaction that was committed before this call.
-pub(super) async fn find(observer: &mut impl Observer, partitions: usize) -> Result<Cut> {
+pub(super) async fn find_cut(
+    observer: &mut impl TransactionObserver,
+    partitions: usize,
+) -> Result<Cut> {
     let started = Instant::now();
     let all_partitions: Vec<usize> = (0..partitions).collect();
     // A transactional ID gets a new producer ID when its epochs are used up, so the IDs are listed
     // both before and after the floor is read.
-    let mut listed = observer.list().await?;
-    let floor = observer.ends(&all_partitions).await?;
-    listed.extend(observer.list().await?);
+    let mut listed = observer.list_producers().await?;
+    let floor = observer.high_watermarks(&all_partitions).await?;
+    listed.extend(observer.list_producers().await?);
     let mut pending = BTreeMap::<String, BTreeSet<i64>>::new();
     for (id, producer) in listed {
         pending.entry(id).or_default().insert(producer);
@@ -102,10 +108,10 @@ pub(super) async fn find(observer: &mut impl Observer, partitions: usize) -> Res
             (0..partitions).partition(|index| watches_all || cut.ends[*index] != cut.floor[*index]);
         watches_all = !watches_all;
         let ids: Vec<String> = pending.keys().cloned().collect();
-        let before = observer.describe(&ids).await?;
-        let watched_ends = observer.ends(&watched).await?;
-        let after = observer.describe(&ids).await?;
-        cut.ends = observer.ends(&all_partitions).await?;
+        let before = observer.describe_transactions(&ids).await?;
+        let watched_ends = observer.high_watermarks(&watched).await?;
+        let after = observer.describe_transactions(&ids).await?;
+        cut.ends = observer.high_watermarks(&all_partitions).await?;
         if idle.iter().any(|index| cut.ends[*index] != cut.floor[*index]) {
             continue;
         }
@@ -244,7 +250,7 @@ mod tests {
                     let messages = open.entry(entry.producer).or_default();
                     if !entry.is_marker {
                         messages.push(entry.transaction);
-                    } else if cut.keeps(entry.producer, partition, offset) {
+                    } else if cut.keeps_marker(entry.producer, partition, offset) {
                         assert!(offset < cut.ends[partition]);
                         got.extend(messages.drain(..));
                     } else {
@@ -259,8 +265,8 @@ mod tests {
     }
 
     #[async_trait]
-    impl Observer for Simulation {
-        async fn list(&mut self) -> Result<Vec<(String, i64)>> {
+    impl TransactionObserver for Simulation {
+        async fn list_producers(&mut self) -> Result<Vec<(String, i64)>> {
             self.run(8);
             for producer in &mut self.producers {
                 producer.was_listed = producer.is_known;
@@ -269,7 +275,7 @@ mod tests {
             Ok(known.map(|(id, producer)| (id.to_string(), producer.status.producer)).collect())
         }
 
-        async fn describe(
+        async fn describe_transactions(
             &mut self,
             ids: &[String],
         ) -> Result<BTreeMap<String, TransactionStatus>> {
@@ -282,7 +288,7 @@ mod tests {
             Ok(statuses)
         }
 
-        async fn ends(&mut self, partitions: &[usize]) -> Result<Vec<i64>> {
+        async fn high_watermarks(&mut self, partitions: &[usize]) -> Result<Vec<i64>> {
             let mut ends = vec![];
             for partition in partitions {
                 self.run(2);
@@ -300,7 +306,7 @@ mod tests {
             cluster.run(80);
             let earlier = cluster.decided.clone();
             let partitions = cluster.logs.len();
-            let cut = find(&mut cluster, partitions).await.unwrap();
+            let cut = find_cut(&mut cluster, partitions).await.unwrap();
             cluster.run(80);
             let (got, missed) = cluster.read(&cut);
             assert!(got.is_disjoint(&missed), "seed {seed}");

@@ -25,26 +25,29 @@ use std::{
     path::Path,
 };
 
+/// The leader epoch of a replica that has no messages.
+const NO_EPOCH: i32 = -1;
+
 /// A replica's last leader epoch and its log end offset. Kafka truncates all other replicas to the
 /// greatest.
 type LogEnd = (i32, i64);
 
 /// Elects a leader for each partition in which a running replica has every message that was
 /// acknowledged with `acks=all`, unless another replica is starting. The replicas on the broker
-/// `emptied` and on removed brokers never return, so it is enough if all other replicas run.
+/// `emptied_broker` and on removed brokers never return, so it is enough if all other replicas run.
 pub(super) async fn elect_missing_leaders(
     node: &Node,
     connection: &mut Connection,
-    emptied: Option<i32>,
+    emptied_broker: Option<i32>,
 ) -> Result<()> {
     let cluster = Cluster::read_from(connection).await?;
-    if cluster.partitions.iter().all(|partition| partition.leader >= 0) {
+    if cluster.partitions.iter().all(|partition| partition.has_leader()) {
         return Ok(());
     }
     let own_id = broker_id(&node.plan.name);
-    let mut lost = removed_brokers(node, connection, &cluster).await?;
-    lost.extend(emptied);
-    let mut starting = vec![];
+    let mut lost_brokers = removed_brokers(node, connection, &cluster).await?;
+    lost_brokers.extend(emptied_broker);
+    let mut starting_brokers = vec![];
     for peer in node
         .plan
         .peers
@@ -52,32 +55,32 @@ pub(super) async fn elect_missing_leaders(
         .flatten()
         .filter(|peer| !cluster.brokers.contains_key(&broker_id(&peer.name)))
     {
-        starting.extend(is_listening(node, peer).await.then(|| broker_id(&peer.name)));
+        starting_brokers.extend(is_listening(node, peer).await.then(|| broker_id(&peer.name)));
     }
     for partition in cluster
         .partitions
         .iter()
-        .filter(|p| p.leader < 0 && !p.replicas.iter().any(|id| starting.contains(id)))
+        .filter(|p| !p.has_leader() && !p.replicas.iter().any(|id| starting_brokers.contains(id)))
     {
         let mut ends = BTreeMap::new();
         for (id, address) in cluster
             .brokers
             .iter()
-            .filter(|(id, _)| partition.replicas.contains(id) && Some(**id) != emptied)
+            .filter(|(id, _)| partition.replicas.contains(id) && Some(**id) != emptied_broker)
         {
             let offset =
                 end_offset(&mut Connection::open(node, *address).await?, partition).await?;
-            let epoch = if offset > 0 { last_epoch(node, *id, partition).await? } else { -1 };
+            let epoch = if offset > 0 { last_epoch(node, *id, partition).await? } else { NO_EPOCH };
             ends.insert(*id, (epoch, offset));
         }
         if let Some(mut best_first) = rank_replicas(
             &partition.replicas,
             &ends,
             min_insync_replicas(connection, partition).await?,
-            &lost,
+            &lost_brokers,
         ) {
             // Kafka refuses a list with a broker that is no longer registered.
-            best_first.retain(|id| *id == own_id || !lost.contains(id));
+            best_first.retain(|id| *id == own_id || !lost_brokers.contains(id));
             tracing::warn!(
                 "the Kafka partition {} has no leader; broker {} has most of it and is elected",
                 partition.name(),
@@ -113,10 +116,10 @@ fn rank_replicas(
     replicas: &[i32],
     ends: &BTreeMap<i32, LogEnd>,
     min_insync: usize,
-    lost: &BTreeSet<i32>,
+    lost_brokers: &BTreeSet<i32>,
 ) -> Option<Vec<i32>> {
     let absent: Vec<_> = replicas.iter().filter(|id| !ends.contains_key(id)).collect();
-    let is_safe = absent.len() < min_insync || absent.iter().all(|id| lost.contains(*id));
+    let is_safe = absent.len() < min_insync || absent.iter().all(|id| lost_brokers.contains(*id));
     let mut sorted = replicas.to_vec();
     sorted.sort_by_key(|id| Reverse(ends.get(id)));
     (is_safe && !ends.is_empty()).then_some(sorted)
@@ -172,7 +175,11 @@ async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i
         )?,
         (None, _) => files::read_to_string(own_dir.join(EPOCHS_FILE))?,
     };
-    Ok(epochs.lines().last().and_then(|line| line.split_once(' ')?.0.parse().ok()).unwrap_or(-1))
+    Ok(epochs
+        .lines()
+        .last()
+        .and_then(|line| line.split_once(' ')?.0.parse().ok())
+        .unwrap_or(NO_EPOCH))
 }
 
 /// Serves a partition's leader epochs to a node on another host.
@@ -238,9 +245,9 @@ mod tests {
 
     #[test]
     fn the_copy_with_most_is_elected_and_only_if_it_has_all_that_was_acknowledged() {
-        let rank = |ends: &[(i32, LogEnd)], min_insync, lost: &[i32]| {
-            let lost = lost.iter().copied().collect();
-            rank_replicas(&[1, 2, 3], &ends.iter().copied().collect(), min_insync, &lost)
+        let rank = |ends: &[(i32, LogEnd)], min_insync, lost_brokers: &[i32]| {
+            let lost_brokers = lost_brokers.iter().copied().collect();
+            rank_replicas(&[1, 2, 3], &ends.iter().copied().collect(), min_insync, &lost_brokers)
         };
         assert_eq!(rank(&[(2, (4, 10)), (3, (4, 11))], 2, &[]), Some(vec![3, 2, 1]));
         assert_eq!(

@@ -81,7 +81,7 @@ impl Engine for Kafka {
                 continue;
             };
             let user = os_user(NAME).or_else(|| os_user("nobody"));
-            let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
+            let env = BTreeMap::from([(config::HOME_VARIABLE.into(), arg(&home))]);
             let with_java = |bin_dir| InstalledEngine {
                 version: version.clone(),
                 bin_dir,
@@ -100,7 +100,7 @@ impl Engine for Kafka {
     async fn after_start(&self, node: &Node) -> Result<()> {
         accounts::admit_clients(node).await?;
         members::ensure_replicas(node).await?;
-        balance::take_share(node).await
+        balance::rebalance_onto_node(node).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -131,11 +131,11 @@ impl SettingsManager for Kafka {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        let heap = settings.get(config::HEAP).and_then(|heap| parse_size(heap));
+        let heap = settings.get(config::HEAP_SETTING).and_then(|heap| parse_size(heap));
         Vec::from_iter(heap.map(|bytes| ResourceNeed {
             bytes,
             resource: Resource::Memory,
-            settings: vec![config::HEAP],
+            settings: vec![config::HEAP_SETTING],
         }))
     }
 
@@ -172,7 +172,7 @@ impl ManagedServer for Kafka {
     }
 
     async fn before_stop(&self, node: &Node) -> Result<()> {
-        members::stop_without_majority(node).await
+        members::kill_if_no_majority(node).await
     }
 }
 

@@ -30,7 +30,7 @@ use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::collections::BTreeMap;
 
 /// The protocol's numbers for a resource type and for a config source.
-const GROUP: i8 = 32;
+const GROUP_RESOURCE: i8 = 32;
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
 /// The protocol's numbers for the types of coordinators.
 const GROUP_COORDINATOR: i8 = 0;
@@ -46,10 +46,11 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
         for group in listed.groups {
             let name = group.group_id.to_string();
             let (groups, offsets) = match group.protocol_type.as_str() {
-                "share" => {
-                    (&mut manifest.share_groups, share_offsets(node, &mut connection, &name).await?)
-                }
-                _ => (&mut manifest.groups, consumer_offsets(&mut connection, &name).await?),
+                "share" => (
+                    &mut manifest.share_groups,
+                    read_share_offsets(node, &mut connection, &name).await?,
+                ),
+                _ => (&mut manifest.groups, read_consumer_offsets(&mut connection, &name).await?),
             };
             groups.insert(name, offsets);
         }
@@ -57,12 +58,12 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
     // A group may have settings before it has a member.
     let mut connection = Connection::open_local(node).await?;
     let listed = connection
-        .send(&ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]))
+        .send(&ListConfigResourcesRequest::default().with_resource_types(vec![GROUP_RESOURCE]))
         .await?;
     check_error_code("listing the groups that have settings", listed.error_code)?;
     for group in listed.config_resources {
         let overrides = overridden_settings(
-            &describe_settings(&mut connection, GROUP, &group.resource_name).await?,
+            &describe_settings(&mut connection, GROUP_RESOURCE, &group.resource_name).await?,
             DYNAMIC_GROUP_CONFIG,
         );
         manifest
@@ -72,7 +73,7 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
     Ok(())
 }
 
-pub(super) async fn consumer_offsets(
+pub(super) async fn read_consumer_offsets(
     connection: &mut Connection,
     group: &str,
 ) -> Result<Vec<CommittedOffset>> {
@@ -98,7 +99,7 @@ pub(super) async fn consumer_offsets(
     Ok(offsets)
 }
 
-async fn share_offsets(
+async fn read_share_offsets(
     node: &Node,
     connection: &mut Connection,
     group: &str,
@@ -117,7 +118,8 @@ async fn share_offsets(
         for topic in &described.topics {
             for partition in &topic.partitions {
                 check_error(&action, partition.error_code, partition.error_message.as_deref())?;
-                let offset = first_unfinished(node, group, topic, partition, &action).await?;
+                let offset =
+                    read_first_unfinished_offset(node, group, topic, partition, &action).await?;
                 offsets.push(CommittedOffset {
                     topic: topic.topic_name.to_string(),
                     partition: partition.partition_index,
@@ -133,7 +135,7 @@ async fn share_offsets(
 /// Reads the first unfinished offset from the share coordinator's state. The start offset that
 /// Kafka describes is from before the last acknowledgement, and is also -1 if Kafka could not read
 /// it.
-async fn first_unfinished(
+async fn read_first_unfinished_offset(
     node: &Node,
     group: &str,
     topic: &ShareTopic,
@@ -167,6 +169,7 @@ async fn first_unfinished(
     Ok(skip_finished(state.start_offset, state.state_batches))
 }
 
+/// Returns the first offset from `start` on whose message is neither acknowledged nor archived.
 fn skip_finished(start: i64, mut batches: Vec<StateBatch>) -> i64 {
     const ACKNOWLEDGED: i8 = 2;
     const ARCHIVED: i8 = 4;
@@ -187,7 +190,7 @@ pub(super) async fn restore(node: &Node, manifest: &Manifest) -> Result<()> {
     }
     for (group, offsets) in &manifest.groups {
         let offsets = clamp(offsets);
-        retry(|| commit(node, group, &offsets)).await?;
+        retry(|| commit_offsets(node, group, &offsets)).await?;
     }
     for (group, offsets) in &manifest.share_groups {
         let offsets = clamp(offsets);
@@ -207,7 +210,7 @@ async fn restore_settings(
         AlterableConfig::default().with_name(str_bytes(name)).with_value(Some(str_bytes(value)))
     });
     let resource = AlterConfigsResource::default()
-        .with_resource_type(GROUP)
+        .with_resource_type(GROUP_RESOURCE)
         .with_resource_name(str_bytes(group));
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource.with_configs(settings.collect())]);
@@ -234,7 +237,11 @@ async fn connect_to_coordinator(
     Connection::open(node, coordinator.host.parse().map_err(Error::internal)?).await
 }
 
-pub(super) async fn commit(node: &Node, group: &str, offsets: &[CommittedOffset]) -> Result<()> {
+pub(super) async fn commit_offsets(
+    node: &Node,
+    group: &str,
+    offsets: &[CommittedOffset],
+) -> Result<()> {
     let action = format!("restoring the offsets of the group {}", sanitize(group));
     let topic_request = |committed: &CommittedOffset| {
         let partition = OffsetCommitRequestPartition::default()
@@ -291,7 +298,7 @@ async fn start_share_group(node: &Node, group: &str, offsets: &[CommittedOffset]
 /// Fails until the share group has the offsets. Kafka responds before the group has recorded its
 /// partitions, and without that record the first consumer resets them.
 async fn confirm_share_group(node: &Node, group: &str, offsets: &[CommittedOffset]) -> Result<()> {
-    let stored = share_offsets(node, &mut Connection::open_local(node).await?, group).await?;
+    let stored = read_share_offsets(node, &mut Connection::open_local(node).await?, group).await?;
     let Some(missing) = offsets.iter().find(|offset| !stored.contains(offset)) else {
         return Ok(());
     };

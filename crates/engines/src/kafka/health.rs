@@ -26,8 +26,10 @@ impl HealthChecks for Kafka {
         let mut connection = Connection::open_local(node).await?;
         let nodes = describe_quorum(&mut connection).await?.current_voters.len();
         let partitions = Cluster::read_from(&mut connection).await?.partitions;
-        let warnings =
-            [too_few_copies(&partitions, MAX_REPLICAS.min(nodes)), refused_login(node).await?];
+        let warnings = [
+            too_few_copies_warning(&partitions, MAX_REPLICAS.min(nodes)),
+            refused_login_warning(node).await?,
+        ];
         Ok(HealthReport {
             warnings: warnings.into_iter().flatten().collect(),
             ..HealthReport::default()
@@ -35,11 +37,11 @@ impl HealthChecks for Kafka {
     }
 }
 
-fn too_few_copies(partitions: &[Partition], expected: usize) -> Option<EngineWarning> {
-    let leaderless = format_partitions(partitions.iter().filter(|p| p.leader < 0))
+fn too_few_copies_warning(partitions: &[Partition], expected: usize) -> Option<EngineWarning> {
+    let leaderless = format_partitions(partitions.iter().filter(|p| !p.has_leader()))
         .map(|names| format!("there is no leader for {names}"));
     let under_replicated = format_partitions(
-        partitions.iter().filter(|p| p.leader >= 0 && p.in_sync.len() < expected),
+        partitions.iter().filter(|p| p.has_leader() && p.in_sync.len() < expected),
     )
     .map(|names| format!("fewer than {expected} copies are in sync for {names}"));
     let faults: Vec<_> = leaderless.into_iter().chain(under_replicated).collect();
@@ -65,7 +67,7 @@ fn format_partitions<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Opt
 
 /// Warns if the broker refuses the cluster's login. The first refusal counts as unknown, because a
 /// broker is ready a moment before a new cluster, a restore or a rotation sets the password.
-async fn refused_login(node: &Node) -> Result<Option<EngineWarning>> {
+async fn refused_login_warning(node: &Node) -> Result<Option<EngineWarning>> {
     static REFUSING_NODES: Mutex<BTreeSet<NodeId>> = Mutex::new(BTreeSet::new());
     let plan = &node.plan;
     if client_login::is_accepted(node).await? {
@@ -103,10 +105,10 @@ mod tests {
 
     #[test]
     fn partitions_without_a_leader_or_with_too_few_copies_are_named() {
-        assert_eq!(too_few_copies(&[partition(0, &[1, 2])], 2), None);
+        assert_eq!(too_few_copies_warning(&[partition(0, &[1, 2])], 2), None);
         let mut partitions = vec![partition(0, &[1, 2, 3]), partition(1, &[])];
         partitions.extend((2..7).map(|index| partition(index, &[1, 2])));
-        let warning = too_few_copies(&partitions, 3).unwrap();
+        let warning = too_few_copies_warning(&partitions, 3).unwrap();
         assert_eq!(
             warning.sentence.split_once(';').unwrap().0,
             "there is no leader for 1 partition (orders-1), and fewer than 3 copies are in sync \

@@ -32,18 +32,20 @@ pub(super) struct PartitionLag {
     /// The end of `span`, before a trailing marker.
     end: i64,
     /// Maps each position to the first offset from there on that may be a message for consumers.
-    next: BTreeMap<i64, i64>,
+    next_visible: BTreeMap<i64, i64>,
 }
 
 impl PartitionLag {
     pub fn new(partition: Partition, span: Range<i64>, positions: &[i64]) -> PartitionLag {
-        let next = positions.iter().map(|position| (*position, *position)).collect();
-        PartitionLag { partition, end: span.end, span, next }
+        let next_visible = positions.iter().map(|position| (*position, *position)).collect();
+        PartitionLag { partition, end: span.end, span, next_visible }
     }
 
     /// Returns the lag of a group at one of the positions that were passed to `new`.
     pub fn lag_at(&self, position: i64) -> Option<u64> {
-        self.next.get(&position).map(|next| (self.end - next).max(0).unsigned_abs())
+        self.next_visible
+            .get(&position)
+            .map(|next_visible| (self.end - next_visible).max(0).unsigned_abs())
     }
 
     fn fetch_from(&self, offset: i64, bytes: i32) -> FetchTopic {
@@ -59,28 +61,31 @@ impl PartitionLag {
 /// that is not examined stays too high, never too low.
 pub(super) async fn skip_markers(
     connection: &mut Connection,
-    logs: &mut [PartitionLag],
+    lags: &mut [PartitionLag],
 ) -> Result<()> {
-    exclude_last_markers(connection, logs).await?;
-    // Only a partition that ends with a marker can have a lag without a message.
+    exclude_last_markers(connection, lags).await?;
+    // Only a partition that ends with a marker can have a lag without a message. Each search
+    // is a lag, the index of its partition, and the group's position.
     let mut searches: Vec<(i64, usize, i64)> = vec![];
-    for (index, log) in logs.iter().enumerate() {
+    for (index, log) in lags.iter().enumerate() {
         if log.end < log.span.end {
-            searches.extend(log.next.keys().map(|position| (log.end - position, index, *position)));
+            searches.extend(
+                log.next_visible.keys().map(|position| (log.end - position, index, *position)),
+            );
         }
     }
     // The smallest lags are the most likely to have no message.
     searches.sort_unstable();
     let mut searches_left = MAX_SEARCHES;
     for (_, index, position) in searches {
-        let log = &mut logs[index];
-        let mut next = position;
+        let log = &mut lags[index];
+        let mut next_visible = position;
         let mut may_skip_more = true;
-        while may_skip_more && next < log.end && searches_left > 0 {
+        while may_skip_more && next_visible < log.end && searches_left > 0 {
             searches_left -= 1;
-            (next, may_skip_more) = fetch_and_skip(connection, log, next).await?;
+            (next_visible, may_skip_more) = fetch_and_skip(connection, log, next_visible).await?;
         }
-        log.next.insert(position, next);
+        log.next_visible.insert(position, next_visible);
     }
     Ok(())
 }
@@ -88,12 +93,12 @@ pub(super) async fn skip_markers(
 /// Reads the last batch of all partitions that have a lag, with one small request.
 async fn exclude_last_markers(
     connection: &mut Connection,
-    logs: &mut [PartitionLag],
+    lags: &mut [PartitionLag],
 ) -> Result<()> {
     let mut request = FetchRequest::default();
     let mut requested = BTreeMap::new();
-    for (index, log) in logs.iter().enumerate() {
-        if log.next.keys().any(|position| *position < log.end) {
+    for (index, log) in lags.iter().enumerate() {
+        if log.next_visible.keys().any(|position| *position < log.end) {
             request.topics.push(log.fetch_from(log.end - 1, MARKER_BYTES));
             requested.insert((log.partition.fetch_topic.topic_id, log.partition.index), index);
         }
@@ -108,7 +113,7 @@ async fn exclude_last_markers(
             let Some(index) = requested.get(&(topic.topic_id, fetched.partition_index)) else {
                 continue;
             };
-            let log = &mut logs[*index];
+            let log = &mut lags[*index];
             let records = fetched.records.unwrap_or_default();
             let is_marker = whole_batches(&records).first().is_some_and(|(offsets, batch)| {
                 offsets.end == log.span.end && batches::is_marker(batch)
@@ -144,27 +149,27 @@ async fn fetch_and_skip(
 /// more of them may follow. `aborted` has the producer and the first offset of each aborted
 /// transaction.
 fn skip_invisible(records: &[u8], mut aborted: Vec<(i64, i64)>, from: i64) -> (i64, bool) {
-    let mut next = from;
+    let mut next_visible = from;
     for (offsets, batch) in whole_batches(records) {
         let producer = batches::transactional_producer(batch);
         let has_begun = |&(id, first): &(i64, i64)| Some(id) == producer && first <= offsets.start;
         if batches::is_marker(batch) {
             aborted.retain(|transaction| !has_begun(transaction));
         } else if !aborted.iter().any(has_begun) {
-            return (next, false);
+            return (next_visible, false);
         }
-        next = next.max(offsets.end);
+        next_visible = next_visible.max(offsets.end);
     }
-    (next, next > from)
+    (next_visible, next_visible > from)
 }
 
 /// Splits fetched records into batches with their offsets. A truncated last batch is dropped.
 fn whole_batches(mut records: &[u8]) -> Vec<(Range<i64>, &[u8])> {
     let mut whole = vec![];
     while let Some((batch, rest)) =
-        batches::size(records).and_then(|size| records.split_at_checked(size))
+        batches::batch_size(records).and_then(|size| records.split_at_checked(size))
     {
-        let Ok(offsets) = batches::offsets(batch) else { break };
+        let Ok(offsets) = batches::validated_offsets(batch) else { break };
         whole.push((offsets, batch));
         records = rest;
     }

@@ -37,7 +37,7 @@ use mainstay_model::{
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
-const NO_MAJORITY: &str = "it is starting, or not connected to a majority of the nodes";
+const NO_MAJORITY_DETAIL: &str = "it is starting, or not connected to a majority of the nodes";
 
 pub(super) fn has_peers(node: &Node) -> bool {
     node.exposure == Exposure::Served
@@ -64,7 +64,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let without_quorum = NodeObservation {
         state: EngineState::Starting,
         link_up: Some(false),
-        ..NodeObservation::unknown(now, NO_MAJORITY)
+        ..NodeObservation::unknown(now, NO_MAJORITY_DETAIL)
     };
     let read = async {
         let mut connection = Connection::open_local(node).await?;
@@ -105,7 +105,7 @@ async fn observe_serving(
     members: &[i32],
 ) -> NodeObservation {
     let under_replicated = plan_replicas(&cluster.partitions, members, None).len();
-    let leaderless = cluster.partitions.iter().filter(|p| p.leader < 0).count();
+    let leaderless = cluster.partitions.iter().filter(|p| !p.has_leader()).count();
     let advice = "start the nodes that do not run, or resync one that has lost its data";
     let leaderless = (leaderless > 0).then(|| {
         format!("there is no leader for {}; {advice}", pluralize(leaderless, "partition"))
@@ -221,7 +221,7 @@ async fn set_min_insync_replicas(node: &Node, replicas: usize) -> Result<()> {
 
 /// Waits until `is_pending` is false for all partitions. It gives up when the nodes on this host
 /// stop writing.
-pub(super) async fn wait_until_none(
+pub(super) async fn wait_while_any_partition(
     node: &Node,
     is_pending: impl Fn(&Partition) -> bool + Sync,
 ) -> Result<()> {
@@ -253,7 +253,7 @@ pub(super) async fn ensure_replicas(node: &Node) -> Result<()> {
     {
         tracing::warn!("{} could not check that every partition has a leader: {e}", node.plan.name);
     }
-    let (member_count, grown) = retry(|| async {
+    let (member_count, planned_replica_counts) = retry(|| async {
         let mut connection = Connection::open_local(node).await?;
         let cluster = Cluster::read_from(&mut connection).await?;
         let members = running_voters(&mut connection, &cluster).await?;
@@ -268,10 +268,12 @@ pub(super) async fn ensure_replicas(node: &Node) -> Result<()> {
         ))
     })
     .await?;
-    wait_until_none(node, |p| {
-        p.leader >= 0
-            && (p.is_behind_on(own_id)
-                || grown.get(&p.name()).is_some_and(|replicas| p.replicas.len() < *replicas))
+    wait_while_any_partition(node, |p| {
+        p.has_leader()
+            && (p.is_out_of_sync_on(own_id)
+                || planned_replica_counts
+                    .get(&p.name())
+                    .is_some_and(|replicas| p.replicas.len() < *replicas))
     })
     .await?;
     if member_count >= MAX_REPLICAS { set_min_insync_replicas(node, 2).await } else { Ok(()) }
@@ -279,7 +281,7 @@ pub(super) async fn ensure_replicas(node: &Node) -> Result<()> {
 
 /// Kills the broker if the controllers have no majority. In a controlled shutdown, a broker asks
 /// them to take over its partitions, and would wait five minutes for their response.
-pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
+pub(super) async fn kill_if_no_majority(node: &Node) -> Result<()> {
     let peers = node.plan.peers.as_deref().unwrap_or_default();
     let mut running = 1;
     for peer in peers {
@@ -382,7 +384,7 @@ impl MultiPrimary for Kafka {
             let cluster = Cluster::read_from(&mut connection).await?;
             // Kafka could elect the empty node as a leader, and the others would then truncate
             // their replicas.
-            let is_at_risk = |p: &&Partition| p.replicas.contains(&own_id) && p.replicas.len() > 1 && (p.leader < 0 || p.leader == own_id);
+            let is_at_risk = |p: &&Partition| p.replicas.contains(&own_id) && p.replicas.len() > 1 && (!p.has_leader() || p.leader == own_id);
             let Some(at_risk) = cluster.partitions.iter().find(is_at_risk) else { return Ok(cluster) };
             let message = format!(
                 "{} cannot join without data while the partition {} has no other leader; start the other nodes, or restore a backup",
@@ -417,8 +419,11 @@ impl MultiPrimary for Kafka {
         let is_needed = |p: &Partition| {
             p.in_sync.contains(&own_id) && p.in_sync.len() < MAX_REPLICAS.min(p.replicas.len())
         };
-        let waited =
-            tokio::time::timeout(Duration::from_secs(90), wait_until_none(node, is_needed)).await;
+        let waited = tokio::time::timeout(
+            Duration::from_secs(90),
+            wait_while_any_partition(node, is_needed),
+        )
+        .await;
         let message = format!(
             "{name} is not stopped, because other nodes lack messages that it has; start them, or wait until they have caught up"
         );
@@ -434,7 +439,7 @@ impl MultiPrimary for Kafka {
         let leaderless: Vec<_> = cluster
             .partitions
             .iter()
-            .filter(|p| (p.leader < 0 && p.replicas.contains(&id)) || (is_dead && is_last(p)))
+            .filter(|p| (!p.has_leader() && p.replicas.contains(&id)) || (is_dead && is_last(p)))
             .collect();
         let describe = |first: &&Partition| {
             format!(
@@ -461,7 +466,7 @@ impl MultiPrimary for Kafka {
             // An unfinished reassignment to the leaving node could keep the next one from
             // completing.
             for partition in &cluster.partitions {
-                if partition.leader >= 0 && partition.is_behind_on(id) {
+                if partition.has_leader() && partition.is_out_of_sync_on(id) {
                     cancel_reassignment(&mut connection, partition).await?;
                 }
             }
@@ -470,8 +475,8 @@ impl MultiPrimary for Kafka {
             Ok(is_listening(node, leaving).await)
         })
         .await?;
-        let is_moving = |p: &Partition| p.leader >= 0 && p.replicas.contains(&id);
-        wait_until_none(node, is_moving).await?;
+        let is_moving = |p: &Partition| p.has_leader() && p.replicas.contains(&id);
+        wait_while_any_partition(node, is_moving).await?;
         // A running broker is not unregistered, because it would then wait in vain for its shutdown
         // to be confirmed. This method is called again after it has stopped.
         if !is_running {
@@ -486,10 +491,10 @@ impl MultiPrimary for Kafka {
                 .await
             })
             .await?;
-            wait_until_none(node, is_moving).await?;
+            wait_while_any_partition(node, is_moving).await?;
             const NOT_REGISTERED: i16 = 102;
             let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-            let forget = || async {
+            let unregister_broker = || async {
                 let response = Connection::open_local(node).await?.send(&request).await?;
                 if response.error_code == NOT_REGISTERED {
                     Ok(())
@@ -501,8 +506,8 @@ impl MultiPrimary for Kafka {
                     )
                 }
             };
-            retry(forget).await?;
-            super::upgrade::unregister_removed(node).await;
+            retry(unregister_broker).await?;
+            super::upgrade::unregister_removed_controllers(node).await;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 use super::{
     Kafka,
     cluster::{Cluster, Partition},
-    groups::consumer_offsets,
+    groups::read_consumer_offsets,
     lag::{self, PartitionLag},
     wire::{Connection, check_error_code, str_bytes},
 };
@@ -146,7 +146,7 @@ async fn read_groups(node: &Node, broker: IpAddr) -> Result<BTreeMap<String, Con
         let name = listed.group_id.to_string();
         let state = listed.group_state.as_str().to_lowercase();
         let mut group = ConsumerGroup { state, committed: BTreeMap::new() };
-        for committed in consumer_offsets(&mut connection, &name).await? {
+        for committed in read_consumer_offsets(&mut connection, &name).await? {
             if committed.offset >= 0 {
                 group
                     .committed
@@ -218,7 +218,7 @@ async fn list_offsets(
 fn topic_stats(topics: &Topics<'_>, logs: &BTreeMap<String, PartitionLag>) -> Vec<TopicStats> {
     let mut stats = vec![];
     for (name, partitions) in topics {
-        let offline = partitions.iter().filter(|partition| partition.leader < 0);
+        let offline = partitions.iter().filter(|partition| !partition.has_leader());
         let under_replicated = partitions
             .iter()
             .filter(|partition| partition.in_sync.len() < partition.replicas.len());

@@ -3,9 +3,12 @@
 //! Where messages are missing, compaction or retention may have deleted them in favour of messages
 //! that came after the backup began. The end then moves to where the partition ends now, so that
 //! every key has its old value or a newer one.
+//!
+//! A cut is a set of partition offsets that divides no transaction. A partition is copied unchanged
+//! up to the cut's floor, and its tail is the batches between the floor and the cut's end.
 
 use super::{
-    batches::{self, Adapter},
+    batches::{self, BatchRewriter},
     cluster::{Cluster, Partition},
     manifest::PartitionLog,
     transactions::Tail,
@@ -17,6 +20,8 @@ use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_model::{Error, ErrorCode};
 use std::{collections::VecDeque, ops::Range, time::Duration};
 use tokio::runtime::Handle;
+
+const FETCH_ATTEMPTS: u32 = 300;
 
 const FETCH_BYTES: i32 = 8 << 20;
 /// How many rounds may end without the reader getting closer to the partition's end.
@@ -72,11 +77,12 @@ pub(super) struct PartitionReader {
     /// The offset to fetch next.
     next: i64,
     /// The offset after the last batch that was put into a segment.
-    pub written: Option<i64>,
-    adapter: Adapter,
+    pub written_end: Option<i64>,
+    rewriter: BatchRewriter,
     catch_up: CatchUpTracker,
     /// The end of the partition at the newest cut.
     tail: Tail,
+    /// The batches that were fetched but are not in a segment yet, each with its offsets.
     pub ready: VecDeque<(Range<i64>, Vec<u8>)>,
 }
 
@@ -89,7 +95,7 @@ impl PartitionReader {
         log: PartitionLog,
     ) -> PartitionReader {
         let next = log.offsets.start;
-        let adapter = Adapter::default();
+        let rewriter = BatchRewriter::default();
         let ready = VecDeque::new();
         PartitionReader {
             handle,
@@ -99,8 +105,8 @@ impl PartitionReader {
             connection: None,
             log,
             next,
-            written: None,
-            adapter,
+            written_end: None,
+            rewriter,
             catch_up: CatchUpTracker::default(),
             tail: Tail::default(),
             ready,
@@ -117,18 +123,18 @@ impl PartitionReader {
     /// transaction that the others lack.
     pub fn has_passed_cut(&self) -> bool {
         self.log.offsets.end > self.tail.floor
-            && (self.tail.has_producers || self.adapter.has_transactions)
+            && (self.tail.has_producers || self.rewriter.has_transactions)
     }
 
     /// Adds the tail to a partition that was read to its end, and aborts the transactions that are
     /// then still open.
     pub fn finish(&mut self) {
         for (offsets, mut batch) in std::mem::take(&mut self.tail.batches) {
-            self.adapter.adapt(&mut batch);
+            self.rewriter.rewrite(&mut batch);
             self.log.offsets.end = offsets.end;
             self.ready.push_back((offsets, batch));
         }
-        while let Some(abort) = self.adapter.abort_next(self.log.offsets.end) {
+        while let Some(abort) = self.rewriter.abort_next(self.log.offsets.end) {
             let offset = self.log.offsets.end;
             self.log.offsets.end += 1;
             self.ready.push_back((offset..offset + 1, abort));
@@ -137,16 +143,16 @@ impl PartitionReader {
     }
 
     /// Whether the segments so far reach the end.
-    pub fn is_written(&self) -> bool {
-        self.written == Some(self.log.offsets.end)
+    pub fn is_fully_written(&self) -> bool {
+        self.written_end == Some(self.log.offsets.end)
     }
 
     /// Returns the offsets of the next batch, or `None` at the end.
-    pub fn peek(&mut self) -> Result<Option<Range<i64>>> {
+    pub fn peek_offsets(&mut self) -> Result<Option<Range<i64>>> {
         while self.ready.is_empty() && self.next < self.log.offsets.end {
             let (mut bytes, current_end) = self.handle.clone().block_on(self.fetch())?;
             // The last batch of a response may be truncated.
-            while let Some(size) = batches::size(&bytes)
+            while let Some(size) = batches::batch_size(&bytes)
                 .filter(|size| *size <= bytes.len() && self.next < self.log.offsets.end)
             {
                 let mut batch = bytes.split_to(size).to_vec();
@@ -157,13 +163,13 @@ impl PartitionReader {
                         self.partition.name()
                     ))
                 };
-                let offsets = batches::offsets(&batch).map_err(damaged)?;
+                let offsets = batches::validated_offsets(&batch).map_err(damaged)?;
                 if offsets.start > self.next || !batches::is_complete(&batch, &offsets) {
                     self.move_end(current_end)?;
                 }
                 self.next = offsets.end;
                 if offsets.start < self.log.offsets.end {
-                    self.adapter.adapt(&mut batch);
+                    self.rewriter.rewrite(&mut batch);
                     self.log.offsets.end = self.log.offsets.end.max(offsets.end);
                     self.ready.push_back((offsets, batch));
                 }
@@ -188,7 +194,7 @@ impl PartitionReader {
     /// Reads all batches, verifies their checksums, and returns their number.
     pub fn count(mut self) -> Result<u64> {
         let mut batches = 0;
-        while self.peek()?.is_some() {
+        while self.peek_offsets()?.is_some() {
             batches += self.ready.drain(..).count() as u64;
         }
         Ok(batches)
@@ -197,7 +203,7 @@ impl PartitionReader {
     /// Fetches batches, and returns them with the partition's current end. Transient errors are
     /// retried, because the partition may get another leader.
     async fn fetch(&mut self) -> Result<(Bytes, i64)> {
-        for tries_left in (0..300).rev() {
+        for tries_left in (0..FETCH_ATTEMPTS).rev() {
             match self.fetch_once().await {
                 _ if self.progress.is_cancelled() => break,
                 Err(e)
@@ -250,7 +256,7 @@ impl PartitionReader {
         check_error_code(&action, fetched.error_code)?;
         let records = fetched
             .records
-            .filter(|bytes| batches::size(bytes).is_some_and(|size| size <= bytes.len()))
+            .filter(|bytes| batches::batch_size(bytes).is_some_and(|size| size <= bytes.len()))
             .ok_or_else(no_messages)?;
         self.connection = Some(connection);
         Ok((records, fetched.high_watermark))
@@ -300,10 +306,10 @@ mod tests {
 
     #[test]
     fn only_an_end_that_comes_no_nearer_is_given_up() {
-        // The end moves by `written` for every 100 offsets that are read.
-        let falls_behind = |written: i64| {
+        // The end moves by `written_end` for every 100 offsets that are read.
+        let falls_behind = |written_end: i64| {
             let mut tracker = CatchUpTracker::default();
-            let steps = (0..20_000).map(|step| (step * 100, 10_000 + step * written));
+            let steps = (0..20_000).map(|step| (step * 100, 10_000 + step * written_end));
             steps
                 .take_while(|(next, end)| next < end)
                 .any(|(next, end)| tracker.is_falling_behind(next, end))

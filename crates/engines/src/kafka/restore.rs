@@ -4,7 +4,7 @@
 
 use super::{
     Kafka, batches,
-    capture::{self, FORMAT_KEY},
+    capture::{self, MANIFEST_FORMAT_KEY},
     cluster::Cluster,
     config, groups,
     manifest::{
@@ -12,7 +12,7 @@ use super::{
         pass_folder,
     },
     partition_reader::PartitionReader,
-    retention::{self, CLUSTER_RETENTION, RETENTION},
+    retention::{self, CLUSTER_RETENTION, TOPIC_RETENTION},
     wire::{Connection, TIMEOUT_MS, check_error, retry, str_bytes},
 };
 use async_trait::async_trait;
@@ -30,7 +30,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{
-    check_backup_not_newer, chown_to_node_user, private_file, remove_dir, remove_file,
+    chown_to_node_user, private_file, remove_dir, remove_file, require_backup_not_newer,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -45,26 +45,29 @@ use std::{
 };
 use tokio::runtime::Handle;
 
+/// The base offset and the length, with which each batch begins.
+const BATCH_PREFIX_BYTES: u64 = 12;
+
 const HOUR_MS: i64 = 3_600_000;
 
 /// Returns the backup's age in milliseconds, rounded up to whole hours.
-fn backup_age_ms(facts: &BackupMetadata) -> i64 {
+fn backup_age_ms(metadata: &BackupMetadata) -> i64 {
     let now_ms = jiff::Timestamp::now().as_millisecond();
-    let age_ms = facts.as_of.map_or(0, |time| (now_ms - time.micros() / 1000).max(0));
+    let age_ms = metadata.as_of.map_or(0, |time| (now_ms - time.micros() / 1000).max(0));
     age_ms / HOUR_MS * HOUR_MS + HOUR_MS
 }
 
-pub(super) fn warnings(facts: &BackupMetadata) -> Vec<String> {
-    let hours = pluralize(backup_age_ms(facts) / HOUR_MS, "hour");
+pub(super) fn restore_warnings(metadata: &BackupMetadata) -> Vec<String> {
+    let hours = pluralize(backup_age_ms(metadata) / HOUR_MS, "hour");
     let retention_warning = format!(
-        "{RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once; \
+        "{TOPIC_RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once; \
          topics without a retention of their own follow {CLUSTER_RETENTION} again when you lower it, or raise it by at least as much"
     );
     let mut warnings = vec![
         "restart all producers and consumers afterwards: the restored cluster has a new id".into(),
         retention_warning,
     ];
-    if !facts.tools.contains_key(FORMAT_KEY) {
+    if !metadata.tools.contains_key(MANIFEST_FORMAT_KEY) {
         warnings.push(
             "this backup is of an earlier Mainstay, and has no settings of groups and no offsets of share groups; set them before consumers \
              start, or share groups skip the messages that wait"
@@ -103,11 +106,11 @@ fn find_damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> 
     }
     let mut file = BufReader::with_capacity(1 << 20, files::open(path)?);
     let mut batch = vec![];
-    while (&mut file).take(12).read_to_end(&mut batch)? > 0 {
+    while (&mut file).take(BATCH_PREFIX_BYTES).read_to_end(&mut batch)? > 0 {
         (&mut file)
-            .take(batches::size(&batch).map_or(0, |size| size - batch.len()) as u64)
+            .take(batches::batch_size(&batch).map_or(0, |size| size - batch.len()) as u64)
             .read_to_end(&mut batch)?;
-        if batches::offsets(&batch).is_err() {
+        if batches::validated_offsets(&batch).is_err() {
             return Ok(Some("has a batch that differs from its checksum"));
         }
         batch.clear();
@@ -115,7 +118,7 @@ fn find_damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> 
     Ok(None)
 }
 
-fn verify(node: &Node) -> Result<Check> {
+fn verify_segments(node: &Node) -> Result<Check> {
     let partitions = read_manifest(node)?.partitions;
     for (partition, log) in &partitions {
         for (segment, size) in &log.segments {
@@ -138,7 +141,7 @@ fn verify(node: &Node) -> Result<Check> {
 }
 
 fn creatable_topic(name: &str, topic: &Topic, age_ms: i64) -> CreatableTopic {
-    let settings = retention::raise(topic, age_ms);
+    let settings = retention::settings_with_raised_retention(topic, age_ms);
     let settings = settings.iter().map(|(name, value)| {
         CreatableTopicConfig::default()
             .with_name(str_bytes(name))
@@ -257,20 +260,20 @@ async fn install_segments(node: &Node, manifest: &Manifest) -> Result<()> {
 impl Backups for Kafka {
     fn check_restore_target(
         &self,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         _target: &TargetCluster<'_>,
     ) -> Result<Vec<String>> {
-        Ok(warnings(facts))
+        Ok(restore_warnings(metadata))
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture::capture(node, progress).await
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, facts)?;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        require_backup_not_newer(node, metadata)?;
         let node_copy = node.clone();
-        let checksum_check = tokio::task::spawn_blocking(move || verify(&node_copy))
+        let checksum_check = tokio::task::spawn_blocking(move || verify_segments(&node_copy))
             .await
             .map_err(Error::internal)??;
         if checksum_check.ok {
@@ -279,7 +282,7 @@ impl Backups for Kafka {
             let instance = InstanceId(format!("{}.first-start", node.plan.id));
             let manifest = read_manifest(node)?;
             node.runtime.remove(&instance).await?;
-            let created = create_topics(node, &instance, &manifest, backup_age_ms(facts)).await;
+            let created = create_topics(node, &instance, &manifest, backup_age_ms(metadata)).await;
             node.runtime.stop(&instance, StopMode::Kill).await?;
             node.runtime.remove(&instance).await?;
             created?;
@@ -288,7 +291,7 @@ impl Backups for Kafka {
         Ok(vec![checksum_check])
     }
 
-    async fn check_restore(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let manifest = read_manifest(node)?;
         self.ensure(node).await?;
         let mismatches = describe_offset_mismatches(node, &manifest).await?;
@@ -304,7 +307,7 @@ impl Backups for Kafka {
         )])
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let cluster = Cluster::read(node).await?;
         let mut ranges = cluster.offset_ranges(node, cluster.user_partitions().collect()).await?;
         let mut batches = 0;
@@ -349,7 +352,7 @@ impl Backups for Kafka {
     fn manual_steps(&self, version: &str) -> Vec<String> {
         vec![
             format!("# Kafka {version} or later, one new broker; DIR is the folder to which the backup was restored"),
-            format!("# Create each topic of DIR/{MANIFEST} with its partitions and settings, and with {RETENTION}=-1. Stop the broker."),
+            format!("# Create each topic of DIR/{MANIFEST} with its partitions and settings, and with {TOPIC_RETENTION}=-1. Stop the broker."),
             format!(
                 "# In each of its directories TOPIC-N, delete all files except partition.metadata, and copy DIR/{PARTITIONS_DIR}/TOPIC-N/* there."
             ),
@@ -358,7 +361,7 @@ impl Backups for Kafka {
             format!("# Deleted messages may be back: run kafka-delete-records.sh up to each partition's offsets.start in {MANIFEST}."),
             format!("# Set the offsets of the groups in {MANIFEST} with kafka-consumer-groups.sh --reset-offsets."),
             "# Do the same for its share_groups with kafka-share-groups.sh, and set its group_settings with kafka-configs.sh.".into(),
-            format!("# Last, set each topic's {RETENTION} to its retention_ms in {MANIFEST}. Kafka then deletes older messages."),
+            format!("# Last, set each topic's {TOPIC_RETENTION} to its retention_ms in {MANIFEST}. Kafka then deletes older messages."),
         ]
     }
 }

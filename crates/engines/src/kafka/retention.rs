@@ -4,6 +4,9 @@
 //! Such a topic is marked in Kafka, so that the mark outlives every node: `local.retention.ms` is
 //! one less than `retention.ms`. That setting has no effect without tiered storage, and a client
 //! that sets its own retention breaks the mark.
+//!
+//! A raise is the longer `retention.ms` that a restore gives a topic. The cluster's setting is
+//! `log.retention.ms`.
 
 use super::{
     cluster::Cluster,
@@ -27,8 +30,8 @@ use mainstay_model::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(super) const RETENTION: &str = "retention.ms";
-const MARK: &str = "local.retention.ms";
+pub(super) const TOPIC_RETENTION: &str = "retention.ms";
+const MARKER_SETTING: &str = "local.retention.ms";
 pub(super) const CLUSTER_RETENTION: &str = "log.retention.ms";
 const ACTION: &str = "ending the longer retention of restored topics";
 /// The protocol's numbers for resource types and for a config source.
@@ -37,12 +40,15 @@ const BROKER: i8 = 4;
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 
 /// Returns the settings with which a topic from a backup of this age is created.
-pub(super) fn raise(topic: &Topic, age_ms: i64) -> BTreeMap<String, String> {
+pub(super) fn settings_with_raised_retention(
+    topic: &Topic,
+    age_ms: i64,
+) -> BTreeMap<String, String> {
     let mut overrides = topic.settings.clone();
     if let Some(ms) = topic.retention_ms {
         let raised = ms.saturating_add(age_ms);
-        if overrides.insert(RETENTION.into(), raised.to_string()).is_none() {
-            overrides.insert(MARK.into(), (raised - 1).to_string());
+        if overrides.insert(TOPIC_RETENTION.into(), raised.to_string()).is_none() {
+            overrides.insert(MARKER_SETTING.into(), (raised - 1).to_string());
         }
     }
     overrides
@@ -52,16 +58,16 @@ pub(super) fn raise(topic: &Topic, age_ms: i64) -> BTreeMap<String, String> {
 /// marked.
 fn marked_retention(overrides: &BTreeMap<String, String>) -> Option<i64> {
     let number = |name: &str| overrides.get(name)?.parse::<i64>().ok();
-    let mark = number(MARK)?;
-    number(RETENTION).filter(|ms| *ms > 0 && *ms - 1 == mark)
+    let mark = number(MARKER_SETTING)?;
+    number(TOPIC_RETENTION).filter(|ms| *ms > 0 && *ms - 1 == mark)
 }
 
 /// Removes a restore's raised retention and its mark, which leaves only the settings that clients
 /// gave to the topic.
-pub(super) fn unmark(overrides: &mut BTreeMap<String, String>) {
+pub(super) fn remove_raised_retention(overrides: &mut BTreeMap<String, String>) {
     if marked_retention(overrides).is_some() {
-        overrides.remove(RETENTION);
-        overrides.remove(MARK);
+        overrides.remove(TOPIC_RETENTION);
+        overrides.remove(MARKER_SETTING);
     }
 }
 
@@ -87,14 +93,14 @@ impl RaiseState {
 
 /// Lets marked topics follow the cluster's setting again when that is due. It is called at each
 /// start, which is also when that setting changes.
-pub(super) async fn follow_setting(node: &Node) -> Result<()> {
+pub(super) async fn reset_expired_raises(node: &Node) -> Result<()> {
     if node.exposure != Exposure::Served {
         return Ok(());
     }
-    retry(|| end_raises(node)).await
+    retry(|| try_reset_expired_raises(node)).await
 }
 
-async fn end_raises(node: &Node) -> Result<()> {
+async fn try_reset_expired_raises(node: &Node) -> Result<()> {
     const DELETE: i8 = 1;
     let mut connection = Connection::open_local(node).await?;
     let cluster = Cluster::read_from(&mut connection).await?;
@@ -117,7 +123,7 @@ async fn end_raises(node: &Node) -> Result<()> {
             return Ok(());
         }
     }
-    let removals = [RETENTION, MARK].map(|name| {
+    let removals = [TOPIC_RETENTION, MARKER_SETTING].map(|name| {
         AlterableConfig::default().with_name(str_bytes(name)).with_config_operation(DELETE)
     });
     for name in topics.keys() {
@@ -156,7 +162,10 @@ async fn marked_topics(
         let topic = DescribeConfigsResource::default()
             .with_resource_type(TOPIC)
             .with_resource_name(str_bytes(&partition.topic))
-            .with_configuration_keys(Some(vec![str_bytes(RETENTION), str_bytes(MARK)]));
+            .with_configuration_keys(Some(vec![
+                str_bytes(TOPIC_RETENTION),
+                str_bytes(MARKER_SETTING),
+            ]));
         request.resources.push(topic);
     }
     let described = connection.send(&request).await?;
@@ -192,20 +201,20 @@ mod tests {
     #[test]
     fn only_a_topic_that_followed_the_cluster_is_marked() {
         let follower = Topic { retention_ms: Some(700), ..Topic::default() };
-        let mut raised = raise(&follower, 50);
+        let mut raised = settings_with_raised_retention(&follower, 50);
         assert_eq!(marked_retention(&raised), Some(750));
 
         let mut chosen = raised.clone();
-        chosen.insert(RETENTION.into(), "900".into());
+        chosen.insert(TOPIC_RETENTION.into(), "900".into());
         assert_eq!(marked_retention(&chosen), None);
-        unmark(&mut raised);
+        remove_raised_retention(&mut raised);
         assert!(raised.is_empty());
 
-        let settings = [(RETENTION.to_string(), "700".to_string())].into();
-        let mut overrides = raise(&Topic { settings, ..follower }, 50);
-        unmark(&mut overrides);
-        assert_eq!(overrides, BTreeMap::from([(RETENTION.to_string(), "750".to_string())]));
-        assert!(raise(&Topic::default(), 50).is_empty());
+        let settings = [(TOPIC_RETENTION.to_string(), "700".to_string())].into();
+        let mut overrides = settings_with_raised_retention(&Topic { settings, ..follower }, 50);
+        remove_raised_retention(&mut overrides);
+        assert_eq!(overrides, BTreeMap::from([(TOPIC_RETENTION.to_string(), "750".to_string())]));
+        assert!(settings_with_raised_retention(&Topic::default(), 50).is_empty());
     }
 
     #[test]

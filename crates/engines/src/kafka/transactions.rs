@@ -1,10 +1,13 @@
 //! Gets a [`Cut`] from the brokers, and reads the batches between its floor and its ends. Those
 //! were written during the search, and are read at once, before Kafka can compact or delete them.
+//!
+//! A cut is a set of partition offsets that divides no transaction. Every transaction marker before
+//! its floor is kept; a commit between its floor and its ends may have to become an abort.
 
 use super::{
     batches,
     cluster::{Cluster, Partition},
-    cut::{self, Cut, Observer, TransactionStatus},
+    cut::{self, Cut, TransactionObserver, TransactionStatus},
     manifest::Manifest,
     offset_log,
     wire::{Connection, Request, check_error_code, str_bytes},
@@ -80,14 +83,14 @@ impl Brokers {
 
     /// Returns the tails by the name of the partition, and moves the groups of `manifest` to the
     /// offsets that the transactions before the cut have committed.
-    pub async fn cut(
+    pub async fn read_tails(
         mut self,
         node: &Node,
         cluster: &Cluster,
         manifest: &mut Manifest,
     ) -> Result<BTreeMap<String, Tail>> {
         let partitions = self.partitions.clone();
-        let cut = cut::find(&mut self, partitions.len()).await?;
+        let cut = cut::find_cut(&mut self, partitions.len()).await?;
         let has_producers = cut.has_producers();
         let current = Cluster::read(node).await?;
         if leader_layout(&current, &cut) != leader_layout(cluster, &cut) {
@@ -99,11 +102,11 @@ impl Brokers {
         for (index, partition) in partitions.iter().enumerate() {
             let floor = cut.floor[index];
             if !partition.is_internal {
-                let batches = self.read(&cut, index, floor).await?;
+                let batches = self.read_to_cut(&cut, index, floor).await?;
                 tails.insert(partition.name(), Tail { floor, batches, has_producers });
             } else if has_producers {
                 let stable = self.stable_offsets[index];
-                let batches = self.read(&cut, index, stable).await?;
+                let batches = self.read_to_cut(&cut, index, stable).await?;
                 offset_log::replay(&offset_log::decode(batches)?, floor, &mut manifest.groups)?;
             }
         }
@@ -111,7 +114,7 @@ impl Brokers {
     }
 
     /// Reads the batches of a partition from `next` to the end of the cut. Fails if there is a gap.
-    async fn read(
+    async fn read_to_cut(
         &mut self,
         cut: &Cut,
         index: usize,
@@ -143,17 +146,19 @@ impl Brokers {
             check_error_code(&action, fetched.error_code)?;
             let mut bytes = fetched.records.unwrap_or_default();
             let fetch_offset = next;
-            while let Some(size) =
-                batches::size(&bytes).filter(|size| *size <= bytes.len() && next < cut.ends[index])
+            while let Some(size) = batches::batch_size(&bytes)
+                .filter(|size| *size <= bytes.len() && next < cut.ends[index])
             {
                 let mut batch = bytes.split_to(size).to_vec();
-                let offsets = batches::offsets(&batch).map_err(|reason| {
+                let offsets = batches::validated_offsets(&batch).map_err(|reason| {
                     Error::integrity(format!("the batch at offset {next} of {name} {reason}"))
                 })?;
                 if offsets.start != next || !batches::is_complete(&batch, &offsets) {
                     return Err(deleted());
                 }
-                batches::abort_unless(&mut batch, |producer| cut.keeps(producer, index, next));
+                batches::abort_unless(&mut batch, |producer| {
+                    cut.keeps_marker(producer, index, next)
+                });
                 self.memory_left =
                     self.memory_left.checked_sub(size).ok_or_else(tail_too_large_error)?;
                 next = offsets.end;
@@ -239,8 +244,8 @@ fn leader_layout(cluster: &Cluster, cut: &Cut) -> Vec<(String, i32)> {
 }
 
 #[async_trait]
-impl Observer for Brokers {
-    async fn list(&mut self) -> Result<Vec<(String, i64)>> {
+impl TransactionObserver for Brokers {
+    async fn list_producers(&mut self) -> Result<Vec<(String, i64)>> {
         let mut producers = vec![];
         for (broker, connection) in &mut self.connections {
             let listed = connection.send(&ListTransactionsRequest::default()).await?;
@@ -254,7 +259,10 @@ impl Observer for Brokers {
         Ok(producers)
     }
 
-    async fn describe(&mut self, ids: &[String]) -> Result<BTreeMap<String, TransactionStatus>> {
+    async fn describe_transactions(
+        &mut self,
+        ids: &[String],
+    ) -> Result<BTreeMap<String, TransactionStatus>> {
         const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
         let mut requests = BTreeMap::<i32, DescribeTransactionsRequest>::new();
         for id in ids {
@@ -278,7 +286,7 @@ impl Observer for Brokers {
         Ok(statuses)
     }
 
-    async fn ends(&mut self, partitions: &[usize]) -> Result<Vec<i64>> {
+    async fn high_watermarks(&mut self, partitions: &[usize]) -> Result<Vec<i64>> {
         self.latest_offsets(partitions, READ_UNCOMMITTED).await
     }
 }

@@ -15,6 +15,10 @@ use kafka_protocol::messages::{
 use mainstay_drivers::{Result, engine::Node, upgrade::MinorUpgrades};
 use mainstay_model::{Error, ErrorCode};
 
+/// The values of the `validate_only` parameter of [`update_level`].
+const VALIDATE_ONLY: bool = true;
+const APPLY: bool = false;
+
 const FEATURE: &str = "metadata.version";
 
 #[async_trait]
@@ -28,7 +32,7 @@ impl MinorUpgrades for Kafka {
     }
 
     async fn check_upgrade(&self, node: &Node, _from: &str) -> Result<Vec<String>> {
-        let warning = describe_removed(node).await.unwrap_or_else(|e| {
+        let warning = describe_removed_controllers(node).await.unwrap_or_else(|e| {
             Some(format!("it is unknown whether removed nodes will block {FEATURE}: {e}"))
         });
         Ok(Vec::from_iter(warning))
@@ -39,8 +43,10 @@ impl MinorUpgrades for Kafka {
         if current >= highest {
             return Ok(None);
         }
-        if let Err(refusal) = retry(|| update_level(node, highest, true)).await {
-            let Ok(Some(cause)) = describe_removed(node).await else { return Err(refusal) };
+        if let Err(refusal) = retry(|| update_level(node, highest, VALIDATE_ONLY)).await {
+            let Ok(Some(cause)) = describe_removed_controllers(node).await else {
+                return Err(refusal);
+            };
             return Err(refusal.with_hint(cause));
         }
         Ok(Some(format!("{FEATURE} will be raised from level {current} to {highest}")))
@@ -53,12 +59,12 @@ impl MinorUpgrades for Kafka {
             if current >= highest {
                 return Ok(());
             }
-            update_level(node, highest, false).await?;
+            update_level(node, highest, APPLY).await?;
             let message = format!("{} still has level {current} of {FEATURE}", node.plan.name);
             Err(Error::unavailable(ErrorCode::EngineBusy, message))
         })
         .await?;
-        unregister_removed(node).await;
+        unregister_removed_controllers(node).await;
         Ok(())
     }
 }
@@ -114,7 +120,7 @@ async fn removed_controllers(node: &Node) -> Result<Vec<BrokerId>> {
     Ok(registered.filter(|id| voters.iter().all(|voter| voter.replica_id != *id)).collect())
 }
 
-async fn describe_removed(node: &Node) -> Result<Option<String>> {
+async fn describe_removed_controllers(node: &Node) -> Result<Option<String>> {
     let removed = removed_controllers(node).await?;
     let names: Vec<String> =
         removed.iter().map(|id| format!("{}-{}", node.plan.cluster_name, id.0)).collect();
@@ -130,13 +136,13 @@ async fn describe_removed(node: &Node) -> Result<Option<String>> {
 
 /// Unregisters the controllers of removed nodes, so that they do not block the next upgrade. A
 /// failure is only logged, because the plan of that upgrade names those that are left.
-pub(super) async fn unregister_removed(node: &Node) {
-    if let Err(e) = retry(|| unregister(node)).await {
+pub(super) async fn unregister_removed_controllers(node: &Node) {
+    if let Err(e) = retry(|| try_unregister_controllers(node)).await {
         tracing::warn!("{} still lists removed nodes as controllers: {e}", node.plan.cluster_name);
     }
 }
 
-async fn unregister(node: &Node) -> Result<()> {
+async fn try_unregister_controllers(node: &Node) -> Result<()> {
     /// Kafka refuses the request below this level, which is 4.4-IV2.
     const MIN_LEVEL: i16 = 33;
     /// The library lacks this request. The request and its response have the same fields as

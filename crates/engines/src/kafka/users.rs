@@ -3,7 +3,7 @@
 use super::{
     Kafka,
     accounts::{USER, apply_user},
-    acls::prefix,
+    acls::topic_prefix,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
@@ -45,8 +45,8 @@ fn validate_user(user: &DbUser) -> Result<()> {
     }
     for key in &user.keys {
         if key.is_empty()
-            || prefix(key).len() > MAX_TOPIC_LENGTH
-            || !has_allowed_characters(prefix(key))
+            || topic_prefix(key).len() > MAX_TOPIC_LENGTH
+            || !has_allowed_characters(topic_prefix(key))
         {
             let message = format!(
                 "\"{}\" is not a valid topic prefix: it needs 1 to {MAX_TOPIC_LENGTH} {ALLOWED_CHARACTERS}, \

@@ -1,7 +1,7 @@
 //! A connection to one broker, usually logged in as Mainstay, and the handling of Kafka's error
 //! codes.
 
-use super::config::{ADMIN, CONTROLLER_PORT, INTERNAL_PORT, password};
+use super::config::{ADMIN, CONTROLLER_PORT, INTERNAL_PORT, admin_password};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::{
     ResponseError,
@@ -146,7 +146,7 @@ impl Connection {
                 .error_code,
         )?;
         let login = SaslAuthenticateRequest::default()
-            .with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
+            .with_auth_bytes(format!("\0{ADMIN}\0{}", admin_password(node)).into());
         let response = connection.send(&login).await?;
         check_error("logging in", response.error_code, response.error_message.as_deref())
             .map(|()| connection)

@@ -41,10 +41,11 @@ impl SnapshotSource for RelabeledSource {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let mut facts = BackupMetadata { engine: NAME.into(), ..self.inner.finish()? };
-        let postgres_version = std::mem::replace(&mut facts.engine_version, self.version.clone());
-        facts.tools.insert(POSTGRES_VERSION_KEY.into(), postgres_version);
-        Ok(facts)
+        let mut metadata = BackupMetadata { engine: NAME.into(), ..self.inner.finish()? };
+        let postgres_version =
+            std::mem::replace(&mut metadata.engine_version, self.version.clone());
+        metadata.tools.insert(POSTGRES_VERSION_KEY.into(), postgres_version);
+        Ok(metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -57,11 +58,11 @@ impl SnapshotSource for RelabeledSource {
 }
 
 /// Turns a Keycloak backup's metadata back into that of its PostgreSQL backup.
-fn postgres_metadata(facts: &BackupMetadata) -> BackupMetadata {
+fn postgres_metadata(metadata: &BackupMetadata) -> BackupMetadata {
     BackupMetadata {
         engine: "postgres".into(),
-        engine_version: facts.tools.get(POSTGRES_VERSION_KEY).cloned().unwrap_or_default(),
-        ..facts.clone()
+        engine_version: metadata.tools.get(POSTGRES_VERSION_KEY).cloned().unwrap_or_default(),
+        ..metadata.clone()
     }
 }
 
@@ -74,8 +75,8 @@ impl Backups for Keycloak {
         }))
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let backup_version = &facts.engine_version;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        let backup_version = &metadata.engine_version;
         let node_version = &node.installed.version;
         if backup_version != node_version {
             let message = format!(
@@ -84,14 +85,14 @@ impl Backups for Keycloak {
             );
             return Err(Error::conflict(ErrorCode::VersionMismatch, message));
         }
-        POSTGRES.prepare_restore(&postgres_node(node), &postgres_metadata(facts)).await
+        POSTGRES.prepare_restore(&postgres_node(node), &postgres_metadata(metadata)).await
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         const COUNT: &str =
             "SELECT (SELECT count(*) FROM realm), (SELECT count(*) FROM user_entity)";
         let mut checks =
-            POSTGRES.check_restore(&postgres_node(node), &postgres_metadata(facts)).await?;
+            POSTGRES.check_restore(&postgres_node(node), &postgres_metadata(metadata)).await?;
         let row = as_owner(&postgres_node(node))
             .await?
             .query_one(COUNT, &[])
@@ -107,8 +108,8 @@ impl Backups for Keycloak {
         Ok(checks)
     }
 
-    async fn run_test_checks(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        POSTGRES.run_test_checks(&postgres_node(node), &postgres_metadata(facts)).await
+    async fn run_test_checks(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        POSTGRES.run_test_checks(&postgres_node(node), &postgres_metadata(metadata)).await
     }
 
     fn is_damage_report(&self, line: &str) -> bool {

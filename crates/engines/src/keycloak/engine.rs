@@ -55,7 +55,7 @@ impl Engine for Keycloak {
                 folder: "keycloak-",
                 home: "opt/keycloak",
                 missing_builds,
-                prepare: server::build,
+                prepare: server::build_command,
                 ..VendorArchive::DEFAULT
             }),
             tls_url: "https://{}",
@@ -178,11 +178,11 @@ impl SettingsManager for Keycloak {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        let heap = settings.get(server::HEAP).and_then(|heap| parse_size(heap));
+        let heap = settings.get(server::HEAP_SETTING).and_then(|heap| parse_size(heap));
         Vec::from_iter(heap.map(|bytes| ResourceNeed {
             bytes,
             resource: Resource::Memory,
-            settings: vec![server::HEAP],
+            settings: vec![server::HEAP_SETTING],
         }))
     }
 

@@ -7,8 +7,8 @@ use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
 use mainstay_model::Error;
 use mainstay_postgres::{as_owner, sql};
 
-const REPLACING: &str = "mainstay: a migration replaces this database";
-const IMPORTED: &str = "mainstay: imported ";
+const REPLACING_COMMENT: &str = "mainstay: a migration replaces this database";
+const IMPORTED_PREFIX: &str = "mainstay: imported ";
 
 #[derive(Debug, PartialEq)]
 pub(super) enum ImportState {
@@ -34,10 +34,10 @@ impl ImportState {
     }
 
     fn parse(comment: &str) -> ImportState {
-        if comment == REPLACING {
+        if comment == REPLACING_COMMENT {
             return ImportState::Replacing;
         }
-        let json = comment.strip_prefix(IMPORTED).and_then(|rest| hex::decode(rest).ok());
+        let json = comment.strip_prefix(IMPORTED_PREFIX).and_then(|rest| hex::decode(rest).ok());
         let migrated = json.and_then(|json| serde_json::from_slice(&json).ok());
         migrated.map_or(ImportState::Own, ImportState::Imported)
     }
@@ -47,10 +47,10 @@ impl ImportState {
     fn comment(&self) -> Result<String> {
         Ok(match self {
             ImportState::Own => String::new(),
-            ImportState::Replacing => REPLACING.into(),
+            ImportState::Replacing => REPLACING_COMMENT.into(),
             ImportState::Imported(migrated) => {
                 let json = serde_json::to_vec(migrated).map_err(Error::internal)?;
-                format!("{IMPORTED}{}", hex::encode(json))
+                format!("{IMPORTED_PREFIX}{}", hex::encode(json))
             }
         })
     }

@@ -31,7 +31,10 @@ use std::{
     time::Duration,
 };
 
-pub(super) const HEAP: &str = "heap_size";
+/// The node's CPU time is read once in this many polls.
+const POLLS_PER_CPU_READING: u64 = 40;
+
+pub(super) const HEAP_SETTING: &str = "heap_size";
 pub(super) const HOSTNAME: &str = "hostname";
 
 pub(super) fn parameters() -> Vec<Parameter> {
@@ -45,7 +48,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "Most connections to the database.",
         ),
         parameter(
-            HEAP,
+            HEAP_SETTING,
             Size { min: 256 << 20, max: 31 << 30 },
             "1GB",
             "Most memory of the Java heap.",
@@ -65,7 +68,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
-fn home(node: &Node) -> String {
+fn home_dir(node: &Node) -> String {
     node.installed.env.get(HOME).cloned().unwrap_or_default()
 }
 
@@ -79,7 +82,7 @@ pub(super) fn java_programs(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
 
 /// Returns the `kc.sh build` command for PostgreSQL. A release starts only with the database that
 /// it was built for.
-pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<ToolCommand> {
+pub(super) fn build_command(home: &Path, extra: &[PathBuf]) -> Option<ToolCommand> {
     let env =
         [("JAVA", arg(java_programs(home, extra).first()?)), ("PATH", "/usr/bin:/bin".into())];
     let env = env.map(|(name, value)| (name.to_string(), value)).into();
@@ -90,16 +93,16 @@ pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<ToolCommand> {
     })
 }
 
-fn instance(node: &Node) -> InstanceId {
+fn server_instance(node: &Node) -> InstanceId {
     served_instance(node).companion()
 }
 
 pub(super) async fn is_running(node: &Node) -> Result<bool> {
-    Ok(node.runtime.inspect(&instance(node)).await?.state == InstanceState::Running)
+    Ok(node.runtime.inspect(&server_instance(node)).await?.state == InstanceState::Running)
 }
 
 pub(super) async fn stop(node: &Node) -> Result<()> {
-    node.runtime.stop(&instance(node), StopMode::Graceful).await
+    node.runtime.stop(&server_instance(node), StopMode::Graceful).await
 }
 
 /// Returns a problem unless the server answers. The server responds with 503 until its schema is
@@ -160,7 +163,7 @@ pub(super) async fn ensure_serving(node: &Node) -> Result<()> {
         node.runtime.put_dir(user.as_deref(), &dir.join("tmp"), 0o700).await?;
         node.runtime.put_files(user.as_deref(), service.files).await?;
         node.put_files(vec![start_parameters::file(&parameters(), node)]).await?;
-        node.runtime.ensure_running(&instance(node), &service.spec).await?;
+        node.runtime.ensure_running(&server_instance(node), &service.spec).await?;
     }
     wait_until_ready(node, service.ready_within).await?;
     if password == PasswordState::NoSchema { admin::set_password(node).await } else { Ok(()) }
@@ -169,7 +172,7 @@ pub(super) async fn ensure_serving(node: &Node) -> Result<()> {
 /// Waits until the server answers. A schema upgrade takes longer the larger the database is, so
 /// `idle_timeout` limits only the time in which the node uses hardly any CPU.
 async fn wait_until_ready(node: &Node, idle_timeout: Duration) -> Result<()> {
-    let id = instance(node);
+    let id = server_instance(node);
     let name = &node.plan.name;
     let crashes = node.runtime.inspect(&id).await?.crashes;
     let mut last_work = 0;
@@ -188,7 +191,7 @@ async fn wait_until_ready(node: &Node, idle_timeout: Duration) -> Result<()> {
                 format!("Keycloak's server at {name} {failure}; the end of the node's log: {log}"),
             ));
         }
-        if attempt % 40 == 0 {
+        if attempt % POLLS_PER_CPU_READING == 0 {
             let cpu_seconds =
                 node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
             // An idle server also uses some CPU, so only each full 30 seconds count as progress.
@@ -227,7 +230,7 @@ fn service(node: &Node) -> ServiceSpec {
     });
     let (heap, others): (Vec<_>, Vec<_>) = wanted
         .filter(|(_, value)| !["", "none"].contains(&&**value))
-        .partition(|(name, _)| *name == HEAP);
+        .partition(|(name, _)| *name == HEAP_SETTING);
     settings.extend(others);
     let file = private_file(
         dir.join("keycloak.conf"),
@@ -264,7 +267,7 @@ fn java_arguments(node: &Node, config_file: &str) -> Vec<String> {
         --add-opens=java.base/java.security=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED --enable-native-access=ALL-UNNAMED \
         -Djava.util.logging.manager=org.jboss.logmanager.LogManager -Dquarkus.transaction-manager.enable-recovery=false \
         -Djava.util.concurrent.ForkJoinPool.common.threadFactory=io.quarkus.bootstrap.forkjoin.QuarkusForkJoinWorkerThreadFactory";
-    let home = home(node);
+    let home = home_dir(node);
     let tmp = arg(&node.isolation.companion_dir.join("tmp"));
     let mut args: Vec<String> = JVM_OPTIONS.split_whitespace().map(String::from).collect();
     args.extend(

@@ -30,12 +30,12 @@ impl AccountManager for OpenSearch {
             let hash = hash_password(node.plan.accounts.user.password.reveal());
             put_cluster_user(node, json!({ "hash": hash, "backend_roles": [USER] })).await?;
         }
-        users::sync(node, None).await
+        users::reconcile_users(node, None).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         put_cluster_user(node, json!({ "backend_roles": [] })).await?;
-        users::admit_users(node, false).await
+        users::set_users_admitted(node, users::REFUSED).await
     }
 }
 
@@ -62,5 +62,5 @@ pub(super) async fn admit_clients(node: &Node) -> Result<()> {
     if !elements(&response.body[USER]["backend_roles"]).any(|role| role == USER) {
         put_cluster_user(node, json!({ "backend_roles": [USER] })).await?;
     }
-    users::admit_users(node, true).await
+    users::set_users_admitted(node, users::ADMITTED).await
 }

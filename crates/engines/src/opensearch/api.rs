@@ -2,7 +2,7 @@
 
 use super::config::{ADMIN, PID_FILE, USER};
 use crate::{
-    derived_credentials::{ED25519, certificates, token},
+    derived_credentials::{ED25519_KEY_PREFIX, derive_certificates, sign_token},
     http::{Api, HttpTarget, IsolatedServer, basic_auth},
 };
 use mainstay_drivers::{
@@ -17,7 +17,11 @@ use serde_json::{Value, json};
 
 /// Returns a client that is logged in as Mainstay's administrator, with a signed token.
 pub(crate) fn admin_api(node: &Node) -> Result<Api> {
-    api(node, ADMIN, format!("Bearer {}", token(node, json!({ "sub": ADMIN, "roles": ADMIN }))))
+    api(
+        node,
+        ADMIN,
+        format!("Bearer {}", sign_token(node, json!({ "sub": ADMIN, "roles": ADMIN }))),
+    )
 }
 
 /// Returns a client that logs in with a password.
@@ -33,7 +37,7 @@ pub(super) async fn accepts_login(node: &Node, name: &str, password: &Secret) ->
     if response.status.is_success() || response.refuses_login() {
         Ok(response.status.is_success())
     } else {
-        Err(api.refused("trying a login", &response))
+        Err(api.refusal_error("trying a login", &response))
     }
 }
 
@@ -61,7 +65,7 @@ pub(crate) fn api(node: &Node, certificate_name: &str, authorization: String) ->
         )
     })?;
     let [ca, certificate, key] =
-        certificates(node, certificate_name, ED25519).map_err(Error::internal)?;
+        derive_certificates(node, certificate_name, ED25519_KEY_PREFIX).map_err(Error::internal)?;
     Ok(Api::new(
         &node.plan.name,
         HttpTarget::IsolatedTls(IsolatedServer { address, pid, ca, identity: certificate + &key }),

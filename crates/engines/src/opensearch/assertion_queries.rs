@@ -38,7 +38,7 @@ impl AssertionQueries for OpenSearch {
             200 => Ok(response.body["hits"]["total"]["value"].to_string()),
             404 => Err(Error::failed(NOT_THERE, format!("there is no index {}", sanitize(index)))),
             400 => Err(Error::invalid("query", response.reason())),
-            _ => Err(api.refused("counting documents", &response)),
+            _ => Err(api.refusal_error("counting documents", &response)),
         }
     }
 }

@@ -35,7 +35,7 @@ use std::{
 };
 
 /// The name of the one snapshot in a backup.
-pub(super) const SNAPSHOT: &str = "backup";
+pub(super) const SNAPSHOT_NAME: &str = "backup";
 /// The prefix of the keys of document counts in a backup's metadata.
 pub(super) const DOCUMENTS_PREFIX: &str = "documents.";
 /// The timeout of requests whose duration depends on the amount of data. Their callers give up when
@@ -91,7 +91,7 @@ impl Repository {
     async fn into_source(
         self,
         prefix: &Path,
-        facts: BackupMetadata,
+        metadata: BackupMetadata,
     ) -> Result<Box<dyn SnapshotSource>> {
         let dir = self.dir.clone();
         let files = tokio::task::spawn_blocking(move || checksummed_source::list_tree(&dir))
@@ -102,14 +102,14 @@ impl Repository {
         Ok(Box::new(ChecksummedSource::new(items.collect(), move || {
             // The closure owns the repository, so that it exists until the source is dropped.
             let _repository = &self;
-            Ok(facts.clone())
+            Ok(metadata.clone())
         })))
     }
 }
 
 impl Drop for Repository {
     fn drop(&mut self) {
-        self.links.iter().for_each(|connection| drop(files::remove_file(connection)));
+        self.links.iter().for_each(|link| drop(files::remove_file(link)));
         let _ = files::remove_dir_all(&self.dir);
         repositories_in_use().remove(&self.name);
     }
@@ -185,7 +185,7 @@ async fn fetch_remote_files(
 
 /// Fails unless the repository has the metadata of the snapshot and of each shard. A shard's
 /// metadata is written after its data, and the snapshot's metadata after all shards.
-fn check_complete(dir: &Path, snapshot: &Value) -> Result<()> {
+fn require_complete_snapshot(dir: &Path, snapshot: &Value) -> Result<()> {
     let metadata_file = format!("snap-{}.dat", text(&snapshot["uuid"]));
     let items = checksummed_source::list_tree(dir)?;
     let file_count = items.keys().filter(|path| path.ends_with(&metadata_file)).count() as u64;
@@ -219,7 +219,8 @@ async fn unregister_leftovers(api: &Api) -> Result<()> {
         .filter(|name| is_leftover(name))
         .collect();
     for name in leftovers {
-        unregister(api, name, true).await;
+        let may_be_running = true;
+        unregister(api, name, may_be_running).await;
     }
     Ok(())
 }
@@ -228,7 +229,8 @@ async fn unregister_leftovers(api: &Api) -> Result<()> {
 /// because the next backup tries again.
 async fn unregister(api: &Api, name: &str, may_be_running: bool) {
     if may_be_running {
-        let _ = api.fetch(Method::DELETE, &format!("/_snapshot/{name}/{SNAPSHOT}"), None).await;
+        let _ =
+            api.fetch(Method::DELETE, &format!("/_snapshot/{name}/{SNAPSHOT_NAME}"), None).await;
     }
     let _ = api.fetch(Method::DELETE, &format!("/_snapshot/{name}"), None).await;
 }
@@ -299,7 +301,7 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     unregister(&api, &repository.name, snapshot.is_err()).await;
     let snapshot = snapshot?;
     let after = count_documents(&api).await?;
-    let mut facts = BackupMetadata {
+    let mut metadata = BackupMetadata {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
@@ -311,18 +313,18 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         .map(text)
         .filter_map(|index| Some((index, counts.get(index)?)))
     {
-        facts.estimates.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
+        metadata.estimates.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
         let is_unchanged = before
             .get(index)
             .zip(after.get(index))
             .is_some_and(|(before, after)| before.local_checkpoint == after.max_seq_no);
         if is_unchanged {
-            facts.exact.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
+            metadata.exact.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
         }
     }
     fetch_remote_files(node, &repository, progress).await?;
-    check_complete(&repository.dir, &snapshot)?;
-    repository.into_source(Path::new(SNAPSHOT_DIR), facts).await
+    require_complete_snapshot(&repository.dir, &snapshot)?;
+    repository.into_source(Path::new(SNAPSHOT_DIR), metadata).await
 }
 
 /// Registers the repository, takes the snapshot, and returns the server's report of it.
@@ -366,7 +368,7 @@ async fn take_snapshot(
     let request =
         json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
     let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
-    let path = format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true");
+    let path = format!("/_snapshot/{name}/{SNAPSHOT_NAME}?wait_for_completion=true");
     let mut pending = pin!(slow_api.call(ACTION, Method::PUT, &path, Some(&request)));
     let mut last_status = Value::Null;
     let mut snapshot = loop {
@@ -377,7 +379,7 @@ async fn take_snapshot(
             // Nodes on other hosts may still be writing.
             Err(e) if e.code == ErrorCode::TimedOut => {
                 let status_path = format!(
-                    "/_snapshot/{name}/{SNAPSHOT}/_status?filter_path=snapshots.stats.processed"
+                    "/_snapshot/{name}/{SNAPSHOT_NAME}/_status?filter_path=snapshots.stats.processed"
                 );
                 let current_status = get(&admin_api(node)?, ACTION, &status_path).await?;
                 if std::mem::replace(&mut last_status, current_status) == last_status {

@@ -2,7 +2,7 @@
 //! process.
 
 use super::roles;
-use crate::derived_credentials::{P256, certificates, token_key};
+use crate::derived_credentials::{P256_KEY_PREFIX, derive_certificates, token_key};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
@@ -221,7 +221,8 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
         .collect();
     // If the certificates cannot be generated, the files are empty, and the server reports that it
     // cannot read them.
-    let [ca, certificate, key] = certificates(node, "node", P256).unwrap_or_default();
+    let [ca, certificate, key] =
+        derive_certificates(node, "node", P256_KEY_PREFIX).unwrap_or_default();
     // JSON is valid YAML.
     let files = [
         ("opensearch.yml", format!("{:#}", Value::from(settings))),
@@ -306,7 +307,7 @@ fn initial_security_files(node: &Node) -> impl Iterator<Item = (String, String)>
     let dynamic = json!({ "authc": logins, "do_not_fail_on_forbidden": true, "kibana": { "multitenancy_enabled": false } });
     let configured = [
         ("config", json!({ "config": { "dynamic": dynamic } })),
-        ("roles", json!({ USER: roles::cluster_user() })),
+        ("roles", json!({ USER: roles::cluster_user_role() })),
         (
             "roles_mapping",
             json!({ "all_access": { "backend_roles": [ADMIN] }, USER: { "backend_roles": [USER] } }),

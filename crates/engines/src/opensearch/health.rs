@@ -7,7 +7,7 @@ use super::{
     config::USER,
     shards::{Shards, format_names},
 };
-use crate::login_rules::{enabled_logins, login_refused};
+use crate::login_rules::{enabled_logins, login_refused_warning};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
@@ -31,7 +31,7 @@ async fn check_copies(node: &Node) -> Result<Option<EngineWarning>> {
         return Ok(None);
     }
     let shards = Shards::read(&admin_api(node)?).await?;
-    let indices = shards.with_one_copy();
+    let indices = shards.indices_with_one_copy();
     Ok((!indices.is_empty()).then(|| EngineWarning {
         kind: EngineWarningKind::TooFewCopies,
         sentence: format!(
@@ -48,13 +48,13 @@ async fn check_copies(node: &Node) -> Result<Option<EngineWarning>> {
 /// Mainstay no longer shows it.
 async fn check_logins(node: &Node) -> Result<Option<EngineWarning>> {
     if !accepts_login(node, USER, &node.plan.accounts.user.password).await? {
-        return Ok(Some(login_refused(node, USER)));
+        return Ok(Some(login_refused_warning(node, USER)));
     }
     for login in enabled_logins(node) {
         if login.name == login.user.login_name()
             && !accepts_login(node, login.name, login.password).await?
         {
-            return Ok(Some(login_refused(node, &login.user.name)));
+            return Ok(Some(login_refused_warning(node, &login.user.name)));
         }
     }
     Ok(None)

@@ -26,6 +26,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{io::ErrorKind, time::Duration};
 
+/// The values of the `replicated` parameter: whether indices without replicas are left out.
+const REPLICATED_ONLY: bool = true;
+const ALL_INDICES: bool = false;
+
 const PHASE_FILE: &str = "standing.json";
 /// The subdirectory of the data directory in which the server keeps all its files.
 const SERVER_DIR: &str = "nodes";
@@ -98,9 +102,9 @@ impl MultiPrimary for OpenSearch {
         {
             return Ok(());
         }
-        let Some(indices) = wait_for_copies(node, name, true).await? else {
+        let Some(indices) = wait_and_list_uncopied(node, name, REPLICATED_ONLY).await? else {
             let shards = Shards::read(&admin_api(node)?).await?;
-            let unreplicated = Some(shards.only_on(name, false))
+            let unreplicated = Some(shards.indices_only_on(name, ALL_INDICES))
                 .filter(|unreplicated| purpose == StopReason::Resync && !unreplicated.is_empty());
             return unreplicated.map_or(Ok(()), |unreplicated| {
                 Err(only_copy_error(
@@ -121,7 +125,7 @@ impl MultiPrimary for OpenSearch {
     /// counts.
     async fn sole_copies(&self, node: &Node, _absent: &ClusterPeer) -> Result<Option<String>> {
         let shards = Shards::read(&admin_api(node)?).await?;
-        let indices = shards.with_unassigned_primaries();
+        let indices = shards.indices_with_unassigned_primaries();
         Ok((!indices.is_empty())
             .then(|| format!("shards of the indices {}", format_names(&indices))))
     }
@@ -187,7 +191,7 @@ async fn move_shards_off(node: &Node, name: &str) -> Result<Option<String>> {
     let shards = Shards::read(&admin_api(node)?).await?;
     let Some(id) = shards.node_id(name) else { return Ok(None) };
     exclude_from_allocation(node, id.into()).await?;
-    if let Some(indices) = wait_for_copies(node, name, false).await? {
+    if let Some(indices) = wait_and_list_uncopied(node, name, ALL_INDICES).await? {
         exclude_from_allocation(node, Value::Null).await?;
         return Err(only_copy_error(
             name,
@@ -208,14 +212,18 @@ async fn exclude_from_allocation(node: &Node, id: Value) -> Result<()> {
 }
 
 /// Waits until other nodes have the shards of the node `name`. If recovery stalls, it returns the
-/// names of the indices that only this node has. See [`Shards::only_on`] for `replicated`.
-async fn wait_for_copies(node: &Node, name: &str, replicated: bool) -> Result<Option<String>> {
+/// names of the indices that only this node has. See [`Shards::indices_only_on`] for `replicated`.
+async fn wait_and_list_uncopied(
+    node: &Node,
+    name: &str,
+    replicated: bool,
+) -> Result<Option<String>> {
     let mut last_recoveries = None;
     let mut wait = Wait::new(RECOVERY_STALL_TIMEOUT, Duration::from_millis(500));
     loop {
         let api = admin_api(node)?;
         let shards = Shards::read(&api).await?;
-        let indices = shards.only_on(name, replicated);
+        let indices = shards.indices_only_on(name, replicated);
         if indices.is_empty() {
             return Ok(None);
         }

@@ -45,7 +45,7 @@ async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
         return Ok(NodeObservation { link_up: Some(false), ..starting(NO_MAJORITY) });
     }
     if !health.status.is_success() {
-        return Err(api.refused(ACTION, &health));
+        return Err(api.refusal_error(ACTION, &health));
     }
     let mut blocked = is_disk_full(node)
         .await

@@ -4,7 +4,9 @@ use super::{
     OpenSearch,
     api::{admin_api, get},
     assertion_queries::percent_encode,
-    capture::{DOCUMENTS_PREFIX, SNAPSHOT, UNLIMITED_TIMEOUT, capture, count_documents, refresh},
+    capture::{
+        DOCUMENTS_PREFIX, SNAPSHOT_NAME, UNLIMITED_TIMEOUT, capture, count_documents, refresh,
+    },
     config::SNAPSHOT_DIR,
     members::MemberPhase,
     shards::format_names,
@@ -18,9 +20,8 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    check_backup_not_newer,
     checksummed_source::{self, CHECKSUMS_FILE},
-    chown_to_node_user, remove_dir,
+    chown_to_node_user, remove_dir, require_backup_not_newer,
     staged::{SERVER_STALL_TIMEOUT, run_while_dir_grows},
 };
 use mainstay_model::{
@@ -44,21 +45,21 @@ impl Backups for OpenSearch {
         capture(node, progress).await
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, facts)?;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        require_backup_not_newer(node, metadata)?;
         let checksum_check = checksummed_source::verify(&node.paths.data).await?;
         MemberPhase::Begins.write(node).await?;
         chown_to_node_user(node, &node.paths.data).await?;
         Ok(vec![checksum_check])
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         let snapshot = restore_snapshot(node).await?;
         let api = admin_api(node)?;
         refresh(&api).await?;
         let restored = count_documents(&api).await?;
-        let exact = facts
+        let exact = metadata
             .exact
             .iter()
             .filter_map(|(key, expected)| Some((key.strip_prefix(DOCUMENTS_PREFIX)?, *expected)));
@@ -79,7 +80,7 @@ impl Backups for OpenSearch {
             .await?;
         }
         let total = elements(&snapshot["indices"]).count();
-        let detail = match facts.exact.len() {
+        let detail = match metadata.exact.len() {
             _ if !mismatched.is_empty() => {
                 format!(
                     "{} had another number of documents in the source",
@@ -96,7 +97,7 @@ impl Backups for OpenSearch {
         Ok(vec![Check::new("document_counts", mismatched.is_empty(), detail)])
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
         let api = super::accounts::cluster_user_api(node)?.with_timeout(SERVER_STALL_TIMEOUT);
         let result = match api.fetch(Method::GET, path, None).await? {
@@ -104,7 +105,7 @@ impl Backups for OpenSearch {
                 return Ok(vec![Check::skipped("search", blocked.reason())]);
             }
             failed if !failed.status.is_success() => {
-                return Err(api.refused("searching all indices", &failed));
+                return Err(api.refusal_error("searching all indices", &failed));
             }
             response => response.body,
         };
@@ -142,7 +143,7 @@ impl Backups for OpenSearch {
                 .into(),
             "# Indices that were closed come back open.".into(),
             format!(
-                "curl -X POST http://localhost:9200{REPOSITORY_PATH}/{SNAPSHOT}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
+                "curl -X POST http://localhost:9200{REPOSITORY_PATH}/{SNAPSHOT_NAME}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
             ),
         ]
     }
@@ -161,9 +162,10 @@ async fn restore_snapshot(node: &Node) -> Result<Value> {
     )
     .await?;
     let snapshot =
-        get(&api, ACTION, &format!("{REPOSITORY_PATH}/{SNAPSHOT}")).await?["snapshots"][0].take();
+        get(&api, ACTION, &format!("{REPOSITORY_PATH}/{SNAPSHOT_NAME}")).await?["snapshots"][0]
+            .take();
     let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
-    let path = format!("{REPOSITORY_PATH}/{SNAPSHOT}/_restore?wait_for_completion=true");
+    let path = format!("{REPOSITORY_PATH}/{SNAPSHOT_NAME}/_restore?wait_for_completion=true");
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and
     // reports success. Allocation filters name the source's nodes, and would leave an index
     // unassigned.

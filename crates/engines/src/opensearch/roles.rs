@@ -33,7 +33,7 @@ const SAFE_ACTIONS: &str = "/indices:(?!admin/(aliases$|delete|block|resize)).*/
 /// replaces the indices in every part of the request, so one `*` among several alias actions would
 /// apply each action to all indices. Such a request is refused, because the role allows those
 /// actions on all indices except the security index.
-pub(super) fn cluster_user() -> Value {
+pub(super) fn cluster_user_role() -> Value {
     json!({
         "cluster_permissions": [
             "cluster_monitor", "indices:*", "cluster:admin/component_template/*",
@@ -49,12 +49,12 @@ pub(super) fn cluster_user() -> Value {
 
 /// Returns the role of an additional user. Templates, pipelines and scripts can affect any index,
 /// so only an owner of all indices gets them.
-pub(super) fn additional_user(user: &DbUser) -> Value {
+pub(super) fn additional_user_role(user: &DbUser) -> Value {
     let has_all_indices = user.keys.is_empty() || user.keys.iter().any(|pattern| pattern == "*");
     let mut cluster_actions = CLUSTER_READ.to_vec();
     let mut index_actions = INDEX_READ.to_vec();
     match user.access {
-        DbAccess::Owner if has_all_indices => return cluster_user(),
+        DbAccess::Owner if has_all_indices => return cluster_user_role(),
         DbAccess::Owner => {
             cluster_actions.extend(CLUSTER_WRITE);
             index_actions = vec!["indices:*"];
@@ -121,12 +121,12 @@ mod tests {
     #[test]
     fn a_role_is_compared_without_the_fields_that_the_server_adds() {
         let reader = DbUser::new("web".into(), DbAccess::ReadOnly, Time(0));
-        let wanted = additional_user(&reader);
+        let wanted = additional_user_role(&reader);
         let mut actual = wanted.clone();
         actual["index_permissions"][0]["fls"] = json!([]);
         assert!(has_permissions(&actual, &wanted));
         let limited = DbUser { keys: vec!["logs*".into()], ..reader };
-        assert!(!has_permissions(&actual, &additional_user(&limited)));
+        assert!(!has_permissions(&actual, &additional_user_role(&limited)));
         assert!(!has_permissions(&Value::Null, &wanted));
     }
 }

@@ -70,7 +70,7 @@ impl Shards {
     }
 
     /// Returns the indices with a shard that no running node has.
-    pub fn with_unassigned_primaries(&self) -> BTreeSet<&str> {
+    pub fn indices_with_unassigned_primaries(&self) -> BTreeSet<&str> {
         self.primaries()
             .filter(|copy| copy["state"] == "UNASSIGNED")
             .map(|copy| text(&copy["index"]))
@@ -79,7 +79,7 @@ impl Shards {
 
     /// Describes the indices that lack a shard, and what to do about them.
     pub fn describe_missing(&self) -> Option<String> {
-        let indices = self.with_unassigned_primaries();
+        let indices = self.indices_with_unassigned_primaries();
         let advice = "start the nodes that are down, or delete these indices, or stop the cluster and restore a backup";
         (!indices.is_empty()).then(|| {
             format!(
@@ -91,7 +91,7 @@ impl Shards {
 
     /// Returns the indices with a shard that has only one active copy. A new index does not count
     /// while its first replicas initialize.
-    pub fn with_one_copy(&self) -> BTreeSet<&str> {
+    pub fn indices_with_one_copy(&self) -> BTreeSet<&str> {
         let is_new = |copy: &Value| {
             copy["state"] == "INITIALIZING" && copy["unassigned_info"]["reason"] == "INDEX_CREATED"
         };
@@ -104,7 +104,7 @@ impl Shards {
 
     /// Returns the indices with a shard whose only active copy is on this node. With `replicated`,
     /// it returns only indices that have replicas configured.
-    pub fn only_on(&self, node: &str, replicated: bool) -> BTreeSet<&str> {
+    pub fn indices_only_on(&self, node: &str, replicated: bool) -> BTreeSet<&str> {
         let is_only_on_node = |copies: &&Value| {
             let mut active = elements(copies).filter(|copy| is_active(copy)).peekable();
             active.peek().is_some()
@@ -146,9 +146,9 @@ mod tests {
             ("moving", &[("RELOCATING", "1")]),
             ("lost", &[("UNASSIGNED", "no_valid_shard_copy")]),
         ]);
-        assert_eq!(table.only_on("a", false), BTreeSet::from(["copying", "moving"]));
-        assert_eq!(table.only_on("a", true), BTreeSet::from(["copying"]));
-        assert!(table.only_on("b", false).is_empty());
+        assert_eq!(table.indices_only_on("a", false), BTreeSet::from(["copying", "moving"]));
+        assert_eq!(table.indices_only_on("a", true), BTreeSet::from(["copying"]));
+        assert!(table.indices_only_on("b", false).is_empty());
         assert!(!table.is_recovering_at("b"));
         assert!(table.node_id("b") == Some("2"));
         assert!(
@@ -172,7 +172,7 @@ mod tests {
             let replica = &mut table.0["routing_table"]["indices"][index]["shards"]["0"][1];
             replica["unassigned_info"]["reason"] = "INDEX_CREATED".into();
         }
-        assert_eq!(table.with_one_copy(), BTreeSet::from(["copying", "single", "waiting"]));
+        assert_eq!(table.indices_with_one_copy(), BTreeSet::from(["copying", "single", "waiting"]));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     http::{Api, elements},
-    login_rules::{check_user, enabled_logins, second_login},
+    login_rules::{enabled_logins, second_login_name, validate_name_and_limits},
 };
 use async_trait::async_trait;
 use aws_lc_rs::pbkdf2;
@@ -19,6 +19,10 @@ use mainstay_model::{Error, db_user::DbUser, error::sanitize};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
+
+/// The values of the `admitted` parameter of [`set_users_admitted`].
+pub(super) const ADMITTED: bool = true;
+pub(super) const REFUSED: bool = false;
 
 const USERS_PATH: &str = "/_plugins/_security/api/internalusers/";
 const ROLES_PATH: &str = "/_plugins/_security/api/roles/";
@@ -34,7 +38,7 @@ impl UserManager for OpenSearch {
     }
 
     async fn check_new(&self, _node: &Node, user: &DbUser) -> Result<()> {
-        check_user("OpenSearch", &[USER], user)?;
+        validate_name_and_limits("OpenSearch", &[USER], user)?;
         if !user.databases.is_empty() {
             let message = "OpenSearch has no databases; limit the user to index patterns instead";
             return Err(Error::invalid("databases", message));
@@ -61,11 +65,11 @@ impl UserManager for OpenSearch {
     }
 
     async fn second_login(&self, _node: &Node, name: &str) -> Result<Option<String>> {
-        Ok(Some(second_login(name)))
+        Ok(Some(second_login_name(name)))
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
-        sync(node, Some(name)).await
+        reconcile_users(node, Some(name)).await
     }
 
     async fn enforce(&self, _node: &Node, _name: &str) -> Result<()> {
@@ -88,9 +92,9 @@ async fn put(api: &Api, path: &str, body: &Value) -> Result<()> {
 
 /// Deletes the logins that are not in the plan, sets up the logins of the user `only_user` or of
 /// all users, and admits them. It writes only differences, because a full disk refuses writes. A
-/// role is created before its login and deleted after it, so that [`admit_users`] finds the role
-/// even after an interruption.
-pub(super) async fn sync(node: &Node, only_user: Option<&str>) -> Result<()> {
+/// role is created before its login and deleted after it, so that [`set_users_admitted`] finds the
+/// role even after an interruption.
+pub(super) async fn reconcile_users(node: &Node, only_user: Option<&str>) -> Result<()> {
     let api = admin_api(node)?;
     let logins = enabled_logins(node);
     let wanted: Vec<&str> = logins.iter().map(|login| login.name).collect();
@@ -111,7 +115,7 @@ pub(super) async fn sync(node: &Node, only_user: Option<&str>) -> Result<()> {
             continue;
         }
         let role = format!("{ROLE_PREFIX}{}", login.name);
-        let permissions = roles::additional_user(login.user);
+        let permissions = roles::additional_user_role(login.user);
         if !roles::has_permissions(&current_roles[&role], &permissions) {
             put(&api, &format!("{ROLES_PATH}{role}"), &permissions).await?;
         }
@@ -123,14 +127,14 @@ pub(super) async fn sync(node: &Node, only_user: Option<&str>) -> Result<()> {
             put(&api, &format!("{USERS_PATH}{}", login.name), &account).await?;
         }
     }
-    admit_users(node, true).await
+    set_users_admitted(node, ADMITTED).await
 }
 
 /// Updates the role of the cluster's user, which an earlier release may have created.
 pub(super) async fn update_cluster_role(node: &Node) -> Result<()> {
     let api = admin_api(node)?;
     let path = format!("{ROLES_PATH}{USER}");
-    let permissions = roles::cluster_user();
+    let permissions = roles::cluster_user_role();
     if roles::has_permissions(&get(&api, ACTION, &path).await?[USER], &permissions) {
         return Ok(());
     }
@@ -138,7 +142,7 @@ pub(super) async fn update_cluster_role(node: &Node) -> Result<()> {
 }
 
 /// Grants each additional login its role, or revokes it. The logins keep their passwords.
-pub(super) async fn admit_users(node: &Node, admitted: bool) -> Result<()> {
+pub(super) async fn set_users_admitted(node: &Node, admitted: bool) -> Result<()> {
     let api = admin_api(node)?;
     let users = get(&api, ACTION, USERS_PATH).await?;
     for name in object_keys(&users) {

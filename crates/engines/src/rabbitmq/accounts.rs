@@ -4,7 +4,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, get, put, run_cli},
+    api::{get, management_api, put, run_cli},
     defaults, definitions, guest,
     member::Member,
     permissions,
@@ -34,7 +34,7 @@ impl AccountManager for RabbitMq {
     /// The cluster's user gets its virtual host and permissions only when it is created.
     /// Afterwards, that user may change them.
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let api = api(node);
+        let api = management_api(node);
         let flags = get(&api, ACTION, "feature-flags").await?;
         // With Mnesia, the default metadata store before 4.2, a cluster does not start without the
         // node that stopped last.
@@ -52,7 +52,7 @@ impl AccountManager for RabbitMq {
                 "users": [{ "name": USER, "password": user["password"], "tags": ["administrator"] }],
                 "permissions": [{ "user": USER, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
             });
-            definitions::add(node, ACTION, &initial).await?;
+            definitions::upsert(node, ACTION, &initial).await?;
             defaults::apply(node).await?;
         }
         guest::lock_out(node).await?;

@@ -22,7 +22,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
 
 /// Returns a client for the node's management API that is logged in as Mainstay's user.
-pub(super) fn api(node: &Node) -> Api {
+pub(super) fn management_api(node: &Node) -> Api {
     let target = match node.exposure {
         Exposure::Served => HttpTarget::Tcp(management_address(node.plan.address, node.plan.port)),
         Exposure::Isolated => HttpTarget::Socket(management_socket(node)),
@@ -56,7 +56,7 @@ pub(super) async fn delete(api: &Api, action: &str, path: &str) -> Result<()> {
     if response.status.is_success() || response.is_not_found() {
         return Ok(());
     }
-    Err(api.refused(action, &response))
+    Err(api.refusal_error(action, &response))
 }
 
 /// Percent-encodes a name as one segment of a URL's path.
@@ -175,7 +175,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         state: EngineState::Starting,
         ..NodeObservation::unknown(now, reason)
     };
-    let api = api(node).with_timeout(mainstay_drivers::engine::PROBE_TIMEOUT);
+    let api = management_api(node).with_timeout(mainstay_drivers::engine::PROBE_TIMEOUT);
     let response = match api.fetch(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(response) => response,
         Err(e) if e.code == ErrorCode::NoServer => return observe_without_server(node, now).await,

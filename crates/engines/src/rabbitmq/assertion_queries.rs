@@ -2,7 +2,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, queues_with_lengths},
+    api::{management_api, queues_with_lengths},
     backups::has_messages,
 };
 use async_trait::async_trait;
@@ -21,7 +21,8 @@ impl AssertionQueries for RabbitMq {
 
     async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
         let (verb, name) = mainstay_engine_support::verb_and_name(query);
-        let list_queues = async || queues_with_lengths(&api(node).with_timeout(timeout)).await;
+        let list_queues =
+            async || queues_with_lengths(&management_api(node).with_timeout(timeout)).await;
         match (&*verb, name) {
             ("queues", "") => Ok(list_queues().await?.len().to_string()),
             ("messages", name) if !name.is_empty() => {

@@ -3,7 +3,7 @@
 
 use super::{
     NAME, RabbitMq,
-    api::{api, current_queues, format_names, queues_with_lengths},
+    api::{current_queues, format_names, management_api, queues_with_lengths},
     config::NODE_DIR,
     definitions,
     member::{self, FIRST_NODE_NAME, Member},
@@ -23,9 +23,8 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{
-    check_backup_not_newer,
     checksummed_source::{self, CHECKSUMS_FILE, ChecksummedItem, ChecksummedSource},
-    chown_to_node_user, remove_file, served_instance,
+    chown_to_node_user, remove_file, require_backup_not_newer, served_instance,
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode,
@@ -44,8 +43,8 @@ const QUEUE_START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for one more queue to report its length.
 const LENGTH_REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) fn has_messages(facts: &BackupMetadata) -> bool {
-    facts.contents.as_deref() == Some(WITH_MESSAGES)
+pub(super) fn has_messages(metadata: &BackupMetadata) -> bool {
+    metadata.contents.as_deref() == Some(WITH_MESSAGES)
 }
 
 fn new_metadata(node: &Node, contents: &str) -> BackupMetadata {
@@ -69,7 +68,7 @@ impl ColdBackups for RabbitMq {
                 format!("the files of {} work only under its name; run {backup}", node.plan.name);
             return Err(Error::conflict(ErrorCode::SeveralNodes, message).with_action(backup));
         }
-        read_files(node, None, None).await
+        capture_files(node, None, None).await
     }
 
     async fn capture_member(
@@ -85,13 +84,13 @@ impl ColdBackups for RabbitMq {
             );
             return Err(Error::conflict(ErrorCode::NotInitialised, message));
         }
-        read_files(node, copy, Some(Origin::new(node, &member))).await
+        capture_files(node, copy, Some(Origin::new(node, &member))).await
     }
 }
 
 /// Reads the files in `copy` or, without a copy, in the node's data directory. In that case the
 /// backup fails if the node is started meanwhile.
-async fn read_files(
+async fn capture_files(
     node: &Node,
     copy: Option<&Path>,
     origin: Option<Origin>,
@@ -106,16 +105,16 @@ async fn read_files(
         let bytes = serde_json::to_vec(&origin).map_err(Error::internal)?;
         items.insert(ORIGIN_FILE.into(), ChecksummedItem::Bytes(bytes));
     }
-    let facts = new_metadata(node, WITH_MESSAGES);
+    let metadata = new_metadata(node, WITH_MESSAGES);
     if copy.is_some() {
-        return Ok(Box::new(ChecksummedSource::new(items, move || Ok(facts.clone()))));
+        return Ok(Box::new(ChecksummedSource::new(items, move || Ok(metadata.clone()))));
     }
     let node = node.clone();
     let handle = Handle::current();
     let finish = move || {
         let after = handle.block_on(node.runtime.inspect(&served_instance(&node)))?;
         match after.state != InstanceState::Running && after == before {
-            true => Ok(facts.clone()),
+            true => Ok(metadata.clone()),
             false => Err(Error::conflict(
                 ErrorCode::StartedMeanwhile,
                 format!("{} was started during its backup; try again", node.plan.name),
@@ -129,19 +128,19 @@ async fn read_files(
 impl Backups for RabbitMq {
     fn check_restore_target(
         &self,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         _target: &TargetCluster<'_>,
     ) -> Result<Vec<String>> {
         Ok(Vec::from_iter(
-            (!has_messages(facts))
+            (!has_messages(metadata))
                 .then(|| "this backup has no messages: all queues are empty afterwards".into()),
         ))
     }
 
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-        let mut facts = new_metadata(node, DEFINITIONS_ONLY);
+        let mut metadata = new_metadata(node, DEFINITIONS_ONLY);
         let exported = definitions::export(node).await?;
-        facts.exact.extend(
+        metadata.exact.extend(
             definitions::KINDS.map(|kind| {
                 (format!("definitions.{kind}"), elements(&exported[kind]).count() as u64)
             }),
@@ -149,7 +148,7 @@ impl Backups for RabbitMq {
         let file =
             ChecksummedItem::Bytes(serde_json::to_vec_pretty(&exported).map_err(Error::internal)?);
         Ok(Box::new(ChecksummedSource::new([(definitions::FILE.into(), file)].into(), move || {
-            Ok(facts.clone())
+            Ok(metadata.clone())
         })))
     }
 
@@ -164,15 +163,15 @@ impl Backups for RabbitMq {
         Some(self)
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, facts)?;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        require_backup_not_newer(node, metadata)?;
         let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
-        if has_messages(facts)
-            && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2)
+        if has_messages(metadata)
+            && !same_series(&series(&metadata.engine_version), &series(&node.installed.version), 2)
         {
             let message = format!(
                 "messages are restored by the series that wrote them; install RabbitMQ {}",
-                series(&facts.engine_version)
+                series(&metadata.engine_version)
             );
             return Err(Error::failed(ErrorCode::WrongVersion, message));
         }
@@ -186,9 +185,9 @@ impl Backups for RabbitMq {
         Ok(checks)
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let mut checks = vec![];
-        if !has_messages(facts) {
+        if !has_messages(metadata) {
             let bytes = unblocked::read(node.paths.data.join(definitions::FILE)).await?;
             let exported = serde_json::from_slice(&bytes).map_err(|e| {
                 Error::integrity(format!("{} is not readable: {e}", definitions::FILE))
@@ -196,13 +195,14 @@ impl Backups for RabbitMq {
             checks.push(definitions::import(node, &exported).await?);
         }
         self.ensure(node).await?;
-        checks.push(check_queues_run(node, facts).await?);
+        checks.push(check_queues_run(node, metadata).await?);
         Ok(checks)
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let response =
-            api(node).fetch(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None).await?;
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        let response = management_api(node)
+            .fetch(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None)
+            .await?;
         Ok(vec![match response.body["status"].as_str() {
             Some("ok") => {
                 Check::new("virtual_hosts", true, "every virtual host has opened its message store")
@@ -266,11 +266,11 @@ impl Backups for RabbitMq {
 
 /// Waits until all restored queues run. A queue that does not start may just be slow, so a timeout
 /// is an error and not a failed check.
-async fn check_queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> {
-    let mut fewest = usize::MAX;
+async fn check_queues_run(node: &Node, metadata: &BackupMetadata) -> Result<Check> {
+    let mut fewest_pending = usize::MAX;
     let mut wait = Wait::new(QUEUE_START_TIMEOUT, Duration::from_millis(200));
     loop {
-        let queues = current_queues(&api(node)).await?;
+        let queues = current_queues(&management_api(node)).await?;
         let down: Vec<_> = queues
             .iter()
             .filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live")))
@@ -283,7 +283,7 @@ async fn check_queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> 
             ));
         }
         if down.is_empty() {
-            let messages = if has_messages(facts) {
+            let messages = if has_messages(metadata) {
                 format!(", with {}", describe_message_count(node).await?)
             } else {
                 String::new()
@@ -294,8 +294,8 @@ async fn check_queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> 
                 format!("{} running{messages}", pluralize(queues.len(), "queue")),
             ));
         }
-        if down.len() < fewest {
-            fewest = down.len();
+        if down.len() < fewest_pending {
+            fewest_pending = down.len();
             wait.reset();
         }
         if !wait.tick().await {
@@ -310,12 +310,12 @@ async fn check_queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> 
 /// Describes how many messages the queues have. In an isolated instance, queues report their length
 /// twice a second.
 async fn describe_message_count(node: &Node) -> Result<String> {
-    let mut fewest = usize::MAX;
+    let mut fewest_pending = usize::MAX;
     let interval = Duration::from_millis(1500);
     let mut wait = Wait::new(LENGTH_REPORT_TIMEOUT, interval);
     sleep(interval).await;
     loop {
-        let queues = queues_with_lengths(&api(node)).await?;
+        let queues = queues_with_lengths(&management_api(node)).await?;
         let total = pluralize(
             queues.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(),
             "message",
@@ -325,8 +325,8 @@ async fn describe_message_count(node: &Node) -> Result<String> {
         if unreported.is_empty() {
             return Ok(total);
         }
-        if unreported.len() < fewest {
-            fewest = unreported.len();
+        if unreported.len() < fewest_pending {
+            fewest_pending = unreported.len();
             wait.reset();
         }
         if !wait.tick().await {

@@ -1,10 +1,12 @@
 //! Gives each quorum queue and stream three members, or one on each node of a smaller cluster.
 //! RabbitMQ chooses the members when a queue is declared, and does not replace one that is removed.
+//!
+//! A member of a queue is its replica on one node.
 
 use super::{
     api::{
-        Members, api, contains_name, current_queues, format_names, list_members, percent_encode,
-        run_cli,
+        Members, contains_name, current_queues, format_names, list_members, management_api,
+        percent_encode, run_cli,
     },
     member::Member,
 };
@@ -43,12 +45,12 @@ pub(super) fn missing_members(queue: &Value, nodes: &Members) -> usize {
 /// Adds members on the other nodes to the queues of the running node `leaving`, and waits until the
 /// new members of quorum queues have the messages.
 pub(super) async fn replace_member(node: &Node, leaving: &str) -> Result<()> {
-    let mut staying = list_members(&api(node)).await?;
+    let mut staying = list_members(&management_api(node)).await?;
     staying.remove(leaving);
     let targets = running_names(&staying);
     let is_affected = |queue: &Value| contains_name(&queue["members"], leaving);
     add_members(node, &staying, &targets, is_affected).await?;
-    if current_queues(&api(node)).await?.iter().any(is_affected) {
+    if current_queues(&management_api(node)).await?.iter().any(is_affected) {
         for target in &targets {
             wait_for_sync(node, target).await?;
         }
@@ -58,7 +60,7 @@ pub(super) async fn replace_member(node: &Node, leaving: &str) -> Result<()> {
 
 /// Adds members on any running node to the queues that have too few.
 pub(super) async fn add_missing_members(node: &Node) -> Result<()> {
-    let nodes = list_members(&api(node)).await?;
+    let nodes = list_members(&management_api(node)).await?;
     let targets = running_names(&nodes);
     add_members(node, &nodes, &targets, |queue| can_grow(queue, &targets)).await
 }
@@ -66,7 +68,7 @@ pub(super) async fn add_missing_members(node: &Node) -> Result<()> {
 /// Adds a member on this node to the queues that have too few.
 pub(super) async fn add_local_members(node: &Node) -> Result<()> {
     let member = Member::read(node).await?;
-    let nodes = list_members(&api(node)).await?;
+    let nodes = list_members(&management_api(node)).await?;
     // A joining node is added to all queues anyway. One of only two nodes may be about to be
     // removed, and a queue that it had joined meanwhile would lose its quorum.
     if member.joins.is_some() || nodes.len() < DEFAULT_MEMBERS {
@@ -95,21 +97,22 @@ async fn add_members(
     targets: &[String],
     is_chosen: impl Fn(&Value) -> bool + Send + Sync,
 ) -> Result<()> {
-    let mut fewest = usize::MAX;
+    let mut fewest_missing = usize::MAX;
     let mut last_progress = Instant::now();
     let mut last_error: Option<Error> = None;
     loop {
-        let queues = current_queues(&api(node)).await?;
-        let lacking: Vec<&Value> = queues
+        let queues = current_queues(&management_api(node)).await?;
+        let incomplete_queues: Vec<&Value> = queues
             .iter()
             .filter(|queue| is_chosen(queue) && missing_members(queue, nodes) > 0)
             .collect();
-        let missing: usize = lacking.iter().map(|queue| missing_members(queue, nodes)).sum();
+        let missing: usize =
+            incomplete_queues.iter().map(|queue| missing_members(queue, nodes)).sum();
         if missing == 0 {
             return Ok(());
         }
-        if missing < fewest {
-            fewest = missing;
+        if missing < fewest_missing {
+            fewest_missing = missing;
             last_progress = Instant::now();
         } else if last_progress.elapsed() > STALL_TIMEOUT {
             let reason =
@@ -118,11 +121,11 @@ async fn add_members(
                 "these queues need {} and did not get another one: {} ({reason}). Start the nodes \
                  that are down, and try again",
                 pluralize(expected_members(nodes), "member"),
-                format_names(lacking)
+                format_names(incomplete_queues)
             );
             return Err(Error::unavailable(ErrorCode::NotCopied, message));
         }
-        for (queue, target) in placements(&lacking, &queues, targets) {
+        for (queue, target) in choose_target_nodes(&incomplete_queues, &queues, targets) {
             if let Err(e) = add_member(node, queue, target).await {
                 last_error = Some(e);
             }
@@ -131,10 +134,10 @@ async fn add_members(
     }
 }
 
-/// Chooses a node for a new member of each queue in `lacking`: the target that hosts the fewest
-/// queues.
-fn placements<'a>(
-    lacking: &[&'a Value],
+/// Chooses a node for a new member of each queue in `incomplete_queues`: the target that hosts the
+/// fewest queues.
+fn choose_target_nodes<'a>(
+    incomplete_queues: &[&'a Value],
     queues: &[Value],
     targets: &'a [String],
 ) -> Vec<(&'a Value, &'a str)> {
@@ -144,7 +147,7 @@ fn placements<'a>(
     let mut loads: Vec<_> =
         targets.iter().map(|target| (queues_on(target), target.as_str())).collect();
     let mut chosen = vec![];
-    for queue in lacking {
+    for queue in incomplete_queues {
         let candidates =
             loads.iter_mut().filter(|(_, target)| !contains_name(&queue["members"], target));
         if let Some((load, target)) = candidates.min() {
@@ -170,7 +173,10 @@ pub(super) async fn add_member(node: &Node, queue: &Value, target: &str) -> Resu
         percent_encode(name)
     );
     let body = json!({ "node": target });
-    api(node).call("adding a member to a queue", Method::POST, &path, Some(&body)).await.map(drop)
+    management_api(node)
+        .call("adding a member to a queue", Method::POST, &path, Some(&body))
+        .await
+        .map(drop)
 }
 
 /// Waits until the new quorum queue members on `target` have the messages. A new member is listed
@@ -220,10 +226,10 @@ mod tests {
     fn new_members_go_to_the_nodes_with_the_fewest_queues() {
         let pair = queue("quorum", &["a", "b"]);
         let queues = [pair.clone(), pair.clone(), pair, queue("quorum", &["a", "b", "c"])];
-        let lacking: Vec<&Value> = queues[..3].iter().collect();
+        let incomplete_queues: Vec<&Value> = queues[..3].iter().collect();
         let targets = ["a", "b", "c", "d"].map(String::from);
-        let chosen = placements(&lacking, &queues, &targets);
+        let chosen = choose_target_nodes(&incomplete_queues, &queues, &targets);
         assert_eq!(Vec::from_iter(chosen.iter().map(|(_, target)| *target)), ["d", "c", "d"]);
-        assert!(placements(&lacking, &queues, &targets[..2]).is_empty());
+        assert!(choose_target_nodes(&incomplete_queues, &queues, &targets[..2]).is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! Sets the defaults for queues whose clients specify none: the queue type, and no delivery limit.
 
 use super::{
-    api::{api, get, put},
+    api::{get, management_api, put},
     definitions,
     queue_type::{DELIVERY_LIMIT, POLICY_NAME, QUEUE_TYPE, normalize_queue_type, queue_type},
 };
@@ -25,7 +25,7 @@ async fn read_recorded_type(api: &Api) -> Result<Value> {
 
 /// Applies the defaults to the existing virtual hosts. `rabbitmq.conf` affects only new ones.
 pub(super) async fn apply(node: &Node) -> Result<()> {
-    let api = api(node);
+    let api = management_api(node);
     let wanted = queue_type(node);
     let vhosts = get(&api, ACTION, "vhosts?disable_stats=true").await?;
     let recorded = read_recorded_type(&api).await?;
@@ -56,7 +56,7 @@ pub(super) async fn apply(node: &Node) -> Result<()> {
         .map(retyped)
         .collect();
     if !missing_policies.is_empty() || !outdated.is_empty() {
-        definitions::add(
+        definitions::upsert(
             node,
             ACTION,
             &json!({ "vhosts": outdated, "parameters": missing_policies }),

@@ -2,7 +2,7 @@
 //! and imports them.
 
 use super::{
-    api::{api, get},
+    api::{get, management_api},
     members::FIRST_PARAMETER,
     own_user::OWN_USER,
 };
@@ -30,9 +30,12 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Exports the definitions, without Mainstay's user and the parameters that identify this cluster.
 pub(super) async fn export(node: &Node) -> Result<Value> {
-    let mut definitions =
-        get(&api(node).with_timeout(REQUEST_TIMEOUT), "exporting definitions", "definitions")
-            .await?;
+    let mut definitions = get(
+        &management_api(node).with_timeout(REQUEST_TIMEOUT),
+        "exporting definitions",
+        "definitions",
+    )
+    .await?;
     if !["users", "vhosts", "queues"].iter().all(|kind| definitions[kind].is_array()) {
         return Err(Error::failed(
             ErrorCode::EngineRefused,
@@ -56,8 +59,8 @@ pub(super) async fn export(node: &Node) -> Result<Value> {
 }
 
 /// Adds or updates these definitions. All others stay as they are.
-pub(super) async fn add(node: &Node, action: &str, definitions: &Value) -> Result<()> {
-    api(node)
+pub(super) async fn upsert(node: &Node, action: &str, definitions: &Value) -> Result<()> {
+    management_api(node)
         .with_timeout(REQUEST_TIMEOUT)
         .call(action, Method::POST, "/api/definitions", Some(definitions))
         .await
@@ -66,7 +69,7 @@ pub(super) async fn add(node: &Node, action: &str, definitions: &Value) -> Resul
 
 /// Imports definitions into an empty broker, and checks that it then has all of them.
 pub(super) async fn import(node: &Node, wanted: &Value) -> Result<Check> {
-    add(node, "importing definitions", wanted).await?;
+    upsert(node, "importing definitions", wanted).await?;
     Ok(compare(wanted, &export(node).await?))
 }
 

@@ -5,7 +5,7 @@
 //! a `guest` with a connection limit of 0 before any import can bring one.
 
 use super::{
-    api::api,
+    api::management_api,
     definitions,
     logins::{self, MAX_CONNECTIONS},
 };
@@ -33,13 +33,13 @@ pub(super) async fn lock_out(node: &Node) -> Result<()> {
 }
 
 async fn try_lock_out(node: &Node) -> Result<()> {
-    let api = api(node);
+    let api = management_api(node);
     let users = logins::list(&api).await?;
     if logins::find(&users, GUEST).is_some() && !has_stock_password(&users) {
         return Ok(());
     }
     let locked =
         json!({ "name": GUEST, "password_hash": "", "tags": [], "limits": { MAX_CONNECTIONS: 0 } });
-    definitions::add(node, "locking out the user guest", &json!({ "users": [locked] })).await?;
+    definitions::upsert(node, "locking out the user guest", &json!({ "users": [locked] })).await?;
     logins::close_connections(&api, GUEST).await
 }

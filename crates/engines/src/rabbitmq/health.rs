@@ -3,7 +3,7 @@
 
 use super::{
     RabbitMq,
-    api::{Members, api, current_queues, format_names, list_members},
+    api::{Members, current_queues, format_names, list_members, management_api},
     copies, guest,
     logins::{self, MAX_CONNECTIONS},
     permissions, virtual_hosts,
@@ -32,18 +32,18 @@ const MAX_NAMED_LOGINS: usize = 3;
 #[async_trait]
 impl HealthChecks for RabbitMq {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
-        let api = api(node);
+        let api = management_api(node);
         let cluster = node.plan.cluster_name.as_str();
         let nodes = list_members(&api).await?;
         let queues = if nodes.len() > 1 { current_queues(&api).await? } else { vec![] };
-        let mut refused = check_logins(node).await?;
+        let mut refused = find_refused_logins(node).await?;
         if refused.is_some() {
             sleep(SETTLE_TIME).await;
-            refused = check_logins(node).await?;
+            refused = find_refused_logins(node).await?;
         }
         let users = logins::list(&api).await?;
         let findings = [
-            (EngineWarningKind::TooFewCopies, too_few_members(cluster, &queues, &nodes)),
+            (EngineWarningKind::TooFewCopies, describe_too_few_members(cluster, &queues, &nodes)),
             (EngineWarningKind::LoginRefused, refused),
             (
                 EngineWarningKind::KnownPassword,
@@ -61,7 +61,7 @@ impl HealthChecks for RabbitMq {
     }
 }
 
-fn too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<Message> {
+fn describe_too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<Message> {
     let lacking: Vec<_> =
         queues.iter().filter(|queue| copies::missing_members(queue, nodes) > 0).collect();
     if lacking.is_empty() {
@@ -80,8 +80,8 @@ fn too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<M
 }
 
 /// Describes the logins of the plan that the server refuses, if there are any.
-async fn check_logins(node: &Node) -> Result<Option<Message>> {
-    let api = api(node);
+async fn find_refused_logins(node: &Node) -> Result<Option<Message>> {
+    let api = management_api(node);
     let accounts = &node.plan.accounts;
     let is_empty = permissions::virtual_hosts(&api).await?.is_empty();
     let users = logins::list(&api).await?;
@@ -91,10 +91,10 @@ async fn check_logins(node: &Node) -> Result<Option<Message>> {
         return Err(Error::unavailable(ErrorCode::NotInitialised, message));
     }
     let granted = permissions::list(&api).await?;
-    Ok(refused_logins(node.plan.cluster_name.as_str(), accounts, &users, &granted))
+    Ok(describe_refused_logins(node.plan.cluster_name.as_str(), accounts, &users, &granted))
 }
 
-fn refused_logins(
+fn describe_refused_logins(
     cluster: &str,
     accounts: &Accounts,
     users: &Value,
@@ -171,9 +171,9 @@ mod tests {
             json!({ "type": "stream", "vhost": "shop", "name": "events", "members": ["a", "b"] }),
         ];
         let nodes: Members = ["a", "b", "c", "d"].map(|name| (name.to_string(), true)).into();
-        let message = too_few_members("jobs", &queues, &nodes).unwrap();
+        let message = describe_too_few_members("jobs", &queues, &nodes).unwrap();
         assert!(message.contains("fewer than 3 members: orders, events in shop;"), "{message}");
         assert_eq!(message.actions, [ActionKind::RestartCluster.on("jobs")]);
-        assert_eq!(too_few_members("jobs", &queues[..1], &nodes), None);
+        assert_eq!(describe_too_few_members("jobs", &queues[..1], &nodes), None);
     }
 }

@@ -1,10 +1,13 @@
 //! Adds and removes nodes, and checks whether a node can be stopped safely.
+//!
+//! The first node is the one that began the cluster. It has a fixed RabbitMQ name, whose address
+//! the other nodes must know. A member of a queue is its replica on one node.
 
 use super::{
     RabbitMq,
     api::{
-        Members, api, contains_name, current_queues, format_names, get, list_members, peer_api,
-        probe, put, run_cli,
+        Members, contains_name, current_queues, format_names, get, list_members, management_api,
+        peer_api, probe, put, run_cli,
     },
     copies,
     member::{FIRST_NODE_NAME, Member},
@@ -99,7 +102,7 @@ impl MultiPrimary for RabbitMq {
         if probe(node, Time::default()).await.state != EngineState::Ready {
             return Ok(());
         }
-        let api = api(node);
+        let api = management_api(node);
         let name = own_member.name(node);
         let Ok(nodes) = list_members(&api).await else { return Ok(()) };
         if nodes.len() == 1 {
@@ -110,7 +113,7 @@ impl MultiPrimary for RabbitMq {
     }
 
     async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
-        let api = api(node);
+        let api = management_api(node);
         let name = Member::read(node).await?.name(node);
         if purpose != StopReason::Restart {
             let queues = current_queues(&api).await?;
@@ -118,7 +121,7 @@ impl MultiPrimary for RabbitMq {
                 |queue: &Value| purpose != StopReason::Resync && queue["type"] == "quorum";
             let endangered: Vec<_> = queues
                 .iter()
-                .filter(|queue| depends_on(queue, &name) && !is_copied_first(queue))
+                .filter(|queue| may_lose_messages_with(queue, &name) && !is_copied_first(queue))
                 .collect();
             if !endangered.is_empty() {
                 let message = format!(
@@ -130,7 +133,7 @@ impl MultiPrimary for RabbitMq {
                 return Err(Error::conflict(ErrorCode::OnlyCopy, message));
             }
             if purpose == StopReason::Resync {
-                refuse_two_member_queues(node, &queues, &name)?;
+                require_no_two_member_queues(node, &queues, &name)?;
             }
         }
         // A node that is being removed leaves its queues before it stops. A cluster of one or two
@@ -146,13 +149,15 @@ impl MultiPrimary for RabbitMq {
 
     async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
         let names = Member::read(node).await?.possible_names(node, absent.address);
-        let all_queues = current_queues(&api(node)).await?;
+        let all_queues = current_queues(&management_api(node)).await?;
         // A stream's running members have its confirmed messages.
         let is_shared =
             |queue: &Value| queue["type"] == "stream" && elements(&queue["members"]).count() > 1;
         let queues: Vec<_> = all_queues
             .iter()
-            .filter(|queue| !is_shared(queue) && names.iter().any(|name| depends_on(queue, name)))
+            .filter(|queue| {
+                !is_shared(queue) && names.iter().any(|name| may_lose_messages_with(queue, name))
+            })
             .collect();
         Ok((!queues.is_empty())
             .then(|| format!("the messages of the queues {}", format_names(queues))))
@@ -165,7 +170,7 @@ impl MultiPrimary for RabbitMq {
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         let own_member = Member::read(node).await?;
-        let nodes = list_members(&api(node)).await?;
+        let nodes = list_members(&management_api(node)).await?;
         let name = own_member.name(node);
         for (leaving_name, is_running) in own_member
             .possible_names(node, leaving.address)
@@ -201,7 +206,7 @@ impl MultiPrimary for RabbitMq {
                 detail: Some("it is joining the others".into()),
             });
         }
-        let nodes = list_members(&api(node)).await?;
+        let nodes = list_members(&management_api(node)).await?;
         let is_running = |peer: &&ClusterPeer| {
             own_member
                 .possible_names(node, peer.address)
@@ -232,7 +237,7 @@ fn count_running(members: &Members) -> usize {
 
 /// Whether the queue could lose messages with the data of the node `name`. That holds for every
 /// member of a stream, because RabbitMQ does not report whether the others have caught up.
-fn depends_on(queue: &Value, name: &str) -> bool {
+fn may_lose_messages_with(queue: &Value, name: &str) -> bool {
     match text(&queue["type"]) {
         "quorum" => !elements(&queue["members"]).any(|member| member != name),
         "stream" => !queue["members"].is_array() || contains_name(&queue["members"], name),
@@ -242,7 +247,7 @@ fn depends_on(queue: &Value, name: &str) -> bool {
 
 /// Refuses to rebuild a node that is one of a queue's two members. The other member would have no
 /// majority to take the node back.
-fn refuse_two_member_queues(node: &Node, queues: &[Value], name: &str) -> Result<()> {
+fn require_no_two_member_queues(node: &Node, queues: &[Value], name: &str) -> Result<()> {
     let two_member_queues: Vec<_> = queues
         .iter()
         .filter(|queue| {
@@ -264,7 +269,7 @@ fn refuse_two_member_queues(node: &Node, queues: &[Value], name: &str) -> Result
 
 /// Whether the queue loses its quorum if the node `name` stops. `reported` lists the queues that
 /// the server reports as critical. A queue with one or two members has no quorum to keep.
-fn is_critical(queue: &Value, name: &str, reported: &Value) -> bool {
+fn is_quorum_critical(queue: &Value, name: &str, reported: &Value) -> bool {
     let members = elements(&queue["members"]).count();
     let others = elements(&queue["online"]).filter(|member| *member != name).count();
     // Only the server knows which members are still catching up.
@@ -282,8 +287,10 @@ async fn wait_until_not_critical(node: &Node, api: &Api, name: &str) -> Result<(
         let health =
             api.fetch(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
         let queues = current_queues(api).await?;
-        let critical: Vec<_> =
-            queues.iter().filter(|queue| is_critical(queue, name, &health["queues"])).collect();
+        let critical: Vec<_> = queues
+            .iter()
+            .filter(|queue| is_quorum_critical(queue, name, &health["queues"]))
+            .collect();
         if critical.is_empty() {
             return Ok(());
         }
@@ -307,7 +314,9 @@ async fn join_all_queues(node: &Node, name: &str) -> Result<()> {
             matches!(text(&queue["type"]), "quorum" | "stream")
                 && !contains_name(&queue["online"], name)
         };
-        Ok::<Vec<_>, Error>(current_queues(&api(node)).await?.into_iter().filter(lacks).collect())
+        Ok::<Vec<_>, Error>(
+            current_queues(&management_api(node)).await?.into_iter().filter(lacks).collect(),
+        )
     };
     let missing = queues_without_node().await?;
     if missing.iter().any(|queue| queue["type"] == "quorum") {
@@ -348,7 +357,7 @@ pub(super) async fn record_first_node(node: &Node) -> Result<()> {
     let address = Member::read(node).await?.first.unwrap_or(node.plan.address);
     let parameter = json!({ "name": FIRST_PARAMETER, "value": address });
     put(
-        &api(node),
+        &management_api(node),
         "recording the first node",
         &format!("global-parameters/{FIRST_PARAMETER}"),
         parameter,
@@ -360,7 +369,7 @@ pub(super) async fn record_first_node(node: &Node) -> Result<()> {
 /// clients' connections, and transfers the leadership of its queues. The next start ends the mode.
 pub(super) async fn drain(node: &Node) -> Result<()> {
     let own_member = Member::read(node).await?;
-    let nodes = list_members(&api(node).with_timeout(Duration::from_secs(5))).await?;
+    let nodes = list_members(&management_api(node).with_timeout(Duration::from_secs(5))).await?;
     if count_running(&nodes) * 2 <= nodes.len() {
         // A stopping node records that its classic queues have stopped. Without a majority that
         // cannot succeed, and it would wait 30 seconds.
@@ -406,7 +415,10 @@ mod tests {
             (classic("b", false), false, false),
         ] {
             assert_eq!(
-                (depends_on(&queue, "a"), is_critical(&queue, "a", &Value::Null)),
+                (
+                    may_lose_messages_with(&queue, "a"),
+                    is_quorum_critical(&queue, "a", &Value::Null)
+                ),
                 (is_needed, loses_quorum),
                 "{queue}"
             );

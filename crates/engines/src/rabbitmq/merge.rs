@@ -1,6 +1,9 @@
 //! Turns a backup of all nodes, which has a folder for each, into the data of a single first node.
 //! It then restores like any other backup, whatever nodes the cluster has. `merge.erl` does the
 //! work.
+//!
+//! The first node is the one that began a cluster. It has the same RabbitMQ name in every cluster,
+//! so only its files can be restored as they are.
 
 use super::{
     api::format_names,

@@ -2,7 +2,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, current_queues, format_names, get},
+    api::{current_queues, format_names, get, management_api},
 };
 use crate::http::{elements, text};
 use async_trait::async_trait;
@@ -23,7 +23,7 @@ impl ObjectLister for RabbitMq {
     }
 
     async fn list_objects(&self, node: &Node) -> Result<ClusterObjects> {
-        let api = api(node);
+        let api = management_api(node);
         let queues = current_queues(&api).await?;
         let mut objects = ClusterObjects::new(ObjectKind::Queues);
         let statistics = match get(&api, "reading the statistics of queues", STATISTICS_PATH).await

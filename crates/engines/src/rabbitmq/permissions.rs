@@ -4,7 +4,7 @@
 //! created, so that any that are no longer in the plan are deleted from restored data.
 
 use super::{
-    api::{api, contains_name, delete, get, percent_encode},
+    api::{contains_name, delete, get, management_api, percent_encode},
     definitions,
     logins::{self, MAX_CONNECTIONS},
 };
@@ -28,7 +28,7 @@ pub(super) async fn virtual_hosts(api: &Api) -> Result<Vec<String>> {
 }
 
 /// Returns the definition of a user's permission on one virtual host.
-pub(super) fn permission(login: &str, vhost: &str, access: DbAccess) -> Value {
+pub(super) fn permission_definition(login: &str, vhost: &str, access: DbAccess) -> Value {
     const ALL: &str = ".*";
     const NONE: &str = "^$";
     let (configure, write, read) = match access {
@@ -50,7 +50,7 @@ fn unlimited_tag(access: DbAccess) -> String {
     format!("mainstay-all-{}", access.as_str())
 }
 
-fn covers(user: &DbUser, vhost: &str) -> bool {
+fn has_access_to(user: &DbUser, vhost: &str) -> bool {
     user.databases.is_empty() || user.databases.iter().any(|name| name == vhost)
 }
 
@@ -72,21 +72,21 @@ fn user_definition(account: &DbAccount, login: &str) -> Value {
 
 /// Creates or updates the account's logins. A virtual host that does not exist is skipped.
 pub(super) async fn put_account(node: &Node, account: &DbAccount) -> Result<()> {
-    let api = api(node);
+    let api = management_api(node);
     let user = &account.user;
     let mut vhosts = virtual_hosts(&api).await?;
-    vhosts.retain(|vhost| covers(user, vhost));
+    vhosts.retain(|vhost| has_access_to(user, vhost));
     for login in account.logins() {
         let wanted: Vec<_> =
-            vhosts.iter().map(|vhost| permission(login, vhost, user.access)).collect();
+            vhosts.iter().map(|vhost| permission_definition(login, vhost, user.access)).collect();
         let user_definitions =
             json!({ "users": [user_definition(account, login)], "permissions": wanted });
-        definitions::add(node, ACTION, &user_definitions).await?;
+        definitions::upsert(node, ACTION, &user_definitions).await?;
         let path = format!("users/{}/permissions", percent_encode(login));
         let granted = get(&api, ACTION, &path).await?;
         let surplus: Vec<_> = elements(&granted)
             .map(|entry| text(&entry["vhost"]))
-            .filter(|vhost| !covers(user, vhost))
+            .filter(|vhost| !has_access_to(user, vhost))
             .map(|vhost| format!("permissions/{}/{}", percent_encode(vhost), percent_encode(login)))
             .collect();
         for path in surplus {
@@ -103,7 +103,7 @@ pub(super) async fn delete_user(api: &Api, name: &str) -> Result<()> {
 
 /// Deletes the logins that Mainstay created and that are not in the plan.
 pub(super) async fn delete_unplanned(node: &Node) -> Result<()> {
-    let api = api(node);
+    let api = management_api(node);
     let users = logins::list(&api).await?;
     let unplanned: Vec<_> = elements(&users)
         .filter(|user| contains_name(&user["tags"], MANAGED_TAG))
@@ -129,7 +129,7 @@ pub(super) async fn put_all_accounts(node: &Node) -> Result<()> {
 /// created in the management page. This runs concurrently with operations, so it relies on the tags
 /// and not on a plan that may be outdated.
 pub(super) async fn grant_new_virtual_hosts(node: &Node) -> Result<()> {
-    let api = api(node);
+    let api = management_api(node);
     let vhosts = virtual_hosts(&api).await?;
     // A user that is being limited loses its tag before its permissions, so they are read in the
     // opposite order.
@@ -141,11 +141,11 @@ pub(super) async fn grant_new_virtual_hosts(node: &Node) -> Result<()> {
         for user in elements(&users).filter(|user| contains_name(&user["tags"], &tag)) {
             let login = text(&user["name"]);
             let new_vhosts = vhosts.iter().filter(|vhost| !is_granted(&granted, login, vhost));
-            missing.extend(new_vhosts.map(|vhost| permission(login, vhost, access)));
+            missing.extend(new_vhosts.map(|vhost| permission_definition(login, vhost, access)));
         }
     }
     if missing.is_empty() {
         return Ok(());
     }
-    definitions::add(node, ACTION, &json!({ "permissions": missing })).await
+    definitions::upsert(node, ACTION, &json!({ "permissions": missing })).await
 }

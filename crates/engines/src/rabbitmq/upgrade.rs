@@ -3,7 +3,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, get, list_members, run_cli},
+    api::{get, list_members, management_api, run_cli},
     member::Member,
 };
 use crate::http::{elements, text};
@@ -28,7 +28,7 @@ impl MinorUpgrades for RabbitMq {
 
     async fn check_upgrade(&self, node: &Node, from: &str) -> Result<Vec<String>> {
         let cluster = node.plan.cluster_name.as_str();
-        refuse_skip(cluster, from, &node.installed.version)?;
+        require_no_skipped_version(cluster, from, &node.installed.version)?;
         let disabled = disabled_flags(node).await?;
         if !disabled.is_empty() {
             let finalize = ActionKind::FinalizeUpgrade.on(cluster);
@@ -53,7 +53,7 @@ impl MinorUpgrades for RabbitMq {
         if disabled.is_empty() {
             return Ok(None);
         }
-        if list_members(&api(node)).await?.values().any(|is_running| !is_running) {
+        if list_members(&management_api(node)).await?.values().any(|is_running| !is_running) {
             let message = "RabbitMQ enables feature flags only while all nodes run; start or \
                             remove those that do not";
             return Err(Error::conflict(ErrorCode::NodesMissing, message));
@@ -80,7 +80,7 @@ impl MinorUpgrades for RabbitMq {
 
 /// Refuses an upgrade that skips a minor version. The exception is 4.2, which any earlier version
 /// can upgrade to.
-fn refuse_skip(cluster: &str, from: &str, to: &str) -> Result<()> {
+fn require_no_skipped_version(cluster: &str, from: &str, to: &str) -> Result<()> {
     let (major, minor) = minor_series(from);
     let furthest = (major, minor + 1).max((4, 2));
     if minor_series(to) <= furthest {
@@ -96,7 +96,9 @@ fn refuse_skip(cluster: &str, from: &str, to: &str) -> Result<()> {
 }
 
 async fn disabled_flags(node: &Node) -> Result<Vec<String>> {
-    Ok(stable_and_disabled(&get(&api(node), "listing the feature flags", "feature-flags").await?))
+    Ok(stable_and_disabled(
+        &get(&management_api(node), "listing the feature flags", "feature-flags").await?,
+    ))
 }
 
 /// Lists the stable flags that are not enabled. That includes a flag that is being enabled, or that
@@ -116,10 +118,10 @@ mod tests {
     #[test]
     fn only_4_1_may_be_skipped() {
         for (from, to) in [("4.0.5", "4.2.5"), ("4.1.3", "4.2.5"), ("4.2.5", "4.3.0")] {
-            refuse_skip("jobs", from, to).unwrap();
+            require_no_skipped_version("jobs", from, to).unwrap();
         }
         for (from, to, next) in [("4.1.3", "4.3.0", "4.2"), ("4.2.5", "4.4.0", "4.3")] {
-            let refusal = refuse_skip("jobs", from, to).unwrap_err();
+            let refusal = require_no_skipped_version("jobs", from, to).unwrap_err();
             assert!(refusal.message.contains(&format!("upgrade jobs --to {next}`")), "{refusal}");
         }
     }

@@ -1,6 +1,6 @@
 //! Additional users, which can be limited to virtual hosts.
 
-use super::{RabbitMq, api::api, guest::GUEST, logins, permissions};
+use super::{RabbitMq, api::management_api, guest::GUEST, logins, permissions};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -9,7 +9,9 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     unless_stopped,
-    users::{check_changed_scope, check_scope, is_mainstay_name, reserved, unmanaged_user_exists},
+    users::{
+        is_mainstay_name, reserved, unmanaged_user_exists, validate_changed_scope, validate_scope,
+    },
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
@@ -25,8 +27,8 @@ impl UserManager for RabbitMq {
         if is_mainstay_name(name) || name == GUEST {
             return Err(reserved(name));
         }
-        check_enforceable(user)?;
-        check_scope(user, &DatabaseManager::list(self, node).await?)?;
+        validate_supported_options(user)?;
+        validate_scope(user, &DatabaseManager::list(self, node).await?)?;
         if user_exists(node, name).await? { Err(unmanaged_user_exists(name)) } else { Ok(()) }
     }
 
@@ -36,8 +38,8 @@ impl UserManager for RabbitMq {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
-        check_enforceable(after)?;
-        check_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
+        validate_supported_options(after)?;
+        validate_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
         Ok(vec![])
     }
 
@@ -61,7 +63,7 @@ impl UserManager for RabbitMq {
         match node.plan.accounts.find(name) {
             Some(account) => permissions::put_account(node, account).await?,
             // The user is deleted by its name, because an import may have removed its tag.
-            None => permissions::delete_user(&api(node), name).await?,
+            None => permissions::delete_user(&management_api(node), name).await?,
         }
         permissions::delete_unplanned(node).await
     }
@@ -76,7 +78,7 @@ impl UserManager for RabbitMq {
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
         let Some(account) = node.plan.accounts.find(name) else { return Ok(()) };
         for login in account.logins() {
-            let closed = logins::close_connections(&api(node), login).await;
+            let closed = logins::close_connections(&management_api(node), login).await;
             unless_stopped(node, closed).await?;
         }
         Ok(())
@@ -84,11 +86,11 @@ impl UserManager for RabbitMq {
 }
 
 async fn user_exists(node: &Node, name: &str) -> Result<bool> {
-    let users = logins::list(&api(node)).await?;
+    let users = logins::list(&management_api(node)).await?;
     Ok(logins::find(&users, name).is_some())
 }
 
-fn check_enforceable(user: &DbUser) -> Result<()> {
+fn validate_supported_options(user: &DbUser) -> Result<()> {
     if user.is_replication_user() {
         let message = "RabbitMQ has no replication users; choose read-only, read-write or owner";
         return Err(Error::invalid("access", message));

@@ -2,7 +2,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, delete, percent_encode},
+    api::{delete, management_api, percent_encode},
     defaults, definitions, permissions,
 };
 use async_trait::async_trait;
@@ -16,7 +16,7 @@ pub(super) const DEFAULT: &str = "/";
 #[async_trait]
 impl DatabaseManager for RabbitMq {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
-        let names = permissions::virtual_hosts(&api(node)).await?;
+        let names = permissions::virtual_hosts(&management_api(node)).await?;
         let database = |name: String| Database { default: name == DEFAULT, name, size_bytes: None };
         Ok(names.into_iter().map(database).collect())
     }
@@ -27,9 +27,13 @@ impl DatabaseManager for RabbitMq {
     }
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
-        let owner = permissions::permission(&node.plan.accounts.user.user, name, DbAccess::Owner);
+        let owner = permissions::permission_definition(
+            &node.plan.accounts.user.user,
+            name,
+            DbAccess::Owner,
+        );
         let vhost_definitions = json!({ "vhosts": [{ "name": name }], "permissions": [owner] });
-        definitions::add(node, "creating a virtual host", &vhost_definitions).await?;
+        definitions::upsert(node, "creating a virtual host", &vhost_definitions).await?;
         defaults::apply(node).await?;
         permissions::put_all_accounts(node).await
     }
@@ -37,7 +41,7 @@ impl DatabaseManager for RabbitMq {
     /// Deletes a virtual host. The server also closes the connections to it.
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         // The server sends no response until it has deleted all queues.
-        let api = api(node).with_timeout(definitions::REQUEST_TIMEOUT);
+        let api = management_api(node).with_timeout(definitions::REQUEST_TIMEOUT);
         delete(&api, "deleting a virtual host", &format!("vhosts/{}", percent_encode(name))).await
     }
 }

@@ -92,13 +92,13 @@ impl BackupSource for Rke2 {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<CapturedFiles> {
         progress.start_phase("waiting for rke2 to save a snapshot");
         let staging = StagingDirectory::new(node).await?;
-        let mut facts = new_backup_metadata(node);
+        let mut metadata = new_backup_metadata(node);
         let token = self.read_server_file(node, TOKEN)?;
         let output = self.run_rke2(node, &["--version".into()]).await?;
-        facts.engine_version =
-            parse_version(&String::from_utf8_lossy(&output.stdout)).unwrap_or(facts.engine_version);
-        facts.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
-        facts.names.insert(BIN_DIR.into(), arg(&node.installed.bin_dir));
+        metadata.engine_version = parse_version(&String::from_utf8_lossy(&output.stdout))
+            .unwrap_or(metadata.engine_version);
+        metadata.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
+        metadata.names.insert(BIN_DIR.into(), arg(&node.installed.bin_dir));
         let snapshot = staging.0.join(SNAPSHOT);
         self.save_snapshot(node, &snapshot).await?;
         let key = bootstrap_key(&String::from_utf8_lossy(&token));
@@ -112,7 +112,7 @@ impl BackupSource for Rke2 {
             let _staging = &staging;
             Ok(())
         });
-        Ok(CapturedFiles { items, facts, finish })
+        Ok(CapturedFiles { items, metadata, finish })
     }
 }
 
@@ -246,12 +246,12 @@ impl AttachedBackups for Rke2 {
         self.find_problem(node).await.map(drop)
     }
 
-    fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep> {
-        let data = shell_quote(facts.names.get(DATA_DIR).map_or("", String::as_str));
-        let version = &facts.engine_version;
+    fn restore_steps(&self, metadata: &BackupMetadata) -> Vec<RestoreStep> {
+        let data = shell_quote(metadata.names.get(DATA_DIR).map_or("", String::as_str));
+        let version = &metadata.engine_version;
         let start = "systemctl start rke2-server".to_string();
         let bin_dir =
-            shell_quote(facts.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
+            shell_quote(metadata.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
         // On a new machine, a restore does not accept `--token-file`.
         let reset = format!(
             "RKE2_TOKEN=\"$(cat \"$DIR/{TOKEN}\")\" PATH=\"$PATH\":{bin_dir} rke2 server --data-dir={data} --cluster-reset \

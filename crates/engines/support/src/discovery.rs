@@ -78,7 +78,7 @@ pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
 
 /// Fails if the backup is of a newer major or minor version than the node, because an older server
 /// cannot read the files of a newer one.
-pub fn check_backup_not_newer(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+pub fn require_backup_not_newer(node: &Node, metadata: &BackupMetadata) -> Result<()> {
     let backup_version = version_key(&metadata.engine_version);
     let installed_version = version_key(&node.installed.version);
     let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];

@@ -74,7 +74,7 @@ impl DumpFile {
             ));
         }
         if matches!(dump.encoding, Encoding::Utf16Le | Encoding::Utf16Be) {
-            dump.has_new_line_ends = check_powershell_redirect(DumpFile::decode(path)?, option)?;
+            dump.has_new_line_ends = detect_powershell_redirect(DumpFile::decode(path)?, option)?;
         }
         Ok(dump)
     }
@@ -98,12 +98,16 @@ impl DumpFile {
         bytes.read_exact(&mut [0; 3][..mark_length]).map_err(unreadable)?;
         let (head, content) = match encoding {
             Encoding::Unmarked | Encoding::Utf8 => peek(bytes)?,
-            Encoding::Utf16Le => {
-                peek(Utf16 { bytes, decode_unit: u16::from_le_bytes, text: Cursor::default() })?
-            }
-            Encoding::Utf16Be => {
-                peek(Utf16 { bytes, decode_unit: u16::from_be_bytes, text: Cursor::default() })?
-            }
+            Encoding::Utf16Le => peek(Utf16Reader {
+                bytes,
+                decode_unit: u16::from_le_bytes,
+                text: Cursor::default(),
+            })?,
+            Encoding::Utf16Be => peek(Utf16Reader {
+                bytes,
+                decode_unit: u16::from_be_bytes,
+                text: Cursor::default(),
+            })?,
         };
         Ok(DumpFile { content, head, is_packed, encoding, has_new_line_ends: false })
     }
@@ -122,7 +126,7 @@ fn peek(mut reader: impl Read + Send + 'static) -> Result<(Vec<u8>, Content)> {
 /// Returns whether all lines of a UTF-16 dump end with CR LF, as after PowerShell's `>`. Such a
 /// dump is refused unless it is ASCII: PowerShell reads a program's output in the console's code
 /// page, which the file does not name. Binary data is always refused.
-fn check_powershell_redirect(mut dump: DumpFile, option: &str) -> Result<bool> {
+fn detect_powershell_redirect(mut dump: DumpFile, option: &str) -> Result<bool> {
     let mut lines = 0u64;
     let mut crlf_lines = 0u64;
     let mut previous = 0;
@@ -158,13 +162,13 @@ fn check_powershell_redirect(mut dump: DumpFile, option: &str) -> Result<bool> {
 }
 
 /// Reads UTF-16 as UTF-8.
-struct Utf16 {
+struct Utf16Reader {
     bytes: Content,
     decode_unit: fn([u8; 2]) -> u16,
     text: Cursor<String>,
 }
 
-impl Utf16 {
+impl Utf16Reader {
     fn decode_more(&mut self) -> io::Result<String> {
         let mut bytes = vec![];
         self.bytes.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
@@ -184,7 +188,7 @@ impl Utf16 {
     }
 }
 
-impl Read for Utf16 {
+impl Read for Utf16Reader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.text.fill_buf()?.is_empty() {
             self.text = Cursor::new(self.decode_more()?);

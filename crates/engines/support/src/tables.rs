@@ -56,14 +56,14 @@ pub fn find<'a, Id>(
                     .iter()
                     .copied()
                     .find(|table| table.schema == default_schema)
-                    .ok_or_else(|| ambiguous(typed, &candidates));
+                    .ok_or_else(|| ambiguous_table_error(typed, &candidates));
             }
         }
     }
-    Err(missing(typed, tables))
+    Err(missing_table_error(typed, tables))
 }
 
-fn ambiguous<Id>(typed: &str, candidates: &[&Table<Id>]) -> Error {
+fn ambiguous_table_error<Id>(typed: &str, candidates: &[&Table<Id>]) -> Error {
     let names: Vec<String> = candidates.iter().map(|table| table.full()).collect();
     Error::invalid(
         "table",
@@ -75,7 +75,7 @@ fn ambiguous<Id>(typed: &str, candidates: &[&Table<Id>]) -> Error {
     )
 }
 
-fn missing<Id>(typed: &str, tables: &[Table<Id>]) -> Error {
+fn missing_table_error<Id>(typed: &str, tables: &[Table<Id>]) -> Error {
     let full_names: Vec<String> = tables.iter().map(Table::full).collect();
     // The table may be in another schema, or only its name may be mistyped.
     let short_name = typed.rsplit('.').next().unwrap_or(typed);

@@ -40,17 +40,21 @@ pub fn unmanaged_user_exists(name: &str) -> Error {
     Error::conflict(ErrorCode::UserTaken, message).with_field("name")
 }
 
-/// Like [`check_scope`], but checks only the databases that a change adds. One that the user had
+/// Like [`validate_scope`], but checks only the databases that a change adds. One that the user had
 /// before may have been deleted since.
-pub fn check_changed_scope(before: &DbUser, after: &DbUser, databases: &[Database]) -> Result<()> {
+pub fn validate_changed_scope(
+    before: &DbUser,
+    after: &DbUser,
+    databases: &[Database],
+) -> Result<()> {
     let mut added = after.clone();
     added.databases.retain(|name| !before.databases.contains(name));
-    check_scope(&added, databases)
+    validate_scope(&added, databases)
 }
 
 /// Checks that the user is limited only to databases that exist, and to no keys. This suits engines
 /// with databases and without keys.
-pub fn check_scope(user: &DbUser, databases: &[Database]) -> Result<()> {
+pub fn validate_scope(user: &DbUser, databases: &[Database]) -> Result<()> {
     if !user.keys.is_empty() {
         return Err(Error::invalid(
             "keys",

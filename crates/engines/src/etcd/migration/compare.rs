@@ -3,7 +3,7 @@
 //! Leases end on both sides while no client renews them, so a key with a lease may be missing on
 //! the side where its lease has ended.
 
-use super::keys::{Entry, Scan, Store};
+use super::keys::{Entry, KeyScan, Store};
 use crate::http_import::source_changed;
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData, progress::Progress};
 use mainstay_model::{Error, text::pluralize};
@@ -24,13 +24,13 @@ pub(super) async fn compare(
     progress: &Progress,
 ) -> Result<MigratedData> {
     let mut cluster = Store::Node(node);
-    let mut source_scan = Scan::new();
-    let mut cluster_scan = Scan::new();
+    let mut source_scan = KeyScan::new();
+    let mut cluster_scan = KeyScan::new();
     let mut next_source = source_scan.next_entry(source).await?;
     let mut next_cluster = cluster_scan.next_entry(&mut cluster).await?;
-    let mut equal = 0_u64;
-    let mut leased = 0_u64;
-    let mut expired = 0_u64;
+    let mut equal_keys = 0_u64;
+    let mut leased_keys = 0_u64;
+    let mut expired_keys = 0_u64;
     loop {
         // Take the entry with the smaller key, or both entries if their keys are equal.
         let is_source_first = match (&next_source, &next_cluster) {
@@ -45,13 +45,13 @@ pub(super) async fn compare(
                 return Err(source_written_error(entry));
             }
             (Some(left), Some(right)) if left.value == right.value && left.lease == right.lease => {
-                equal += 1;
-                leased += u64::from(left.lease.is_some());
+                equal_keys += 1;
+                leased_keys += u64::from(left.lease.is_some());
             }
             (Some(entry), Some(_)) => return Err(mismatch_error(entry, "differs in the cluster")),
-            (Some(entry), None) if has_expired(&mut cluster, entry).await? => expired += 1,
+            (Some(entry), None) if has_expired(&mut cluster, entry).await? => expired_keys += 1,
             (Some(entry), None) => return Err(mismatch_error(entry, "is missing in the cluster")),
-            (None, Some(entry)) if has_expired(source, entry).await? => expired += 1,
+            (None, Some(entry)) if has_expired(source, entry).await? => expired_keys += 1,
             (None, Some(entry)) => {
                 return Err(source_changed(&format!("the key {} was deleted", entry.name())));
             }
@@ -65,33 +65,33 @@ pub(super) async fn compare(
         }
     }
     // The keys that were compared first may have changed since.
-    let (keys, revision) = source.count().await?;
+    let (keys, revision) = source.count_and_revision().await?;
     if revision != start_revision {
-        if let Some(entry) = source.written_after(start_revision).await? {
+        if let Some(entry) = source.find_written_after(start_revision).await? {
             return Err(source_written_error(&entry));
         }
-        if keys < equal && count_unleased(source).await? < equal - leased {
+        if keys < equal_keys && count_unleased(source).await? < equal_keys - leased_keys {
             return Err(source_changed("keys were deleted"));
         }
     }
     let mut notes = vec![];
-    if leased > 0 {
+    if leased_keys > 0 {
         notes.push(format!(
             "the leases of {} started again with their full TTL; such keys are deleted unless a \
              client renews their lease",
-            pluralize(leased, "key")
+            pluralize(leased_keys, "key")
         ));
     }
-    if expired > 0 {
-        let keys = pluralize(expired, "key");
+    if expired_keys > 0 {
+        let keys = pluralize(expired_keys, "key");
         notes.push(format!("{keys} expired on one side during the migration"));
     }
-    Ok(MigratedData { tables: 0, rows: Some(cluster.count().await?.0), notes })
+    Ok(MigratedData { tables: 0, rows: Some(cluster.count_and_revision().await?.0), notes })
 }
 
 /// Counts the keys that cannot expire.
 async fn count_unleased(store: &mut Store<'_>) -> Result<u64> {
-    let mut scan = Scan::new();
+    let mut scan = KeyScan::new();
     let mut keys = 0;
     while let Some(entry) = scan.next_entry(store).await? {
         keys += u64::from(entry.lease.is_none());

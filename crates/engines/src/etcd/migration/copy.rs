@@ -1,6 +1,6 @@
 //! Writes the keys of a source to the cluster in transactions, and grants their leases.
 
-use super::keys::{Entry, Scan, Store};
+use super::keys::{Entry, KeyScan, Store};
 use crate::etcd::{
     api::{call, encode_key, root_api},
     config::QUOTA,
@@ -24,7 +24,7 @@ pub(super) async fn copy(source: &mut Store<'_>, node: &Node, progress: &Progres
     let max_keys = settings.get("max-txn-ops").and_then(|n| n.parse().ok()).unwrap_or(16_usize);
     let request_limit = settings.get("max-request-bytes").and_then(|size| parse_size(size));
     let max_bytes = request_limit.unwrap_or(64 << 10) as usize / 2;
-    let mut scan = Scan::new();
+    let mut scan = KeyScan::new();
     let mut granted_leases: BTreeMap<String, bool> = BTreeMap::new();
     let mut batch = vec![];
     let mut batch_bytes = 0;
@@ -74,7 +74,7 @@ async fn write_batch(node: &Node, mut batch: Vec<Entry>) -> Result<()> {
         if response.status.is_success() {
             break;
         }
-        let error = api.refused(&format!("{ACTION} from {first_key} on"), &response);
+        let error = api.refusal_error(&format!("{ACTION} from {first_key} on"), &response);
         match response.body["code"].as_u64() {
             Some(NOT_FOUND) => {}
             Some(INVALID_ARGUMENT | RESOURCE_EXHAUSTED) => {

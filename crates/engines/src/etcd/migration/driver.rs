@@ -34,7 +34,7 @@ impl Migrator for Etcd {
         node: &Node,
         source: Option<&SourceDatabase>,
     ) -> Result<MigrationPreflight> {
-        let target_check = match Store::Node(node).count().await?.0 {
+        let target_check = match Store::Node(node).count_and_revision().await?.0 {
             0 => MigrationCheck::ok("target", "the cluster has no keys"),
             keys => MigrationCheck::stop(
                 "target",
@@ -54,7 +54,7 @@ impl Migrator for Etcd {
     }
 
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
-        let (_, revision) = Store::log_in(source).await?.count().await?;
+        let (_, revision) = Store::log_in(source).await?.count_and_revision().await?;
         Ok(revision.to_string())
     }
 
@@ -81,17 +81,17 @@ impl Migrator for Etcd {
         self.clear_target(node).await?;
         let loading = file::load(node, dump, progress);
         let loaded = cancellable(progress, "reading the snapshot", loading).await;
-        file::remove(node).await?;
+        file::remove_temporary_server(node).await?;
         Ok([vec![format!("{REVISIONS_WARNING}; {RESTART_ADVICE}")], loaded?].concat())
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        let (keys, _) = Store::Node(node).count().await?;
+        let (keys, _) = Store::Node(node).count_and_revision().await?;
         Ok(MigratedData { rows: Some(keys), ..MigratedData::default() })
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
-        file::remove(node).await?;
+        file::remove_temporary_server(node).await?;
         target::clear(node).await
     }
 
@@ -109,7 +109,7 @@ impl Migrator for Etcd {
 
 async fn check_source(source: &SourceDatabase, quota: Option<u64>) -> Result<MigrationPreflight> {
     let mut source_store = Store::log_in(source).await?;
-    let (keys, _) = source_store.count().await?;
+    let (keys, _) = source_store.count_and_revision().await?;
     // Only `root` may ask for the status.
     let status = source_store.call("asking for its size", "maintenance/status", json!({})).await;
     let bytes = status.map_or(0, |status| parse_number(&status["dbSizeInUse"]));

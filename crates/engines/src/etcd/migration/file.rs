@@ -5,7 +5,7 @@
 use super::{compare::compare, copy::copy, keys::Store};
 use crate::etcd::{
     api::probe,
-    capture::SNAPSHOT,
+    capture::SNAPSHOT_FILE,
     config,
     restore::{is_intact_snapshot, restore_snapshot},
 };
@@ -48,23 +48,26 @@ fn temporary_server(node: &Node) -> (Node, InstanceId) {
     (server, InstanceId(format!("{}.migration", node.plan.id)))
 }
 
-/// Copies and compares the file's keys, and returns notes. The caller calls [`remove`] afterwards.
+/// Copies and compares the file's keys, and returns notes. The caller calls
+/// [`remove_temporary_server`] afterwards.
 pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
     let (server, instance) = temporary_server(node);
     for dir in [&server.paths.run, &server.paths.data, &server.paths.sockets] {
         node.put_dir(dir).await?;
     }
     let dump_path = dump.to_owned();
-    let snapshot_path = server.paths.data.join(SNAPSHOT);
+    let snapshot_path = server.paths.data.join(SNAPSHOT_FILE);
     let extract_progress = progress.clone();
-    tokio::task::spawn_blocking(move || extract(&dump_path, &snapshot_path, &extract_progress))
-        .await
-        .map_err(Error::internal)??;
+    tokio::task::spawn_blocking(move || {
+        decompress_snapshot(&dump_path, &snapshot_path, &extract_progress)
+    })
+    .await
+    .map_err(Error::internal)??;
     progress.start_phase("opening the snapshot");
     restore_snapshot(&server, &BackupMetadata::default()).await?;
     start_server(&server, &instance).await?;
     let mut store = Store::Node(&server);
-    let (keys, revision) = store.count().await?;
+    let (keys, revision) = store.count_and_revision().await?;
     if keys == 0 {
         let reason = "the snapshot has no keys, so nothing was loaded";
         return Err(Error::invalid("file", reason).with_hint(SNAPSHOT_HINT));
@@ -78,7 +81,7 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
 }
 
 /// Decompresses the dump to `snapshot`, and verifies its checksum.
-fn extract(dump: &Path, snapshot: &Path, progress: &Progress) -> Result<()> {
+fn decompress_snapshot(dump: &Path, snapshot: &Path, progress: &Progress) -> Result<()> {
     let mut input = open_decompressed(dump)?;
     let mut output = files::create(snapshot)?;
     let mut buffer = vec![0; 1 << 20];
@@ -125,7 +128,7 @@ async fn start_server(server: &Node, instance: &InstanceId) -> Result<()> {
 }
 
 /// Removes the temporary server and its files, including any that a crash has left.
-pub(super) async fn remove(node: &Node) -> Result<()> {
+pub(super) async fn remove_temporary_server(node: &Node) -> Result<()> {
     let (server, instance) = temporary_server(node);
     node.runtime.remove(&instance).await?;
     remove_dir(&server.paths.sockets).await?;
@@ -143,7 +146,8 @@ mod tests {
         let is_accepted = |content: &[u8]| {
             let dump = dir.path().join("dump");
             std::fs::write(&dump, content).unwrap();
-            extract(&dump, &dir.path().join(SNAPSHOT), &Progress::default()).is_ok()
+            decompress_snapshot(&dump, &dir.path().join(SNAPSHOT_FILE), &Progress::default())
+                .is_ok()
         };
         let mut intact = b"pages".to_vec();
         intact.extend_from_slice(&Sha256::digest(b"pages"));

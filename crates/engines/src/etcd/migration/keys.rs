@@ -56,7 +56,7 @@ async fn fetch_token(api: &Api, source: &SourceDatabase) -> Result<String> {
     if response.status.is_success() || response.body["code"] == FAILED_PRECONDITION {
         Ok(text(&response.body["token"]).into())
     } else {
-        Err(api.refused("logging in", &response))
+        Err(api.refusal_error("logging in", &response))
     }
 }
 
@@ -81,7 +81,7 @@ impl<'a> Store<'a> {
                     return Ok(response.body);
                 }
                 if !response.refuses_login() {
-                    return Err(api.refused(action, &response));
+                    return Err(api.refusal_error(action, &response));
                 }
                 api.authorization = fetch_token(api, source).await?;
                 call(api, action, path, body).await
@@ -107,13 +107,13 @@ impl<'a> Store<'a> {
     }
 
     /// Returns the number of keys and the current revision.
-    pub async fn count(&mut self) -> Result<(u64, u64)> {
+    pub async fn count_and_revision(&mut self) -> Result<(u64, u64)> {
         let response = self.range(&[0], json!({ "count_only": true })).await?;
         Ok((parse_number(&response["count"]), parse_number(&response["header"]["revision"])))
     }
 
     /// Returns a key that was written after this revision.
-    pub async fn written_after(&mut self, revision: u64) -> Result<Option<Entry>> {
+    pub async fn find_written_after(&mut self, revision: u64) -> Result<Option<Entry>> {
         let request = json!({ "min_mod_revision": revision.saturating_add(1), "limit": 1 });
         Ok(parse_entries(&self.range(&[0], request).await?)?.pop_front())
     }
@@ -157,16 +157,16 @@ fn parse_entries(page: &Value) -> Result<VecDeque<Entry>> {
 }
 
 /// Reads all keys of a server in their order, page by page.
-pub(super) struct Scan {
+pub(super) struct KeyScan {
     page: VecDeque<Entry>,
     /// The first key of the next page, or `None` after the last page.
     next_key: Option<Vec<u8>>,
     limit: usize,
 }
 
-impl Scan {
-    pub fn new() -> Scan {
-        Scan { page: VecDeque::new(), next_key: Some(vec![0]), limit: 16 }
+impl KeyScan {
+    pub fn new() -> KeyScan {
+        KeyScan { page: VecDeque::new(), next_key: Some(vec![0]), limit: 16 }
     }
 
     pub async fn next_entry(&mut self, store: &mut Store<'_>) -> Result<Option<Entry>> {

@@ -26,7 +26,7 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
         let request = json!({ "ID": lease["ID"] });
         let response = api().fetch(Method::POST, "/v3/lease/revoke", Some(&request)).await?;
         if !response.status.is_success() && !response.is_not_found() {
-            return Err(api().refused(ACTION, &response));
+            return Err(api().refusal_error(ACTION, &response));
         }
     }
     let request = json!({ "action": "GET", "alarm": "NOSPACE" });
@@ -37,7 +37,7 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
     let request = json!({ "revision": deleted["header"]["revision"], "physical": true });
     let response = api().fetch(Method::POST, "/v3/kv/compaction", Some(&request)).await?;
     if !response.status.is_success() && response.body["code"] != OUT_OF_RANGE {
-        return Err(api().refused(ACTION, &response));
+        return Err(api().refusal_error(ACTION, &response));
     }
     call(&api(), ACTION, "maintenance/defragment", json!({})).await?;
     for peer in node.plan.peers.iter().flatten() {

@@ -16,15 +16,15 @@ pub(super) enum Pairing {
 
 pub(super) struct Alignment {
     /// The source's offsets that are not translated yet.
-    waiting: BTreeSet<i64>,
+    untranslated: BTreeSet<i64>,
     translated: BTreeMap<i64, i64>,
     /// The offset after the last copy that has matched.
-    next: i64,
+    next_copy_offset: i64,
 }
 
 impl Alignment {
     pub fn new(to_translate: BTreeSet<i64>) -> Alignment {
-        Alignment { waiting: to_translate, translated: BTreeMap::new(), next: 0 }
+        Alignment { untranslated: to_translate, translated: BTreeMap::new(), next_copy_offset: 0 }
     }
 
     pub fn pair(&mut self, original: &CommittedMessage, copy: &LogRecord) -> Pairing {
@@ -32,23 +32,23 @@ impl Alignment {
         // MirrorMaker gives the current time to a message that has none.
         let has_same_time = record.timestamp == copy.timestamp || record.timestamp < 0;
         if !has_same_time || record.content != copy.content {
-            let is_in_gap = copy.offset - self.next < original.deleted_before;
+            let is_in_gap = copy.offset - self.next_copy_offset < original.deleted_before;
             return if is_in_gap { Pairing::Surplus } else { Pairing::Different };
         }
         while let Some(offset) =
-            self.waiting.first().copied().filter(|waiting| *waiting <= record.offset)
+            self.untranslated.first().copied().filter(|untranslated| *untranslated <= record.offset)
         {
-            self.waiting.remove(&offset);
+            self.untranslated.remove(&offset);
             self.translated.insert(offset, copy.offset);
         }
-        self.next = copy.offset + 1;
+        self.next_copy_offset = copy.offset + 1;
         Pairing::Equal
     }
 
     /// Maps each old offset to its new one. Returns `None` if the copy has too many messages.
     pub fn finish(mut self, deleted_at_end: i64, copy_end: i64) -> Option<BTreeMap<i64, i64>> {
-        self.translated.extend(self.waiting.iter().map(|offset| (*offset, copy_end)));
-        (copy_end - self.next <= deleted_at_end).then_some(self.translated)
+        self.translated.extend(self.untranslated.iter().map(|offset| (*offset, copy_end)));
+        (copy_end - self.next_copy_offset <= deleted_at_end).then_some(self.translated)
     }
 }
 

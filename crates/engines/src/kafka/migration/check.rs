@@ -33,7 +33,7 @@ pub(super) async fn check(
     };
     let target = TargetBrokers::open(node).await?;
     let mut checks = vec![check_empty(&target).await?, check_jars(node)];
-    if let Err(e) = source::mechanism(&login.user, &login.options) {
+    if let Err(e) = source::parse_sasl_mechanism(&login.user, &login.options) {
         checks.push(MigrationCheck::stop("options", e.message, "correct the source's URL"));
         return Ok(preflight_with_checks(checks));
     }
@@ -153,7 +153,7 @@ fn check_contents(source: &TopicInventory, target_id: &str) -> Vec<MigrationChec
         ));
     }
     let fix = "if applications need them, create them in the cluster afterwards";
-    checks.push(MigrationCheck::warning("left_out", source.left_out().join("; "), fix));
+    checks.push(MigrationCheck::warning("left_out", source.left_out_notes().join("; "), fix));
     checks.push(MigrationCheck::warning(
         "writes",
         "the source keeps taking writes, and the migration fails if a message arrives there or a \

@@ -35,7 +35,7 @@ struct VerifiedPartition {
     translated: BTreeMap<i64, i64>,
 }
 
-pub(super) fn source_changed(subject: &str) -> Error {
+pub(super) fn source_changed_error(subject: &str) -> Error {
     let message = format!(
         "{subject} changed at the source during the migration; stop its producers and consumers, and \
          start the migration again"
@@ -73,13 +73,13 @@ pub(super) async fn copy(
     let target = TargetBrokers::open(node).await?;
     target.clear_except(&BTreeMap::new()).await?;
     let import = TopicImport { source, target, inventory, progress };
-    let mut notes = import.inventory.left_out();
+    let mut notes = import.inventory.left_out_notes();
     let final_settings = import.create_topics(&mut notes).await?;
     let verified = import.run_mirror().await?;
 
     progress.start_phase("removing MirrorMaker's own topics");
     import.target.clear_except(&import.inventory.topics).await?;
-    let ends = retry(|| inventory::ends(&import.target)).await?;
+    let ends = retry(|| inventory::read_end_offsets(&import.target)).await?;
     for (name, partition) in &verified {
         if ends.get(name).map(|(_, end)| *end) != Some(partition.end) {
             return Err(mismatch_error(name, "has changed after it was compared"));
@@ -121,7 +121,8 @@ impl TopicImport<'_> {
             self.progress.start_phase(&format!("creating the topic {topic}"));
             self.target.create(topic, *partitions).await?;
         }
-        let defaults = retry(|| inventory::settings(&self.target, &self.inventory.topics)).await?;
+        let defaults =
+            retry(|| inventory::read_topic_settings(&self.target, &self.inventory.topics)).await?;
         let mut temporary = SettingChanges::new();
         for (name, value) in DURING_COPY {
             temporary.insert(name.into(), Some(value.into()));
@@ -169,20 +170,20 @@ impl TopicImport<'_> {
             verified = self.wait_for_messages() => verified,
             output = node.runtime.exec(command) => {
                 let exit = mirror::describe_exit(&output?);
-                Err(mirror::failure(node, &self.source, &exit).await)
+                Err(mirror::failure_error(node, &self.source, &exit).await)
             }
         };
         if verified.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity) {
-            self.refuse_changed_source().await?;
+            self.require_source_unchanged().await?;
         }
         verified
     }
 
-    async fn refuse_changed_source(&self) -> Result<()> {
-        let ends = retry(|| inventory::ends(&self.source)).await?;
+    async fn require_source_unchanged(&self) -> Result<()> {
+        let ends = retry(|| inventory::read_end_offsets(&self.source)).await?;
         for (name, span) in &self.inventory.offset_ranges {
             if ends.get(name).map(|(_, end)| *end) != Some(span.end) {
-                return Err(source_changed(&format!("the partition {name}")));
+                return Err(source_changed_error(&format!("the partition {name}")));
             }
         }
         Ok(())
@@ -196,27 +197,27 @@ impl TopicImport<'_> {
         let max_messages: i64 =
             self.inventory.offset_ranges.values().map(|span| span.end - span.start).sum();
         let mut verified = BTreeMap::new();
-        let mut arrived = 0;
-        let mut compared_at = None;
+        let mut last_copied_count = 0;
+        let mut count_at_last_comparison = None;
         let mut last_progress = Instant::now();
-        let mut source_checked = Instant::now();
+        let mut last_source_check = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
-            mirror::check_task(node, &self.source).await?;
-            if source_checked.elapsed() > SOURCE_CHECK_INTERVAL {
-                self.refuse_changed_source().await?;
-                source_checked = Instant::now();
+            mirror::require_task_running(node, &self.source).await?;
+            if last_source_check.elapsed() > SOURCE_CHECK_INTERVAL {
+                self.require_source_unchanged().await?;
+                last_source_check = Instant::now();
             }
-            let mut ends = retry(|| inventory::ends(&self.target)).await?;
+            let mut ends = retry(|| inventory::read_end_offsets(&self.target)).await?;
             ends.retain(|name, _| self.inventory.offset_ranges.contains_key(name));
             let copied: i64 = ends.values().map(|(_, end)| *end).sum();
-            if copied != arrived {
-                arrived = copied;
+            if copied != last_copied_count {
+                last_copied_count = copied;
                 last_progress = Instant::now();
                 self.progress
                     .start_phase(&format!("copied {copied} of at most {max_messages} messages"));
-            } else if compared_at != Some(copied) {
-                compared_at = Some(copied);
+            } else if count_at_last_comparison != Some(copied) {
+                count_at_last_comparison = Some(copied);
                 if self.verify_remaining(&ends, &mut verified).await? {
                     return Ok(verified);
                 }
@@ -230,7 +231,7 @@ impl TopicImport<'_> {
                     STALL_TIMEOUT.as_secs(),
                     format_names(&unverified)
                 );
-                return Err(mirror::failure(node, &self.source, &problem).await);
+                return Err(mirror::failure_error(node, &self.source, &problem).await);
             }
         }
     }
@@ -270,7 +271,7 @@ impl TopicImport<'_> {
         } else {
             self.progress.start_phase(&format!("comparing the messages of {name}"));
         }
-        let mut alignment = Alignment::new(self.committed_in(original));
+        let mut alignment = Alignment::new(self.committed_offsets_in(original));
         let mut originals = MessageReader::new(&self.source, original.clone(), span);
         let mut copies = MessageReader::new(&self.target, copy.clone(), 0..end);
         while let Some(message) = originals.read().await? {
@@ -297,7 +298,7 @@ impl TopicImport<'_> {
     }
 
     /// Returns the offsets that groups have committed in a partition of the source.
-    fn committed_in(&self, partition: &Partition) -> BTreeSet<i64> {
+    fn committed_offsets_in(&self, partition: &Partition) -> BTreeSet<i64> {
         let offsets = self.inventory.groups.values().flatten();
         offsets
             .filter(|committed| {
@@ -320,7 +321,7 @@ impl TopicImport<'_> {
                     metadata: committed.metadata.clone(),
                 });
             }
-            retry(|| groups::commit(&self.target.node, group, &translated)).await?;
+            retry(|| groups::commit_offsets(&self.target.node, group, &translated)).await?;
         }
         Ok(())
     }

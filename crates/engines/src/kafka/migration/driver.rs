@@ -1,8 +1,11 @@
 //! Implements `Migrator` for Kafka by delegating to the other migration modules.
+//!
+//! A mark is the fingerprint of the source from before the copy. It shows later whether clients
+//! have changed the source.
 
 use super::{
     check::{self, NO_DUMP},
-    copy::{self, source_changed},
+    copy::{self, source_changed_error},
     inventory::TopicInventory,
     mirror,
     source::SourceBrokers,
@@ -75,7 +78,7 @@ impl Migrator for Kafka {
     }
 
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
-        Ok(source_inventory(node, source).await?.mark())
+        Ok(source_inventory(node, source).await?.fingerprint())
     }
 
     async fn copy(
@@ -114,8 +117,8 @@ impl Migrator for Kafka {
         _quickly: bool,
     ) -> Result<MigratedData> {
         let inventory = source_inventory(node, source).await?;
-        if inventory.mark() != mark {
-            return Err(source_changed("messages, topics or the offsets of groups"));
+        if inventory.fingerprint() != mark {
+            return Err(source_changed_error("messages, topics or the offsets of groups"));
         }
         let target = TargetBrokers::open(node).await?;
         retry(|| compare_target(&inventory, &target)).await

@@ -3,7 +3,7 @@
 use super::settings::TopicSettings;
 use crate::kafka::{
     cluster::{Cluster, Partition},
-    groups::consumer_offsets,
+    groups::read_consumer_offsets,
     manifest::CommittedOffset,
     resource_settings::overridden_settings,
     wire::{Connection, check_error, check_error_code, str_bytes},
@@ -27,12 +27,15 @@ pub(super) const TOPIC: i8 = 2;
 
 /// Selects an offset of a partition, by the timestamp and the isolation level of `ListOffsets`.
 #[derive(Clone, Copy)]
-pub(super) struct OffsetQuery(i64, i8);
+pub(super) struct OffsetQuery {
+    timestamp: i64,
+    isolation_level: i8,
+}
 
-pub(super) const EARLIEST: OffsetQuery = OffsetQuery(-2, 0);
-const LATEST: OffsetQuery = OffsetQuery(-1, 0);
+pub(super) const EARLIEST: OffsetQuery = OffsetQuery { timestamp: -2, isolation_level: 0 };
+const LATEST: OffsetQuery = OffsetQuery { timestamp: -1, isolation_level: 0 };
 /// The start of the oldest open transaction, or the end if there is none.
-const LAST_STABLE: OffsetQuery = OffsetQuery(-1, 1);
+const LAST_STABLE: OffsetQuery = OffsetQuery { timestamp: -1, isolation_level: 1 };
 
 /// The brokers of the source or of the target.
 #[async_trait]
@@ -51,12 +54,12 @@ pub(super) async fn connect_to_first(side: &impl BrokerSet) -> Result<Connection
     side.connection(side.broker_ids().first().copied().unwrap_or(-1)).await
 }
 
-pub(super) async fn cluster(side: &impl BrokerSet) -> Result<Cluster> {
+pub(super) async fn read_cluster(side: &impl BrokerSet) -> Result<Cluster> {
     Cluster::read_from(&mut connect_to_first(side).await?).await
 }
 
-pub(super) fn leader<S: BrokerSet>(partition: &Partition) -> Result<i32> {
-    if partition.leader >= 0 {
+pub(super) fn require_leader<S: BrokerSet>(partition: &Partition) -> Result<i32> {
+    if partition.has_leader() {
         return Ok(partition.leader);
     }
     let name = partition.name();
@@ -81,7 +84,7 @@ fn mirrored_partitions(cluster: &Cluster) -> Vec<Partition> {
 }
 
 /// Returns one offset for each partition, by its name.
-pub(super) async fn offsets<S: BrokerSet>(
+pub(super) async fn read_offsets<S: BrokerSet>(
     side: &S,
     partitions: &[Partition],
     query: OffsetQuery,
@@ -90,17 +93,17 @@ pub(super) async fn offsets<S: BrokerSet>(
     for partition in partitions {
         let partition_request = ListOffsetsPartition::default()
             .with_partition_index(partition.index)
-            .with_timestamp(query.0);
+            .with_timestamp(query.timestamp);
         let topic = ListOffsetsTopic::default()
             .with_name(TopicName(str_bytes(&partition.topic)))
             .with_partitions(vec![partition_request]);
-        by_leader.entry(leader::<S>(partition)?).or_default().push(topic);
+        by_leader.entry(require_leader::<S>(partition)?).or_default().push(topic);
     }
     let mut offsets = BTreeMap::new();
     for (broker, topics) in by_leader {
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
-            .with_isolation_level(query.1)
+            .with_isolation_level(query.isolation_level)
             .with_topics(topics);
         for topic in side.connection(broker).await?.send(&request).await?.topics {
             for listed in &topic.partitions {
@@ -121,9 +124,11 @@ pub(super) async fn offsets<S: BrokerSet>(
 }
 
 /// Returns the partitions that exist now, each with its end offset, by their names.
-pub(super) async fn ends(side: &impl BrokerSet) -> Result<BTreeMap<String, (Partition, i64)>> {
-    let partitions = mirrored_partitions(&cluster(side).await?);
-    let ends = offsets(side, &partitions, LATEST).await?;
+pub(super) async fn read_end_offsets(
+    side: &impl BrokerSet,
+) -> Result<BTreeMap<String, (Partition, i64)>> {
+    let partitions = mirrored_partitions(&read_cluster(side).await?);
+    let ends = read_offsets(side, &partitions, LATEST).await?;
     let mut by_name = BTreeMap::new();
     for partition in partitions {
         let end = ends[&partition.name()];
@@ -133,7 +138,7 @@ pub(super) async fn ends(side: &impl BrokerSet) -> Result<BTreeMap<String, (Part
 }
 
 /// Returns the settings of the topics, by their names.
-pub(super) async fn settings<S: BrokerSet>(
+pub(super) async fn read_topic_settings<S: BrokerSet>(
     side: &S,
     topics: &BTreeMap<String, i32>,
 ) -> Result<BTreeMap<String, TopicSettings>> {
@@ -186,7 +191,7 @@ pub(super) struct TopicInventory {
 
 impl TopicInventory {
     pub async fn read<S: BrokerSet>(side: &S) -> Result<TopicInventory> {
-        let cluster = cluster(side).await?;
+        let cluster = read_cluster(side).await?;
         let mut inventory = TopicInventory {
             cluster_id: cluster.id.clone(),
             partitions: mirrored_partitions(&cluster),
@@ -198,9 +203,9 @@ impl TopicInventory {
             }
         }
         // In this order, a message that arrives meanwhile does not look like an open transaction.
-        let starts = offsets(side, &inventory.partitions, EARLIEST).await?;
-        let ends = offsets(side, &inventory.partitions, LATEST).await?;
-        let stable = offsets(side, &inventory.partitions, LAST_STABLE).await?;
+        let starts = read_offsets(side, &inventory.partitions, EARLIEST).await?;
+        let ends = read_offsets(side, &inventory.partitions, LATEST).await?;
+        let stable = read_offsets(side, &inventory.partitions, LAST_STABLE).await?;
         for partition in &inventory.partitions {
             let name = partition.name();
             *inventory.topics.entry(partition.topic.clone()).or_default() += 1;
@@ -209,7 +214,7 @@ impl TopicInventory {
                 inventory.with_open_transactions.insert(name);
             }
         }
-        inventory.settings = settings(side, &inventory.topics).await?;
+        inventory.settings = read_topic_settings(side, &inventory.topics).await?;
         for broker in side.broker_ids() {
             inventory.read_groups(&mut side.connection(broker).await?).await?;
         }
@@ -226,7 +231,7 @@ impl TopicInventory {
                 self.share_groups.insert(name);
                 continue;
             }
-            let mut offsets = consumer_offsets(connection, &name).await?;
+            let mut offsets = read_consumer_offsets(connection, &name).await?;
             offsets.retain(|committed| {
                 committed.offset >= 0
                     && self.offset_ranges.contains_key(&committed.partition_name())
@@ -241,7 +246,7 @@ impl TopicInventory {
 
     /// Returns a hash that changes with anything that clients change, but not with retention and
     /// compaction.
-    pub fn mark(&self) -> String {
+    pub fn fingerprint(&self) -> String {
         let ends: Vec<(&String, i64)> =
             self.offset_ranges.iter().map(|(name, span)| (name, span.end)).collect();
         let settings: Vec<&BTreeMap<String, String>> =
@@ -251,7 +256,7 @@ impl TopicInventory {
     }
 
     /// Returns one sentence for each kind of thing that a migration does not copy from this side.
-    pub fn left_out(&self) -> Vec<String> {
+    pub fn left_out_notes(&self) -> Vec<String> {
         let accounts_note = format!(
             "users, ACLs, quotas and the settings of groups are not copied; create users with {}",
             ActionKind::CreateDbUser.action()
@@ -301,7 +306,7 @@ mod tests {
                 CommittedOffset { topic: "a".into(), partition: 0, offset, metadata: None };
             let offset_ranges = [("a-0".to_string(), span)].into();
             let groups = [("web".to_string(), vec![committed])].into();
-            TopicInventory { offset_ranges, groups, ..TopicInventory::default() }.mark()
+            TopicInventory { offset_ranges, groups, ..TopicInventory::default() }.fingerprint()
         };
         assert_eq!(mark(0..9, 5), mark(3..9, 5));
         assert_ne!(mark(0..9, 5), mark(0..10, 5));

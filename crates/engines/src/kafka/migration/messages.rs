@@ -34,27 +34,29 @@ pub(super) struct CommittedMessage {
 /// Turns fetched batches into messages, one batch at a time.
 #[derive(Default)]
 struct CommittedFilter {
+    /// The offsets to read.
     span: Range<i64>,
     /// The offset after the last message or batch that was seen.
-    seen: i64,
-    deleted: i64,
+    seen_end: i64,
+    /// How many offsets were deleted by retention or compaction since the last message.
+    deleted_offsets: i64,
     fetched: Bytes,
     /// The first offsets and the producers of aborted transactions that have not begun yet.
     aborted: BTreeSet<(i64, i64)>,
     /// The producers that are within an aborted transaction.
-    aborting: BTreeSet<i64>,
+    aborting_producers: BTreeSet<i64>,
     ready: VecDeque<CommittedMessage>,
 }
 
 impl CommittedFilter {
     fn position(&self) -> i64 {
-        self.seen.max(self.span.start)
+        self.seen_end.max(self.span.start)
     }
 
     /// Decodes the next batch, and returns whether there was a whole one. The last batch of a
     /// response may be truncated.
     fn decode_batch(&mut self) -> io::Result<bool> {
-        let size = batches::size(&self.fetched).filter(|size| *size <= self.fetched.len());
+        let size = batches::batch_size(&self.fetched).filter(|size| *size <= self.fetched.len());
         let Some(size) = size else { return Ok(false) };
         let batch = RecordBatch::parse(self.fetched.split_to(size))?;
         if batch.offsets.end <= self.position() {
@@ -62,24 +64,25 @@ impl CommittedFilter {
         }
         let later = self.aborted.split_off(&(batch.offsets.end, i64::MIN));
         let started = std::mem::replace(&mut self.aborted, later);
-        self.aborting.extend(started.into_iter().map(|(_, producer)| producer));
+        self.aborting_producers.extend(started.into_iter().map(|(_, producer)| producer));
         if batch.ends_transaction() {
-            self.aborting.remove(&batch.producer);
+            self.aborting_producers.remove(&batch.producer);
         }
-        if batch.ends_transaction() || self.aborting.contains(&batch.producer) {
-            self.deleted += (batch.offsets.start - self.seen).max(0);
-            self.seen = batch.offsets.end;
+        if batch.ends_transaction() || self.aborting_producers.contains(&batch.producer) {
+            self.deleted_offsets += (batch.offsets.start - self.seen_end).max(0);
+            self.seen_end = batch.offsets.end;
             return Ok(true);
         }
         for record in batch.records()? {
             if (self.position()..self.span.end).contains(&record.offset) {
-                let deleted_before = std::mem::take(&mut self.deleted) + record.offset - self.seen;
-                self.seen = record.offset + 1;
+                let deleted_before =
+                    std::mem::take(&mut self.deleted_offsets) + record.offset - self.seen_end;
+                self.seen_end = record.offset + 1;
                 self.ready.push_back(CommittedMessage { record, deleted_before });
             }
         }
-        self.deleted += batch.offsets.end - self.seen;
-        self.seen = batch.offsets.end;
+        self.deleted_offsets += batch.offsets.end - self.seen_end;
+        self.seen_end = batch.offsets.end;
         Ok(true)
     }
 }
@@ -95,7 +98,7 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
     pub fn new(side: &'a S, partition: Partition, span: Range<i64>) -> Self {
         // Messages that were deleted before the span was read have no copy, so they must not count
         // as a gap that excuses a surplus copy.
-        let filter = CommittedFilter { seen: span.start, span, ..CommittedFilter::default() };
+        let filter = CommittedFilter { seen_end: span.start, span, ..CommittedFilter::default() };
         MessageReader { side, partition, connection: None, filter }
     }
 
@@ -114,7 +117,7 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
     /// Returns how many offsets after the last message have been deleted. It is known only at the
     /// end.
     pub fn deleted_at_end(&self) -> i64 {
-        self.filter.deleted + (self.filter.span.end - self.filter.seen).max(0)
+        self.filter.deleted_offsets + (self.filter.span.end - self.filter.seen_end).max(0)
     }
 
     fn unreadable(&self, reason: &io::Error) -> Error {
@@ -139,7 +142,7 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
                 return Err(error);
             }
             // The next attempt reports the failure if the leader is not found.
-            if let Ok(cluster) = inventory::cluster(self.side).await {
+            if let Ok(cluster) = inventory::read_cluster(self.side).await {
                 let name = self.partition.name();
                 let current = cluster.partitions.iter().find(|other| other.name() == name);
                 self.partition.leader = current.map_or(-1, |current| current.leader);
@@ -153,7 +156,7 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
         let action = format!("reading {} at {}", self.partition.name(), S::NAME);
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.side.connection(inventory::leader::<S>(&self.partition)?).await?,
+            None => self.side.connection(inventory::require_leader::<S>(&self.partition)?).await?,
         };
         let partition_request = FetchPartition::default()
             .with_partition(self.partition.index)
@@ -178,15 +181,17 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
         };
         if fetched.error_code == OUT_OF_RANGE {
             let partitions = std::slice::from_ref(&self.partition);
-            let start =
-                inventory::offsets(self.side, partitions, EARLIEST).await?.into_values().next();
+            let start = inventory::read_offsets(self.side, partitions, EARLIEST)
+                .await?
+                .into_values()
+                .next();
             let start = start.filter(|start| *start > self.filter.position());
             self.filter.span.start = start.ok_or_else(no_messages)?;
             return Ok(());
         }
         check_error_code(&action, fetched.error_code)?;
         let records = fetched.records.unwrap_or_default();
-        if batches::size(&records).is_none_or(|size| size > records.len()) {
+        if batches::batch_size(&records).is_none_or(|size| size > records.len()) {
             return Err(no_messages());
         }
         let aborted = fetched.aborted_transactions.unwrap_or_default();
@@ -195,7 +200,7 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
             .iter()
             .map(|transaction| (transaction.first_offset, transaction.producer_id.0))
             .collect();
-        self.filter.aborting.clear();
+        self.filter.aborting_producers.clear();
         self.connection = Some(connection);
         Ok(())
     }

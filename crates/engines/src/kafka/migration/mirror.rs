@@ -6,7 +6,7 @@ use super::{
     settings::MAX_MESSAGE_BYTES,
     source::{PLAIN, SourceBrokers},
 };
-use crate::kafka::config::{self, ADMIN, HOME, INTERNAL_PORT};
+use crate::kafka::config::{self, ADMIN, HOME_VARIABLE, INTERNAL_PORT};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use mainstay_drivers::{
     Result,
@@ -123,26 +123,26 @@ mainstay-source.ssl.truststore.location=brokers.pem
 mainstay-source.ssl.endpoint.identification.algorithm=
 ";
 
-fn libs(node: &Node) -> PathBuf {
-    PathBuf::from(node.installed.env.get(HOME).cloned().unwrap_or_default()).join("libs")
+fn libs_dir(node: &Node) -> PathBuf {
+    PathBuf::from(node.installed.env.get(HOME_VARIABLE).cloned().unwrap_or_default()).join("libs")
 }
 
 /// Returns the names of the jars that the installation lacks. Jars of another version do not work.
 pub(super) fn missing_jars(node: &Node) -> Vec<String> {
     let parts = ["mirror", "mirror-client", "runtime", "transforms"];
     let jars = parts.map(|part| format!("connect-{part}-{}.jar", node.installed.version));
-    jars.into_iter().filter(|jar| !host_files::is_file(libs(node).join(jar))).collect()
+    jars.into_iter().filter(|jar| !host_files::is_file(libs_dir(node).join(jar))).collect()
 }
 
-fn folder(node: &Node) -> PathBuf {
+fn mirror_dir(node: &Node) -> PathBuf {
     node.paths.run.join("mirror")
 }
 
 pub(super) async fn remove_files(node: &Node) -> Result<()> {
-    remove_dir(&folder(node)).await
+    remove_dir(&mirror_dir(node)).await
 }
 
-fn jaas(mechanism: &str, user: &str, password: &str) -> String {
+fn jaas_config(mechanism: &str, user: &str, password: &str) -> String {
     let quote = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
     let module = if mechanism == PLAIN { "plain.Plain" } else { "scram.Scram" };
     format!(
@@ -153,7 +153,7 @@ fn jaas(mechanism: &str, user: &str, password: &str) -> String {
     )
 }
 
-fn logging() -> String {
+fn log4j_config() -> String {
     let mut lines = LOGGING.to_string();
     for (number, class) in FATAL_LOGGERS.iter().enumerate() {
         lines += &format!("logger.fatal{number}.name = org.apache.kafka.connect.{class}\n");
@@ -163,7 +163,7 @@ fn logging() -> String {
     lines
 }
 
-fn properties(node: &Node, source: &SourceBrokers) -> String {
+fn mirror_properties(node: &Node, source: &SourceBrokers) -> String {
     let mut servers = vec![];
     for broker in source.brokers.values() {
         let address = SocketAddress { host: broker.host.clone(), port: broker.address.port() };
@@ -202,7 +202,7 @@ fn hosts_file(source: &SourceBrokers) -> String {
     lines
 }
 
-fn certificates(source: &SourceBrokers) -> String {
+fn broker_certificates_pem(source: &SourceBrokers) -> String {
     let mut pem = String::new();
     for der in source.brokers.values().filter_map(|broker| broker.certificate.as_ref()) {
         let encoded = BASE64_STANDARD.encode(der);
@@ -213,22 +213,22 @@ fn certificates(source: &SourceBrokers) -> String {
 
 /// Writes MirrorMaker's files, and returns the command that runs it until it is killed.
 pub(super) async fn prepare(node: &Node, source: &SourceBrokers) -> Result<ToolCommand> {
-    let folder = folder(node);
+    let folder = mirror_dir(node);
     remove_files(node).await?;
     node.put_dir(&folder).await?;
     let files = vec![
-        private_file(folder.join("mirror.properties"), properties(node, source)),
-        private_file(folder.join("log4j2.properties"), logging()),
+        private_file(folder.join("mirror.properties"), mirror_properties(node, source)),
+        private_file(folder.join("log4j2.properties"), log4j_config()),
         private_file(folder.join("hosts"), hosts_file(source)),
-        private_file(folder.join("brokers.pem"), certificates(source)),
+        private_file(folder.join("brokers.pem"), broker_certificates_pem(source)),
     ];
     node.put_files(files).await?;
     let mut env = BTreeMap::from([
         ("LC_ALL".to_string(), "C.UTF-8".to_string()),
-        ("TARGET_LOGIN".to_string(), jaas(PLAIN, ADMIN, &config::password(node))),
+        ("TARGET_LOGIN".to_string(), jaas_config(PLAIN, ADMIN, &config::admin_password(node))),
     ]);
     if let Some(mechanism) = source.mechanism {
-        let login = jaas(mechanism, &source.login.user, source.login.password.reveal());
+        let login = jaas_config(mechanism, &source.login.user, source.login.password.reveal());
         env.insert("SOURCE_LOGIN".into(), login);
     }
     let args: [String; 10] = [
@@ -239,7 +239,7 @@ pub(super) async fn prepare(node: &Node, source: &SourceBrokers) -> Result<ToolC
         format!("-Djdk.net.hosts.file={}", arg(&folder.join("hosts"))),
         format!("-Dlog4j2.configurationFile={}", arg(&folder.join("log4j2.properties"))),
         "-cp".into(),
-        arg(&libs(node).join("*")),
+        arg(&libs_dir(node).join("*")),
         "org.apache.kafka.connect.mirror.MirrorMaker".into(),
         "mirror.properties".into(),
     ];
@@ -260,25 +260,25 @@ fn last_causes(log: &str, password: &str) -> Option<String> {
 }
 
 async fn read_log(node: &Node, source: &SourceBrokers, name: &str) -> Option<String> {
-    let log = unblocked::read(folder(node).join(name)).await.ok()?;
+    let log = unblocked::read(mirror_dir(node).join(name)).await.ok()?;
     last_causes(&String::from_utf8_lossy(&log), source.login.password.reveal())
 }
 
 /// Fails if MirrorMaker's connector or task has failed.
-pub(super) async fn check_task(node: &Node, source: &SourceBrokers) -> Result<()> {
+pub(super) async fn require_task_running(node: &Node, source: &SourceBrokers) -> Result<()> {
     let Some(reason) = read_log(node, source, FAILURES_LOG).await else { return Ok(()) };
     Err(Error::failed(ErrorCode::ToolFailed, format!("MirrorMaker failed: {reason}")))
 }
 
 /// Returns an error with the last error in MirrorMaker's log. `problem` completes the sentence
 /// "MirrorMaker has …".
-pub(super) async fn failure(node: &Node, source: &SourceBrokers, problem: &str) -> Error {
+pub(super) async fn failure_error(node: &Node, source: &SourceBrokers, problem: &str) -> Error {
     let reason = read_log(node, source, ERRORS_LOG).await.unwrap_or_else(|| "none".into());
     let message = format!("MirrorMaker has {problem}; its last error: {reason}");
     Error::failed(ErrorCode::ToolFailed, message)
 }
 
-/// Describes MirrorMaker's exit, for [`failure`].
+/// Describes MirrorMaker's exit, for [`failure_error`].
 pub(super) fn describe_exit(output: &ToolOutput) -> String {
     format!(
         "ended with status {} ({})",
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_password_cannot_leave_its_quotes() {
-        let login = jaas(PLAIN, "app", r#"a\" b="c"#);
+        let login = jaas_config(PLAIN, "app", r#"a\" b="c"#);
         assert!(login.ends_with(r#"username="app" password="a\\\" b=\"c";"#), "{login}");
     }
 

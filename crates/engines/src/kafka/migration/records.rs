@@ -37,7 +37,7 @@ pub(super) struct RecordBatch {
 
 impl RecordBatch {
     pub fn parse(mut bytes: Bytes) -> io::Result<RecordBatch> {
-        let offsets = batches::offsets(&bytes).map_err(io::Error::other)?;
+        let offsets = batches::validated_offsets(&bytes).map_err(io::Error::other)?;
         bytes.advance(ATTRIBUTES);
         let attributes = bytes.get_u16();
         let _last_delta = bytes.get_i32();

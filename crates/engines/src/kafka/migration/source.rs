@@ -29,7 +29,7 @@ const MIN_FETCH_VERSION: i16 = 10;
 const MAX_FETCH_VERSION: i16 = 12;
 
 /// Returns the SASL mechanism that the options choose, or `None` for a source without a login.
-pub(super) fn mechanism(
+pub(super) fn parse_sasl_mechanism(
     user: &str,
     options: &BTreeMap<String, String>,
 ) -> Result<Option<&'static str>> {
@@ -71,7 +71,7 @@ pub(super) struct SourceBrokers {
 impl SourceBrokers {
     /// Finds the brokers, and logs in at each of them.
     pub async fn open(node: &Node, login: &SourceDatabase) -> Result<SourceBrokers> {
-        let mechanism = mechanism(&login.user, &login.options)?;
+        let mechanism = parse_sasl_mechanism(&login.user, &login.options)?;
         let mut source =
             SourceBrokers { login: login.clone(), mechanism, brokers: BTreeMap::new() };
         let bootstrap = SocketAddr::new(login.address, login.port);
@@ -108,7 +108,7 @@ impl SourceBrokers {
         } else {
             policy.resolve("host", host, port).await?
         };
-        let mut failure = unreachable(host, port, "it has no address");
+        let mut failure = unreachable_error(host, port, "it has no address");
         for address in addresses {
             match self.connect(host, address).await {
                 Ok((_, certificate)) => {
@@ -127,7 +127,9 @@ impl SourceBrokers {
         address: SocketAddr,
     ) -> Result<(Connection, Option<Vec<u8>>)> {
         let result = timeout(LOGIN_TIMEOUT, self.connect_without_timeout(host, address)).await;
-        result.unwrap_or_else(|_| Err(unreachable(host, address.port(), "no answer to the login")))
+        result.unwrap_or_else(|_| {
+            Err(unreachable_error(host, address.port(), "no answer to the login"))
+        })
     }
 
     async fn connect_without_timeout(
@@ -135,7 +137,7 @@ impl SourceBrokers {
         host: &str,
         address: SocketAddr,
     ) -> Result<(Connection, Option<Vec<u8>>)> {
-        let failed = |e: std::io::Error| unreachable(host, address.port(), e);
+        let failed = |e: std::io::Error| unreachable_error(host, address.port(), e);
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true)?;
         let name = format!("{SOURCE} at {host}:{}", address.port());
@@ -164,12 +166,14 @@ impl SourceBrokers {
             UNSUPPORTED_SASL_MECHANISM => {
                 let offered: Vec<&str> = response.mechanisms.iter().map(|m| m.as_str()).collect();
                 let offered = sanitize_server_message(&offered.join(", "));
-                return Err(refused(format!(
+                return Err(refused_error(format!(
                     "the source offers {offered} and not {mechanism}; add ?{MECHANISM_OPTION}=NAME to its URL"
                 )));
             }
             ILLEGAL_SASL_STATE => {
-                return Err(refused("the source takes no login; leave the user out of its URL"));
+                return Err(refused_error(
+                    "the source takes no login; leave the user out of its URL",
+                ));
             }
             code => check_error_code("logging in at the source", code)?,
         }
@@ -179,14 +183,20 @@ impl SourceBrokers {
             PLAIN => client_login::authenticate(connection, format!("\0{user}\0{password}"))
                 .await?
                 .is_some(),
-            SCRAM_256 => client_login::scram(connection, Scram::Sha256, user, password).await?,
-            _ => client_login::scram(connection, Scram::Sha512, user, password).await?,
+            SCRAM_256 => {
+                client_login::authenticate_with_scram(connection, Scram::Sha256, user, password)
+                    .await?
+            }
+            _ => {
+                client_login::authenticate_with_scram(connection, Scram::Sha512, user, password)
+                    .await?
+            }
         };
         if is_accepted {
             return Ok(());
         }
         let user = sanitize(user);
-        Err(refused(format!("the source refused the password of {user} with {mechanism}")))
+        Err(refused_error(format!("the source refused the password of {user} with {mechanism}")))
     }
 }
 
@@ -215,7 +225,7 @@ async fn agree_on_versions(connection: &mut Connection) -> Result<()> {
         response.api_keys.iter().map(|api| (api.api_key, api.max_version)).collect();
     let fetch = connection.max_versions.get(&FETCH).copied().unwrap_or(0);
     if fetch < MIN_FETCH_VERSION {
-        return Err(refused("the source is older than Kafka 2.1; upgrade it first"));
+        return Err(refused_error("the source is older than Kafka 2.1; upgrade it first"));
     }
     connection.max_versions.insert(FETCH, fetch.min(MAX_FETCH_VERSION));
     Ok(())
@@ -232,11 +242,11 @@ fn egress_policy(node: &Node) -> EgressPolicy {
     EgressPolicy::new(own_addresses)
 }
 
-fn refused(message: impl Into<String>) -> Error {
+fn refused_error(message: impl Into<String>) -> Error {
     Error::failed(ErrorCode::SourceRefused, message)
 }
 
-fn unreachable(host: &str, port: u16, reason: impl Display) -> Error {
+fn unreachable_error(host: &str, port: u16, reason: impl Display) -> Error {
     let message = format!(
         "{SOURCE} cannot be reached at {host}:{port}: {}",
         sanitize_server_message(&reason.to_string())
@@ -251,10 +261,10 @@ mod tests {
     #[test]
     fn the_user_and_the_option_choose_the_mechanism() {
         let mechanism_with = |user: &str, key: &str, value: &str| {
-            mechanism(user, &BTreeMap::from([(key.to_string(), value.to_string())]))
+            parse_sasl_mechanism(user, &BTreeMap::from([(key.to_string(), value.to_string())]))
         };
-        assert_eq!(mechanism("", &BTreeMap::new()).unwrap(), None);
-        assert_eq!(mechanism("app", &BTreeMap::new()).unwrap(), Some(SCRAM_512));
+        assert_eq!(parse_sasl_mechanism("", &BTreeMap::new()).unwrap(), None);
+        assert_eq!(parse_sasl_mechanism("app", &BTreeMap::new()).unwrap(), Some(SCRAM_512));
         assert_eq!(mechanism_with("app", MECHANISM_OPTION, "plain").unwrap(), Some(PLAIN));
         assert!(mechanism_with("", MECHANISM_OPTION, PLAIN).is_err());
         assert!(mechanism_with("app", MECHANISM_OPTION, "GSSAPI").is_err());

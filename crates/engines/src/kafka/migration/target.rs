@@ -55,7 +55,7 @@ impl TargetBrokers {
 
     /// Returns the names of all topics except Kafka's internal ones.
     pub async fn topics(&self) -> Result<BTreeSet<String>> {
-        let cluster = inventory::cluster(self).await?;
+        let cluster = inventory::read_cluster(self).await?;
         Ok(cluster.user_partitions().map(|partition| partition.topic.clone()).collect())
     }
 

@@ -59,7 +59,7 @@ pub(super) async fn check(
 }
 
 async fn check_empty(node: &Node) -> Result<MigrationCheck> {
-    let contents = target::contents(node).await?;
+    let contents = target::list_contents(node).await?;
     let names: BTreeSet<&str> = contents.iter().map(|(name, _)| name.as_str()).collect();
     Ok(if names.is_empty() {
         MigrationCheck::ok("target", "the cluster has no indices, templates, pipelines or scripts")
@@ -103,19 +103,24 @@ async fn check_source(
         )]));
     }
     let inventory = Inventory::read(&api, options).await?;
-    let finding = format!("the number of indices and data streams is {}", inventory.tables());
+    let finding =
+        format!("the number of indices and data streams is {}", inventory.index_and_stream_count());
     let mut checks = vec![MigrationCheck::ok("login", finding)];
-    checks.extend(obstacles(&inventory));
-    let differences = notes(&inventory, peer_count(node)).join("; ");
+    checks.extend(obstacle_checks(&inventory));
+    let differences = difference_notes(&inventory, peer_count(node)).join("; ");
     let fix = "make sure that the applications do not depend on that";
     checks.push(MigrationCheck::warning("differences", differences, fix));
     let sizes = inventory.all_indices().into_iter().map(|index| index.bytes);
     let bytes = sizes.fold(0, u64::saturating_add);
-    Ok(MigrationPreflight { bytes, tables: inventory.tables(), ..preflight_with_checks(checks) })
+    Ok(MigrationPreflight {
+        bytes,
+        tables: inventory.index_and_stream_count(),
+        ..preflight_with_checks(checks)
+    })
 }
 
 /// Returns why the documents of an index cannot be copied, and what to do.
-fn obstacle(index: &Index) -> Option<(&'static str, &'static str)> {
+fn find_obstacle(index: &Index) -> Option<(&'static str, &'static str)> {
     let source_field = &index.mappings["_source"];
     let is_filtered = elements(&source_field["includes"])
         .chain(elements(&source_field["excludes"]))
@@ -135,11 +140,11 @@ fn obstacle(index: &Index) -> Option<(&'static str, &'static str)> {
 }
 
 /// Returns a failed check for each reason for which indices cannot be copied.
-pub(super) fn obstacles(inventory: &Inventory) -> Vec<MigrationCheck> {
+pub(super) fn obstacle_checks(inventory: &Inventory) -> Vec<MigrationCheck> {
     let indices = inventory.all_indices();
-    let reasons: BTreeSet<_> = indices.iter().copied().filter_map(obstacle).collect();
+    let reasons: BTreeSet<_> = indices.iter().copied().filter_map(find_obstacle).collect();
     let check = |reason: (&'static str, &'static str)| {
-        let affected = indices.iter().filter(|index| obstacle(index) == Some(reason));
+        let affected = indices.iter().filter(|index| find_obstacle(index) == Some(reason));
         let names: BTreeSet<&str> = affected.map(|index| index.name.as_str()).collect();
         let (problem, fix) = reason;
         let finding = format!("the indices {} {problem}", format_names(&names));
@@ -149,7 +154,7 @@ pub(super) fn obstacles(inventory: &Inventory) -> Vec<MigrationCheck> {
 }
 
 /// Returns one sentence for each thing that is left out or will differ.
-pub(super) fn notes(inventory: &Inventory, peers: u64) -> Vec<String> {
+pub(super) fn difference_notes(inventory: &Inventory, peers: u64) -> Vec<String> {
     let mut notes =
         vec!["users, roles, cluster settings and the jobs of plugins are not copied".to_string()];
     if !inventory.left_out.is_empty() {
@@ -174,7 +179,7 @@ mod tests {
     fn an_index_that_cannot_be_read_whole_stops_the_migration() {
         let settings = json!({ "index.number_of_shards": "2" });
         let good = Index { name: "good".into(), settings, primaries: 2, ..Index::default() };
-        assert_eq!(obstacle(&good), None);
+        assert_eq!(find_obstacle(&good), None);
         let mapped =
             |source_field| Index { mappings: json!({ "_source": source_field }), ..good.clone() };
         let indices = vec![
@@ -185,8 +190,8 @@ mod tests {
             Index { primaries: 1, ..good.clone() },
         ];
         for index in &indices {
-            assert!(obstacle(index).is_some(), "{index:?}");
+            assert!(find_obstacle(index).is_some(), "{index:?}");
         }
-        assert_eq!(obstacles(&Inventory { indices, ..Inventory::default() }).len(), 3);
+        assert_eq!(obstacle_checks(&Inventory { indices, ..Inventory::default() }).len(), 3);
     }
 }

@@ -23,30 +23,33 @@ fn mismatch_error(difference: String) -> Error {
     Error::integrity(format!("{difference}; the copy is not the same as the source"))
 }
 
-/// Compares the source with the cluster. `mark` is the [`Inventory::mark`] from before the copy.
+/// Compares the source with the cluster. `fingerprints_before` is the [`Inventory::fingerprints`]
+/// from before the copy.
 pub(super) async fn compare(
     node: &Node,
     source: &Api,
     options: &Options,
-    mark: &BTreeMap<String, String>,
+    fingerprints_before: &BTreeMap<String, String>,
 ) -> Result<MigratedData> {
-    let original = read_unchanged_inventory(source, options, mark).await?;
+    let original = read_unchanged_inventory(source, options, fingerprints_before).await?;
     let compared = compare_all(node, source, options, &original).await;
     // A write during the comparison explains a difference, or may have been missed.
-    read_unchanged_inventory(source, options, mark).await?;
+    read_unchanged_inventory(source, options, fingerprints_before).await?;
     compared
 }
 
-/// Reads the source's inventory, and fails if it has changed since `mark`.
+/// Reads the source's inventory, and fails if it has changed since `fingerprints`.
 async fn read_unchanged_inventory(
     source: &Api,
     options: &Options,
-    mark: &BTreeMap<String, String>,
+    fingerprints_before: &BTreeMap<String, String>,
 ) -> Result<Inventory> {
     let inventory = Inventory::read(source, options).await?;
-    let current = inventory.mark();
-    if let Some(title) =
-        mark.keys().chain(current.keys()).find(|key| mark.get(*key) != current.get(*key))
+    let current = inventory.fingerprints();
+    if let Some(title) = fingerprints_before
+        .keys()
+        .chain(current.keys())
+        .find(|key| fingerprints_before.get(*key) != current.get(*key))
     {
         return Err(source_changed(&format!("the {} is not as before", sanitize(title))));
     }
@@ -102,7 +105,11 @@ async fn compare_all(
             format_names(&differing)
         )
     });
-    Ok(MigratedData { tables: original.tables(), rows: Some(rows), notes: Vec::from_iter(note) })
+    Ok(MigratedData {
+        tables: original.index_and_stream_count(),
+        rows: Some(rows),
+        notes: Vec::from_iter(note),
+    })
 }
 
 /// Compares each document of an index, and returns their number.

@@ -2,7 +2,7 @@
 //! documents.
 
 use super::{
-    check::{notes, obstacles, peer_count},
+    check::{difference_notes, obstacle_checks, peer_count},
     inventory::{Index, Inventory, incomplete_response},
     options::{HOW_TO_SKIP, Options},
     relay::Relay,
@@ -37,7 +37,7 @@ impl Transfer<'_> {
     /// their own mappings and aliases. Data streams come last, because they need their templates.
     pub async fn run(&self) -> Result<Vec<String>> {
         let inventory = Inventory::read(&self.source, &self.options).await?;
-        if let Some(reason) = describe_blockers(&obstacles(&inventory)) {
+        if let Some(reason) = describe_blockers(&obstacle_checks(&inventory)) {
             return Err(Error::conflict(ErrorCode::MigrationNotPossible, reason));
         }
         let peers = peer_count(self.node);
@@ -74,7 +74,7 @@ impl Transfer<'_> {
             path,
         )
         .await?;
-        Ok(notes(&inventory, peers))
+        Ok(difference_notes(&inventory, peers))
     }
 
     async fn put(&self, title: &str, path: &str, body: Option<&Value>) -> Result<()> {

@@ -93,7 +93,7 @@ impl Definition {
             if response.status.is_success() {
                 definitions.extend(kind.parse(&response.body));
             } else if !response.is_not_found() && !is_unsupported {
-                return Err(api.refused(&format!("listing the {noun}s"), &response));
+                return Err(api.refusal_error(&format!("listing the {noun}s"), &response));
             }
         }
         Ok(definitions)

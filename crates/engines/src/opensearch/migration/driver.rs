@@ -38,7 +38,7 @@ impl Migrator for OpenSearch {
 
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
         let inventory = Inventory::read(&source_api(source)?, &Options::read(source)?).await?;
-        serde_json::to_string(&inventory.mark()).map_err(Error::internal)
+        serde_json::to_string(&inventory.fingerprints()).map_err(Error::internal)
     }
 
     async fn copy(

@@ -124,13 +124,13 @@ impl Inventory {
     }
 
     /// Returns the number of indices and data streams.
-    pub fn tables(&self) -> u64 {
+    pub fn index_and_stream_count(&self) -> u64 {
         (self.indices.len() + self.streams.len()) as u64
     }
 
     /// Returns a hash of the state of each index and definition. The keys are their titles in
     /// messages.
-    pub fn mark(&self) -> BTreeMap<String, String> {
+    pub fn fingerprints(&self) -> BTreeMap<String, String> {
         let hash = |state: &Value| hex::encode(&Sha256::digest(state.to_string())[..8]);
         let indices = self.all_indices().into_iter().map(|index| {
             let state = json!([index.settings, index.mappings, index.aliases, index.writes]);

@@ -96,7 +96,7 @@ impl Relay {
         if !status.is_success() && status != 429 {
             let body = serde_json::from_slice(&body).unwrap_or_default();
             let action = format!("reading the index {}", sanitize(&index.name));
-            return Err(source.refused(&action, &JsonResponse { status, body }));
+            return Err(source.refusal_error(&action, &JsonResponse { status, body }));
         }
         reply(stream, status.as_u16(), &body).await;
         Ok(())

@@ -18,7 +18,7 @@ const ACTION: &str = "emptying the cluster";
 
 /// Returns the name and the path of each data stream, index and definition, in an order in which
 /// they can be deleted.
-pub(super) async fn contents(node: &Node) -> Result<Vec<(String, String)>> {
+pub(super) async fn list_contents(node: &Node) -> Result<Vec<(String, String)>> {
     let api = admin_api(node)?;
     let names = resolve_names(&api).await?;
     let definitions = Definition::list(&api).await?;
@@ -39,11 +39,11 @@ pub(super) async fn contents(node: &Node) -> Result<Vec<(String, String)>> {
 
 pub(super) async fn clear(node: &Node) -> Result<()> {
     stop_reindexing(node).await?;
-    for (_, path) in contents(node).await? {
+    for (_, path) in list_contents(node).await? {
         let api = admin_api(node)?;
         let response = api.fetch(Method::DELETE, &path, None).await?;
         if !response.status.is_success() && !response.is_not_found() {
-            return Err(api.refused(ACTION, &response));
+            return Err(api.refusal_error(ACTION, &response));
         }
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! The preflight checks of a migration.
 
 use super::{
-    limits::{can_hold, settings},
-    queues::{self, is_movable, some_names},
+    limits::{can_hold, setting_values},
+    queues::{self, format_names_if_any, is_movable},
     source::{MANAGEMENT_PORT, Source},
     target,
 };
@@ -40,7 +40,7 @@ pub(super) async fn check(
     node: &Node,
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
-    let mut checks = vec![match target::contents(node).await? {
+    let mut checks = vec![match target::describe_contents(node).await? {
         None => MigrationCheck::ok("target", "the cluster is empty"),
         Some(contents) => MigrationCheck::stop(
             "target",
@@ -167,15 +167,18 @@ fn check_left_out(notes: Vec<String>) -> MigrationCheck {
 /// Returns a note for each kind of queue whose messages stay at the source, and that the
 /// definitions do not reveal.
 pub(super) fn unmoved_message_notes(source_queues: &[Value]) -> Vec<String> {
-    let streams = some_names(source_queues.iter().filter(|queue| queue["type"] == "stream"))
-        .map(|streams| format!("left out the messages of streams, which start empty: {streams}"));
-    let exclusive = some_names(source_queues.iter().filter(|queue| queue["exclusive"] == true))
-        .map(|queues| format!("left out exclusive queues, with their messages: {queues}"));
+    let streams = format_names_if_any(
+        source_queues.iter().filter(|queue| queue["type"] == "stream"),
+    )
+    .map(|streams| format!("left out the messages of streams, which start empty: {streams}"));
+    let exclusive =
+        format_names_if_any(source_queues.iter().filter(|queue| queue["exclusive"] == true))
+            .map(|queues| format!("left out exclusive queues, with their messages: {queues}"));
     streams.into_iter().chain(exclusive).collect()
 }
 
 fn check_queues(source_queues: &[Value]) -> Vec<MigrationCheck> {
-    let nonempty = match queues::with_messages(source_queues) {
+    let nonempty = match queues::nonempty_movable_queues(source_queues) {
         Ok(nonempty) => nonempty,
         Err(e) => return vec![MigrationCheck::stop("messages", e.message, "check the source")],
     };
@@ -205,9 +208,9 @@ fn check_queues(source_queues: &[Value]) -> Vec<MigrationCheck> {
         || source_queues.iter().filter(|queue| is_movable(queue) && queue["messages"] != 0);
     let is_limited = |queue: &&Value| {
         let limits = ["message-ttl", "expires", "max-length", "max-length-bytes"];
-        limits.into_iter().any(|limit| settings(queue, limit).next().is_some())
+        limits.into_iter().any(|limit| setting_values(queue, limit).next().is_some())
     };
-    checks.extend(some_names(movable().filter(is_limited)).map(|limited| {
+    checks.extend(format_names_if_any(movable().filter(is_limited)).map(|limited| {
         MigrationCheck::warning(
             "limits",
             format!(
@@ -218,10 +221,10 @@ fn check_queues(source_queues: &[Value]) -> Vec<MigrationCheck> {
         )
     }));
     let counts_deliveries = |queue: &&Value| {
-        let mut limits = settings(queue, "delivery-limit").filter_map(Value::as_u64);
+        let mut limits = setting_values(queue, "delivery-limit").filter_map(Value::as_u64);
         queue["type"] == "quorum" && limits.any(|limit| limit < DEFAULT_DELIVERY_LIMIT)
     };
-    checks.extend(some_names(movable().filter(counts_deliveries)).map(|low_limit| {
+    checks.extend(format_names_if_any(movable().filter(counts_deliveries)).map(|low_limit| {
         MigrationCheck::warning(
             "delivery limits",
             format!(
@@ -231,7 +234,7 @@ fn check_queues(source_queues: &[Value]) -> Vec<MigrationCheck> {
             "raise their delivery limit, or consume their messages first",
         )
     }));
-    checks.extend(some_names(movable().filter(|queue| !can_hold(queue, &[*queue]))).map(|full| {
+    checks.extend(format_names_if_any(movable().filter(|queue| !can_hold(queue, &[*queue]))).map(|full| {
         MigrationCheck::stop(
             "full queues",
             format!("these queues are above their length limit, or report no size: {full}"),

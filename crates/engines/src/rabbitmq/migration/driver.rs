@@ -1,5 +1,7 @@
 //! Implements `Migrator` for RabbitMQ. A broker cannot be made read-only, so the comparison checks
 //! that nobody uses the source.
+//!
+//! A mark is the JSON list of the source's nonempty queues and their lengths, from before the copy.
 
 use super::{
     check,
@@ -45,7 +47,7 @@ impl Migrator for RabbitMq {
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         sleep(REPORT_DELAY).await;
         let source_queues = Source::new(node, source)?.queues().await?;
-        Ok(Value::Array(queues::with_messages(&source_queues)?).to_string())
+        Ok(Value::Array(queues::nonempty_movable_queues(&source_queues)?).to_string())
     }
 
     /// The copy ignores a cancellation until it is done, because the broker would continue an
@@ -60,7 +62,7 @@ impl Migrator for RabbitMq {
         let broker = Source::new(node, source)?;
         let exported = broker.definitions().await?;
         let selection = target::select(node, &exported, &source.database)?;
-        target::fill(node, &selection.definitions).await?;
+        target::import_definitions(node, &selection.definitions).await?;
         let unmoved = check::unmoved_message_notes(&broker.queues().await?);
         let users = Vec::from_iter(selection::users_note(&selection.definitions));
         Ok([users, selection.notes, unmoved].concat())
@@ -77,7 +79,7 @@ impl Migrator for RabbitMq {
         let reading = tokio::task::spawn_blocking(move || read_dump(&dump));
         let exported = reading.await.map_err(Error::internal)??;
         let mut selection = target::select(node, &exported, "")?;
-        target::fill(node, &selection.definitions).await?;
+        target::import_definitions(node, &selection.definitions).await?;
         selection.notes.extend(selection::users_note(&selection.definitions));
         selection
             .notes
@@ -86,7 +88,7 @@ impl Migrator for RabbitMq {
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        let tables = current_queues(&api::api(node)).await?.len() as u64;
+        let tables = current_queues(&api::management_api(node)).await?.len() as u64;
         Ok(MigratedData { tables, rows: None, notes: vec![] })
     }
 
@@ -110,7 +112,7 @@ impl Migrator for RabbitMq {
             )));
         }
         // Only growth counts: expiring messages make the queues shorter without any client.
-        if queues::total_messages(&queues::with_messages(&source_queues)?)
+        if queues::total_messages(&queues::nonempty_movable_queues(&source_queues)?)
             > queues::total_messages(&read_mark(mark)?)
         {
             return Err(source_in_use_error(
@@ -139,8 +141,8 @@ impl Migrator for RabbitMq {
         let broker = Source::new(node, source)?;
         shovels::drain(node, &broker, progress).await?;
         let target_queues = target::queues(node).await?;
-        let after = queues::with_messages(&target_queues)?;
-        let mut notes = queues::differences(&before, &after);
+        let after = queues::nonempty_movable_queues(&target_queues)?;
+        let mut notes = queues::length_difference_notes(&before, &after);
         if !after.is_empty() {
             notes.push(format!(
                 "the source's queues were emptied, and no backup has their messages yet; to make \

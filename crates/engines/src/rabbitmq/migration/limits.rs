@@ -11,7 +11,7 @@ const LENGTH_LIMITS: [(&str, &str); 2] =
 
 /// Returns the values that the queue's arguments and its policies have for a setting such as
 /// `expires`.
-pub(super) fn settings<'a>(
+pub(super) fn setting_values<'a>(
     queue: &'a Value,
     name: &str,
 ) -> impl Iterator<Item = &'a Value> + use<'a> {
@@ -21,7 +21,7 @@ pub(super) fn settings<'a>(
 }
 
 pub(super) fn has_length_limit(queue: &Value) -> bool {
-    LENGTH_LIMITS.into_iter().any(|(limit, _)| settings(queue, limit).next().is_some())
+    LENGTH_LIMITS.into_iter().any(|(limit, _)| setting_values(queue, limit).next().is_some())
 }
 
 /// Whether `queue` can hold the messages of all `parts` together. An unknown amount does not fit
@@ -30,7 +30,7 @@ pub(super) fn can_hold(queue: &Value, parts: &[&Value]) -> bool {
     LENGTH_LIMITS.into_iter().all(|(limit, field)| {
         let amount =
             parts.iter().try_fold(0u64, |sum, part| sum.checked_add(part[field].as_u64()?));
-        settings(queue, limit)
+        setting_values(queue, limit)
             .filter_map(Value::as_u64)
             .all(|max| amount.is_some_and(|amount| amount <= max))
     })

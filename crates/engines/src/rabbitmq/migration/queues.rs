@@ -20,17 +20,17 @@ pub(super) const DETAILS_PATH: &str =
 /// The virtual host and the name.
 pub(super) type QueueKey = (String, String);
 
-pub(super) fn key(queue: &Value) -> QueueKey {
+pub(super) fn queue_key(queue: &Value) -> QueueKey {
     (text(&queue["vhost"]).into(), text(&queue["name"]).into())
 }
 
 /// Copies `fields` from the entries of `details` to the same queues in `queues`. A field that an
 /// entry lacks is skipped.
-pub(super) fn merge(queues: &mut [Value], details: &[Value], fields: &[&str]) {
+pub(super) fn copy_fields(queues: &mut [Value], details: &[Value], fields: &[&str]) {
     let by_key: BTreeMap<QueueKey, &Value> =
-        details.iter().map(|entry| (key(entry), entry)).collect();
+        details.iter().map(|entry| (queue_key(entry), entry)).collect();
     for queue in queues {
-        let entry = by_key.get(&key(queue));
+        let entry = by_key.get(&queue_key(queue));
         if let (Some(entry), Some(queue)) = (entry, queue.as_object_mut()) {
             let present = fields.iter().filter(|field| !entry[**field].is_null());
             queue.extend(present.map(|field| (field.to_string(), entry[*field].clone())));
@@ -53,23 +53,27 @@ pub(super) fn is_movable(queue: &Value) -> bool {
 }
 
 /// Lists the first few names, sanitized for a message. Returns `None` if there are none.
-pub(super) fn some_names<'a>(queues: impl IntoIterator<Item = &'a Value>) -> Option<String> {
+pub(super) fn format_names_if_any<'a>(
+    queues: impl IntoIterator<Item = &'a Value>,
+) -> Option<String> {
     let queues: Vec<&Value> = queues.into_iter().collect();
     (!queues.is_empty()).then(|| sanitize_server_message(&format_names(queues)))
 }
 
 /// Returns the movable queues that have messages, each with only its key and its length. Fails if a
 /// queue reports no length.
-pub(super) fn with_messages(queues: &[Value]) -> Result<Vec<Value>> {
+pub(super) fn nonempty_movable_queues(queues: &[Value]) -> Result<Vec<Value>> {
     let movable = || queues.iter().filter(|queue| is_movable(queue));
-    if let Some(unreported) = some_names(movable().filter(|queue| !queue["messages"].is_u64())) {
+    if let Some(unreported) =
+        format_names_if_any(movable().filter(|queue| !queue["messages"].is_u64()))
+    {
         let message = format!(
             "these queues report no length: {unreported}; start the nodes that are down, and try again"
         );
         return Err(Error::unavailable(ErrorCode::SourceUnreadable, message));
     }
     let summary = |queue: &Value| {
-        let (vhost, name) = key(queue);
+        let (vhost, name) = queue_key(queue);
         json!({ "vhost": vhost, "name": name, "messages": message_count(queue) })
     };
     Ok(movable().filter(|queue| message_count(queue) > 0).map(summary).collect())
@@ -87,7 +91,7 @@ pub(super) fn total_messages(queues: &[Value]) -> u64 {
 pub(super) fn names_with_consumers(queues: &[Value]) -> Option<String> {
     let is_positive =
         |queue: &Value, field: &str| queue[field].as_u64().is_some_and(|count| count > 0);
-    some_names(queues.iter().filter(|queue| {
+    format_names_if_any(queues.iter().filter(|queue| {
         is_movable(queue)
             && (is_positive(queue, "consumers") || is_positive(queue, "messages_unacknowledged"))
     }))
@@ -95,12 +99,12 @@ pub(super) fn names_with_consumers(queues: &[Value]) -> Option<String> {
 
 /// Returns notes about the queues that have fewer or more messages in the target than they had at
 /// the source before the move.
-pub(super) fn differences(before: &[Value], after: &[Value]) -> Vec<String> {
+pub(super) fn length_difference_notes(before: &[Value], after: &[Value]) -> Vec<String> {
     let longer_in_first = |first: &[Value], second: &[Value]| {
         let lengths: BTreeMap<QueueKey, u64> =
-            second.iter().map(|queue| (key(queue), message_count(queue))).collect();
-        some_names(first.iter().filter(|queue| {
-            lengths.get(&key(queue)).copied().unwrap_or_default() < message_count(queue)
+            second.iter().map(|queue| (queue_key(queue), message_count(queue))).collect();
+        format_names_if_any(first.iter().filter(|queue| {
+            lengths.get(&queue_key(queue)).copied().unwrap_or_default() < message_count(queue)
         }))
     };
     let fewer = longer_in_first(before, after).map(|queues| {
@@ -131,25 +135,25 @@ mod tests {
         let stream = json!({ "vhost": "/", "name": "log", "type": "stream" });
         let reply = json!({ "vhost": "/", "name": "reply", "auto_delete": true, "messages": 1 });
         let queues = [queue("orders", 2), queue("idle", 0), queue("amq.gen-1", 1), stream, reply];
-        assert_eq!(with_messages(&queues).unwrap(), [queue("orders", 2)]);
+        assert_eq!(nonempty_movable_queues(&queues).unwrap(), [queue("orders", 2)]);
     }
 
     #[test]
     fn a_queue_without_a_length_is_not_empty() {
         let mut queues =
             [json!({ "vhost": "/", "name": "a" }), json!({ "vhost": "/", "name": "b" })];
-        merge(&mut queues, &[queue("a", 0)], &["messages"]);
-        let error = with_messages(&queues).unwrap_err();
+        copy_fields(&mut queues, &[queue("a", 0)], &["messages"]);
+        let error = nonempty_movable_queues(&queues).unwrap_err();
         assert!(error.message.contains("no length: b;"), "{error}");
     }
 
     #[test]
     fn lost_and_duplicated_messages_are_named() {
         let before = [queue("same", 1), queue("expired", 1), queue("twice", 1)];
-        let notes = differences(&before, &[queue("same", 1), queue("twice", 2)]);
+        let notes = length_difference_notes(&before, &[queue("same", 1), queue("twice", 2)]);
         assert_eq!(notes.len(), 2, "{notes:?}");
         assert!(notes[0].ends_with(": expired"), "{notes:?}");
         assert!(notes[1].ends_with(": twice"), "{notes:?}");
-        assert!(differences(&before, &before).is_empty());
+        assert!(length_difference_notes(&before, &before).is_empty());
     }
 }

@@ -1,10 +1,10 @@
 //! Chooses which definitions of another broker the cluster gets, and finds those that it lacks.
 
-use super::queues::{QueueKey, is_temporary, key, some_names};
+use super::queues::{QueueKey, format_names_if_any, is_temporary, queue_key};
 use crate::{
     http::{elements, text},
     rabbitmq::{
-        permissions::permission,
+        permissions::permission_definition,
         queue_type::{CLASSIC, POLICY_NAME, QUEUE_TYPE},
     },
 };
@@ -58,10 +58,12 @@ pub(super) fn select(
     };
     let mut notes: Vec<String> = vec![];
     let mut leave_out = |description: &str, entries: &[Value]| {
-        notes.extend(some_names(entries).map(|names| format!("left out {description}: {names}")));
+        notes.extend(
+            format_names_if_any(entries).map(|names| format!("left out {description}: {names}")),
+        );
     };
     let exchanges = entries_of("exchanges", "vhost");
-    refuse_plugin_types(&exchanges)?;
+    validate_exchange_types(&exchanges)?;
     let vhosts: Vec<Value> = entries_of("vhosts", "name").iter().map(vhost_definition).collect();
 
     let mut permissions = entries_of("permissions", "vhost");
@@ -77,7 +79,8 @@ pub(super) fn select(
     let mut topic_permissions = entries_of("topic_permissions", "vhost");
     permissions.retain(|entry| logins.contains(text(&entry["user"])));
     topic_permissions.retain(|entry| logins.contains(text(&entry["user"])));
-    let owner_permission = |vhost: &Value| permission(owner, text(&vhost["name"]), DbAccess::Owner);
+    let owner_permission =
+        |vhost: &Value| permission_definition(owner, text(&vhost["name"]), DbAccess::Owner);
     permissions.extend(vhosts.iter().map(owner_permission));
 
     let (parameters, plugin_parameters): (Vec<Value>, Vec<Value>) =
@@ -109,8 +112,8 @@ pub(super) fn select(
     let (temporary, queues): (Vec<Value>, Vec<Value>) =
         entries_of("queues", "vhost").into_iter().map(with_explicit_type).partition(is_temporary);
     leave_out("auto-delete and server-named queues, with their messages", &temporary);
-    let known_queues: BTreeSet<QueueKey> = queues.iter().map(key).collect();
-    let known_exchanges: BTreeSet<QueueKey> = exchanges.iter().map(key).collect();
+    let known_queues: BTreeSet<QueueKey> = queues.iter().map(queue_key).collect();
+    let known_exchanges: BTreeSet<QueueKey> = exchanges.iter().map(queue_key).collect();
     let mut bindings = entries_of("bindings", "vhost");
     let binding_count = bindings.len();
     bindings.retain(|binding| {
@@ -148,9 +151,9 @@ pub(super) fn select(
 
 /// Refuses exchanges whose type needs a plugin. Without such an exchange, the messages that
 /// applications publish to it would have no route.
-fn refuse_plugin_types(exchanges: &[Value]) -> Result<()> {
+fn validate_exchange_types(exchanges: &[Value]) -> Result<()> {
     let describe = |entry: &Value| {
-        let (vhost, name) = key(entry);
+        let (vhost, name) = queue_key(entry);
         format!("{name} (type {}, virtual host {vhost})", text(&entry["type"]))
     };
     let unknown = exchanges.iter().filter(|entry| !EXCHANGE_TYPES.contains(&text(&entry["type"])));
@@ -168,7 +171,7 @@ fn refuse_plugin_types(exchanges: &[Value]) -> Result<()> {
 pub(super) fn users_note(definitions: &Value) -> Option<String> {
     let describe = |user: &Value| {
         let name = text(&user["name"]);
-        match tags(&user["tags"]).as_slice() {
+        match parse_tags(&user["tags"]).as_slice() {
             [] => format!("{name} (no tags)"),
             user_tags => format!("{name} (tags: {})", user_tags.join(", ")),
         }
@@ -194,14 +197,14 @@ fn join_descriptions(descriptions: impl Iterator<Item = String>) -> Option<Strin
 }
 
 /// Returns the tags in a list, or in the comma-separated string that older brokers export.
-fn tags(value: &Value) -> Vec<&str> {
+fn parse_tags(value: &Value) -> Vec<&str> {
     let listed = elements(value).map(text).chain(text(value).split(','));
     listed.map(str::trim).filter(|tag| !tag.is_empty()).collect()
 }
 
 /// Removes Mainstay's tags, because Mainstay would delete an unplanned user that has them.
 fn without_mainstay_tags(user: &Value) -> Value {
-    let mut other_tags = tags(&user["tags"]);
+    let mut other_tags = parse_tags(&user["tags"]);
     other_tags.retain(|tag| !tag.starts_with("mainstay-"));
     let mut user = user.clone();
     user["tags"] = json!(other_tags);
@@ -219,7 +222,7 @@ fn vhost_definition(vhost: &Value) -> Value {
     let labels = field("tags");
     let metadata = json!({
         "description": text(&description),
-        "tags": tags(&labels),
+        "tags": parse_tags(&labels),
         QUEUE_TYPE: default.unwrap_or(CLASSIC),
     });
     json!({ "name": vhost["name"], "metadata": metadata })
@@ -268,7 +271,8 @@ mod tests {
     use super::*;
 
     fn broker() -> Value {
-        let allow = |user: &str, vhost: &str| permission(user, vhost, DbAccess::ReadOnly);
+        let allow =
+            |user: &str, vhost: &str| permission_definition(user, vhost, DbAccess::ReadOnly);
         let bind = |queue: &str| {
             json!({
                 "vhost": "shop", "source": "amq.topic",
@@ -307,8 +311,8 @@ mod tests {
     fn what_the_cluster_cannot_have_is_left_out_and_named() {
         let Selection { definitions, notes } = chosen(&broker()).unwrap();
         assert_eq!(definitions["users"], json!([{ "name": "app", "tags": ["monitoring"] }]));
-        let owner = permission("admin", "shop", DbAccess::Owner);
-        let app = permission("app", "shop", DbAccess::ReadOnly);
+        let owner = permission_definition("admin", "shop", DbAccess::Owner);
+        let app = permission_definition("app", "shop", DbAccess::ReadOnly);
         assert_eq!(definitions["permissions"], json!([app, owner]));
         assert_eq!(definitions["vhosts"][0]["metadata"][QUEUE_TYPE], CLASSIC);
         let orders =

@@ -7,14 +7,14 @@
 
 use super::{
     limits::{can_hold, has_length_limit},
-    queues::{self, QueueKey, REPORT_DELAY, key, some_names},
+    queues::{self, QueueKey, REPORT_DELAY, format_names_if_any, queue_key},
     source::Source,
     target,
 };
 use crate::{
     http::{elements, text},
     rabbitmq::{
-        api::{api, delete, get, percent_encode, run_cli},
+        api::{delete, get, management_api, percent_encode, run_cli},
         config::{PLUGINS, PLUGINS_FILE},
         definitions,
         member::Member,
@@ -60,8 +60,8 @@ pub(super) async fn drain(node: &Node, source: &Source<'_>, progress: &Progress)
         user: format!("mainstay-migration-{}", node.plan.cluster),
         password: Secret::generate(40, rand::random::<u8>),
         running: BTreeSet::new(),
-        bounded: BTreeSet::new(),
-        without_room: vec![],
+        started_with_limit: BTreeSet::new(),
+        overflowing_queues: vec![],
     };
     let run_result = shovels.run(progress).await;
     let stopped = shovels.stop_all().await;
@@ -83,9 +83,9 @@ struct Shovels<'a> {
     running: BTreeSet<QueueKey>,
     /// The queues with a length limit that have had a shovel. They get no second one, because the
     /// target may not yet have counted the messages of the first.
-    bounded: BTreeSet<QueueKey>,
+    started_with_limit: BTreeSet<QueueKey>,
     /// The source's queues whose messages the target's queues cannot hold.
-    without_room: Vec<Value>,
+    overflowing_queues: Vec<Value>,
 }
 
 impl Shovels<'_> {
@@ -95,12 +95,12 @@ impl Shovels<'_> {
         self.delete_shovels().await?;
         let cleared_at = Instant::now();
         self.prepare().await?;
-        let mut fewest = u64::MAX;
+        let mut fewest_remaining = u64::MAX;
         let mut last_progress = Instant::now();
         let mut last_nonempty = Instant::now();
         loop {
             sleep(Duration::from_secs(1)).await;
-            self.check_may_continue(progress).await?;
+            self.require_may_continue(progress).await?;
             let is_stalled = last_progress.elapsed() > STALL_TIMEOUT;
             let nonempty = match self.nonempty_queues().await {
                 Ok(nonempty) => nonempty,
@@ -112,13 +112,13 @@ impl Shovels<'_> {
                 Err(e) => return Err(e),
             };
             let remaining = queues::total_messages(&nonempty);
-            if remaining < fewest {
-                fewest = remaining;
+            if remaining < fewest_remaining {
+                fewest_remaining = remaining;
                 last_progress = Instant::now();
                 let messages = pluralize(remaining, "message");
                 progress.start_phase(&format!("{ACTION}; the source still has {messages}"));
             } else if is_stalled && remaining > 0 {
-                return Err(some_names(&self.without_room).map_or_else(
+                return Err(format_names_if_any(&self.overflowing_queues).map_or_else(
                     || stalled_error(self.node, &nonempty),
                     |full| length_limit_error(&full),
                 ));
@@ -135,8 +135,8 @@ impl Shovels<'_> {
     /// Returns the source's queues that still have messages, with their lengths and sizes.
     async fn nonempty_queues(&self) -> Result<Vec<Value>> {
         let source_queues = self.source.queues_in_detail().await?;
-        let mut nonempty = queues::with_messages(&source_queues)?;
-        queues::merge(&mut nonempty, &source_queues, &["message_bytes"]);
+        let mut nonempty = queues::nonempty_movable_queues(&source_queues)?;
+        queues::copy_fields(&mut nonempty, &source_queues, &["message_bytes"]);
         Ok(nonempty)
     }
 
@@ -155,7 +155,7 @@ impl Shovels<'_> {
         self.node.put_files(vec![plugins]).await
     }
 
-    async fn check_may_continue(&self, progress: &Progress) -> Result<()> {
+    async fn require_may_continue(&self, progress: &Progress) -> Result<()> {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, format!("{ACTION} was cancelled")));
         }
@@ -171,11 +171,15 @@ impl Shovels<'_> {
 
     /// Stops the shovels of empty queues, and starts shovels for the `nonempty` ones. A queue's
     /// length includes its unacknowledged messages, so the target has confirmed every message of an
-    /// empty queue. `is_counted` means that the target's statistics include the messages of an
-    /// interrupted move.
-    async fn adjust_shovels(&mut self, nonempty: &[Value], is_counted: bool) -> Result<()> {
-        let api = api(self.node);
-        let wanted: BTreeSet<QueueKey> = nonempty.iter().map(key).collect();
+    /// empty queue. `are_statistics_current` means that the target's statistics include the
+    /// messages of an interrupted move.
+    async fn adjust_shovels(
+        &mut self,
+        nonempty: &[Value],
+        are_statistics_current: bool,
+    ) -> Result<()> {
+        let api = management_api(self.node);
+        let wanted: BTreeSet<QueueKey> = nonempty.iter().map(queue_key).collect();
         let emptied: Vec<QueueKey> = self.running.difference(&wanted).cloned().collect();
         for queue in emptied {
             delete(&api, ACTION, &shovel_path(&queue.0, &shovel_name(&queue.1))).await?;
@@ -184,37 +188,38 @@ impl Shovels<'_> {
         // RabbitMQ confirms and drops a message whose queue does not exist.
         let target_queues = target::queues(self.node).await?;
         let target_queues: BTreeMap<QueueKey, &Value> =
-            target_queues.iter().map(|queue| (key(queue), queue)).collect();
-        if let Some(absent) =
-            some_names(nonempty.iter().filter(|queue| !target_queues.contains_key(&key(queue))))
-        {
+            target_queues.iter().map(|queue| (queue_key(queue), queue)).collect();
+        if let Some(absent) = format_names_if_any(
+            nonempty.iter().filter(|queue| !target_queues.contains_key(&queue_key(queue))),
+        ) {
             let message = format!(
                 "these queues are new at the source, or have expired in the cluster: {absent}; \
                  declare them in the cluster's management page"
             );
             return Err(Error::failed(ErrorCode::NotCopied, message));
         }
-        self.without_room.clear();
+        self.overflowing_queues.clear();
         for source_queue in nonempty {
-            let queue = key(source_queue);
+            let queue = queue_key(source_queue);
             // Without its policies, the limits of a queue are unknown.
             let target_queue = target_queues
                 .get(&queue)
                 .filter(|entry| !entry["effective_policy_definition"].is_null());
             let Some(&target_queue) = target_queue else { continue };
             let is_limited = has_length_limit(target_queue);
-            let has_to_wait = is_limited && (!is_counted || self.bounded.contains(&queue));
+            let has_to_wait =
+                is_limited && (!are_statistics_current || self.started_with_limit.contains(&queue));
             if has_to_wait || self.running.len() >= MAX_SHOVELS || self.running.contains(&queue) {
                 continue;
             }
             if !can_hold(target_queue, &[target_queue, source_queue]) {
-                self.without_room.push(source_queue.clone());
+                self.overflowing_queues.push(source_queue.clone());
                 continue;
             }
             let max_messages = source_queue["messages"].as_u64().filter(|_| is_limited);
             self.start_shovel(&queue.0, &queue.1, max_messages).await?;
             if is_limited {
-                self.bounded.insert(queue.clone());
+                self.started_with_limit.insert(queue.clone());
             }
             self.running.insert(queue);
         }
@@ -249,7 +254,7 @@ impl Shovels<'_> {
         let name = shovel_name(queue);
         let shovel = json!({ "component": "shovel", "vhost": vhost, "name": name, "value": value });
         // An import, unlike a PUT of the parameter, needs no permission on the virtual host.
-        definitions::add(self.node, ACTION, &json!({ "parameters": [shovel] })).await
+        definitions::upsert(self.node, ACTION, &json!({ "parameters": [shovel] })).await
     }
 
     fn source_uri(&self, vhost: &str) -> String {
@@ -294,7 +299,7 @@ impl Shovels<'_> {
     }
 
     async fn delete_shovels(&self) -> Result<()> {
-        let api = api(self.node);
+        let api = management_api(self.node);
         let parameters = get(&api, ACTION, "parameters").await?;
         let paths: Vec<String> = elements(&parameters)
             .filter(|parameter| parameter["component"] == "shovel")
@@ -342,7 +347,7 @@ fn stalled_error(node: &Node, nonempty: &[Value]) -> Error {
          an alarm, or a message above max_message_size",
         STALL_TIMEOUT.as_secs(),
         pluralize(queues::total_messages(nonempty), "message"),
-        some_names(nonempty).unwrap_or_default(),
+        format_names_if_any(nonempty).unwrap_or_default(),
         node.plan.name
     );
     Error::failed(ErrorCode::NotCopied, message)

@@ -139,7 +139,7 @@ impl<'a> Source<'a> {
         let vhost = self.login.database.as_str();
         source_queues.retain(|queue| vhost.is_empty() || queue["vhost"] == vhost);
         let lengths = self.list("queues?disable_stats=true&enable_queue_totals=true").await?;
-        queues::merge(&mut source_queues, &lengths, &["messages", "messages_unacknowledged"]);
+        queues::copy_fields(&mut source_queues, &lengths, &["messages", "messages_unacknowledged"]);
         Ok(source_queues)
     }
 
@@ -147,7 +147,7 @@ impl<'a> Source<'a> {
     /// statistics.
     pub async fn queues_in_detail(&self) -> Result<Vec<Value>> {
         let mut source_queues = self.queues().await?;
-        queues::merge(&mut source_queues, &self.list(DETAILS_PATH).await?, &DETAIL_FIELDS);
+        queues::copy_fields(&mut source_queues, &self.list(DETAILS_PATH).await?, &DETAIL_FIELDS);
         Ok(source_queues)
     }
 

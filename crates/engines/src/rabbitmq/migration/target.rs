@@ -1,14 +1,14 @@
 //! Imports definitions into the target cluster, and empties it again.
 
 use super::{
-    queues::{DETAIL_FIELDS, DETAILS_PATH, merge, some_names},
+    queues::{DETAIL_FIELDS, DETAILS_PATH, copy_fields, format_names_if_any},
     selection::{self, Selection},
 };
 use crate::{
     http::{elements, text},
     rabbitmq::{
         RabbitMq,
-        api::{self, api},
+        api::{self, management_api},
         copies, defaults, definitions,
         guest::GUEST,
         logins, permissions,
@@ -47,7 +47,7 @@ pub(super) fn select(node: &Node, exported: &Value, vhost: &str) -> Result<Selec
 
 /// Names some of the definitions that `clear` would delete permanently. Returns `None` if the
 /// cluster is empty.
-pub(super) async fn contents(node: &Node) -> Result<Option<String>> {
+pub(super) async fn describe_contents(node: &Node) -> Result<Option<String>> {
     let exported = definitions::export(node).await?;
     let vhosts = own_virtual_hosts(node);
     let is_own = |kind: &str, name: &str| match kind {
@@ -59,7 +59,7 @@ pub(super) async fn contents(node: &Node) -> Result<Option<String>> {
     let kinds = ["queues", "exchanges", "policies", "parameters", "users", "vhosts"];
     let description = kinds.into_iter().find_map(|kind| {
         let others = elements(&exported[kind]).filter(|entry| !is_own(kind, text(&entry["name"])));
-        Some(format!("{kind}: {}", some_names(others)?))
+        Some(format!("{kind}: {}", format_names_if_any(others)?))
     });
     Ok(description
         .or_else(|| elements(&exported["bindings"]).next().map(|_| "bindings".to_string())))
@@ -67,18 +67,18 @@ pub(super) async fn contents(node: &Node) -> Result<Option<String>> {
 
 /// Lists the cluster's queues, with the lengths, sizes and policies that they have reported.
 pub(super) async fn queues(node: &Node) -> Result<Vec<Value>> {
-    let client = api(node);
+    let client = management_api(node);
     let mut queues = api::current_queues(&client).await?;
-    merge(&mut queues, &api::queues_with_lengths(&client).await?, &["messages"]);
+    copy_fields(&mut queues, &api::queues_with_lengths(&client).await?, &["messages"]);
     let details = api::get(&client, "listing queues", DETAILS_PATH).await?;
-    merge(&mut queues, &elements(&details).cloned().collect::<Vec<_>>(), &DETAIL_FIELDS);
+    copy_fields(&mut queues, &elements(&details).cloned().collect::<Vec<_>>(), &DETAIL_FIELDS);
     Ok(queues)
 }
 
 /// Deletes all virtual hosts with their contents, and all imported users. It then recreates the
 /// virtual hosts of an empty cluster.
 pub(super) async fn clear(node: &Node) -> Result<()> {
-    let api = api(node);
+    let api = management_api(node);
     for vhost in permissions::virtual_hosts(&api).await? {
         DatabaseManager::remove(&RabbitMq, node, &vhost).await?;
     }
@@ -97,8 +97,8 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
 }
 
 /// Imports the definitions, after deleting anything that an interrupted import has left.
-pub(super) async fn fill(node: &Node, wanted: &Value) -> Result<()> {
-    if contents(node).await?.is_some() {
+pub(super) async fn import_definitions(node: &Node, wanted: &Value) -> Result<()> {
+    if describe_contents(node).await?.is_some() {
         clear(node).await?;
     }
     let imported = definitions::import(node, wanted).await?;

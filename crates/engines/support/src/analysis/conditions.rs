@@ -34,7 +34,7 @@ impl IndexTarget {
     /// choose.
     pub fn index_for(&self, condition: &[&str], alias: Option<&str>) -> Option<String> {
         let compared = Vec::from_iter(
-            conjuncts(condition).into_iter().filter_map(|part| self.comparison(part, alias)),
+            conjuncts(condition).into_iter().filter_map(|part| self.parse_comparison(part, alias)),
         );
         // An index narrows the search only up to its first column that is compared with a range.
         let equal = compared.iter().filter(|(_, is_equality)| *is_equality);
@@ -55,22 +55,22 @@ impl IndexTarget {
     pub fn has_index_for(&self, condition: &[&str], alias: Option<&str>) -> bool {
         conjuncts(condition)
             .into_iter()
-            .filter_map(|part| self.comparison(part, alias))
+            .filter_map(|part| self.parse_comparison(part, alias))
             .any(|(column, _)| column.leads_index)
     }
 
     /// Returns the column that the tokens compare with something else, and whether they test
     /// equality.
-    fn comparison(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, bool)> {
-        let Some((column, length)) = self.column(tokens, alias) else {
+    fn parse_comparison(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, bool)> {
+        let Some((column, length)) = self.parse_column(tokens, alias) else {
             let at = top_level(tokens).into_iter().find(|at| is_operator_char(tokens[*at]))?;
             let right = tokens[at..].strip_prefix(&["="])?;
-            let (column, length) = self.column(right, alias)?;
+            let (column, length) = self.parse_column(right, alias)?;
             return (length == right.len()).then_some((column, true));
         };
         let rest = &tokens[length..];
         let signs = rest.iter().take_while(|token| is_operator_char(token)).count();
-        if self.column(&rest[signs..], alias).is_some() {
+        if self.parse_column(&rest[signs..], alias).is_some() {
             return None;
         }
         let is_equality = match (rest[..signs].concat().as_str(), rest) {
@@ -85,7 +85,7 @@ impl IndexTarget {
     }
 
     /// Returns the column that the tokens begin with, and the number of its tokens.
-    fn column(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, usize)> {
+    fn parse_column(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, usize)> {
         let start = usize::from(tokens.first() == Some(&"("));
         let mut end = start + 1;
         while tokens.get(end) == Some(&".") {

@@ -81,7 +81,7 @@ impl FullScan {
     ) {
         let (list, advice) = match self.index(target, tokens) {
             Some(index) => (&mut plan.suggested_indexes, Some(index)),
-            None => (&mut plan.notes, self.why_no_index(target, tokens)),
+            None => (&mut plan.notes, self.explain_missing_index(target, tokens)),
         };
         if let Some(advice) = advice.filter(|advice| !list.contains(advice)) {
             list.push(advice);
@@ -90,7 +90,11 @@ impl FullScan {
 
     /// Explains why no index is suggested. `None` if the scan is small, cheap or without a
     /// condition.
-    fn why_no_index(&self, target: &IndexTarget, tokens: fn(&str) -> Vec<&str>) -> Option<String> {
+    fn explain_missing_index(
+        &self,
+        target: &IndexTarget,
+        tokens: fn(&str) -> Vec<&str>,
+    ) -> Option<String> {
         if target.rows < MIN_ROWS || self.cost_percent < MIN_EXPLAINED_PERCENT {
             return None;
         }
