@@ -7,7 +7,7 @@
 
 use crate::{
     MariaDb,
-    connect::{Session, admin, ident, literal},
+    connect::{Session, admin_session, ident, literal},
     grants::LoginStatements,
     names::{ADMIN, REPLICATION, USER},
     role::{self, Role},
@@ -23,6 +23,9 @@ use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::DbA
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 
+/// The value of `MAX_USER_CONNECTIONS` that means no limit.
+pub(super) const NO_CONNECTION_LIMIT: u32 = 0;
+
 const REPLICATION_PRIVILEGES: &str =
     "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
 
@@ -35,7 +38,7 @@ impl AccountManager for MariaDb {
     /// Sets up all accounts. A replica only updates its replication password, because its accounts
     /// come with the binary log.
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if node.exposure == Exposure::Served
             && let Some(status) =
                 session.named_row("reading its replication", "SHOW SLAVE STATUS").await?
@@ -55,7 +58,7 @@ impl AccountManager for MariaDb {
     /// error if sessions remain: callers take a last backup next, which must have every write.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         const ACTION: &str = "refusing clients";
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         session.run(ACTION, "SET SESSION sql_log_bin = 0").await?;
         let accounts = &node.plan.accounts;
         for name in
@@ -69,7 +72,7 @@ impl AccountManager for MariaDb {
         let mut wait = Wait::new(SESSION_END_TIMEOUT, Duration::from_millis(100));
         let mut remaining = 0;
         while wait.tick().await {
-            remaining = session.end_clients().await?;
+            remaining = session.kill_clients().await?;
             if remaining == 0 {
                 return Ok(());
             }
@@ -92,7 +95,7 @@ async fn update_replication_password(
     }
     let role = Role::ReplicaOf { address, port, password: &node.plan.accounts.replication };
     session.run("stopping replication", "STOP SLAVE").await?;
-    role::assume(node, session, "changing the login of replication", &role).await
+    role::apply_role(node, session, "changing the login of replication", &role).await
 }
 
 /// Returns the `mysql_native_password` hash as a literal, so that no query log or binary log has
@@ -113,7 +116,7 @@ pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> 
 /// Returns the statements for a database user's account. The old password comes first: the server
 /// asks a client again for the second one, so clients that still use the old one log in exactly as
 /// before.
-pub(super) fn user_login(
+pub(super) fn login_statements(
     DbAccount { user, password, old_password, .. }: &DbAccount,
 ) -> LoginStatements {
     let account_name = format!("{}@'%'", literal(&user.name));
@@ -122,7 +125,7 @@ pub(super) fn user_login(
     let methods = Vec::from_iter(old_password.iter().chain([password]).map(method)).join(" OR ");
     let seconds = f64::from(user.statement_timeout_ms.unwrap_or(0)) / 1000.0;
     let options = login_options(
-        user.connection_limit.unwrap_or(0),
+        user.connection_limit.unwrap_or(NO_CONNECTION_LIMIT),
         &format!(" MAX_STATEMENT_TIME {seconds:.3}"),
         user.disabled,
     );
@@ -135,7 +138,8 @@ pub(super) fn user_login(
 /// Returns the statements that create an account and set its password.
 fn account_statements(name: &str, host: &str, password: &Secret) -> [String; 2] {
     let account_name = format!("{}@{}", literal(name), literal(host));
-    let options = login_options(0, "", false);
+    let is_locked = false;
+    let options = login_options(NO_CONNECTION_LIMIT, "", is_locked);
     [
         format!("CREATE USER IF NOT EXISTS {account_name} ACCOUNT LOCK"),
         format!(
@@ -198,7 +202,7 @@ pub(super) fn bootstrap_statements(node: &Node) -> Vec<String> {
 async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &replication_and_user_statements(node)).await?;
     ensure_database(node, session).await?;
-    crate::grants::ensure_all(node, session, &user_login).await?;
+    crate::grants::ensure_all(node, session, &login_statements).await?;
     // The administrator comes last, so that an earlier failure leaves Mainstay's login unchanged.
     session.run_all("setting up its accounts", &admin_statements(node)).await
 }

@@ -7,7 +7,7 @@ use crate::{
     databases::{database_names, statistics_session},
     extract::rows::read_columns,
     names::USER,
-    row_filter::check_times,
+    row_filter::validate_times,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, browse::DataBrowser, engine::Node};
@@ -78,7 +78,7 @@ impl DataBrowser for MariaDb {
     async fn read_rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
         let offset = request.offset()?;
         let action = "reading the table";
-        let mut session = connect::user(node, SESSION_SETTINGS).await?;
+        let mut session = connect::user_session(node, SESSION_SETTINGS).await?;
         let (_, database) = resolve_database(&mut session, request).await?;
         let table = &request.name;
         let columns = read_columns(&mut session, &database, table).await?;
@@ -109,7 +109,7 @@ impl DataBrowser for MariaDb {
         let values =
             Vec::from_iter(columns.iter().map(|column| column.prefix_expression(max_chars + 1)));
         let clauses = clauses(&request.selection, &columns, &primary_key, &row_hash(&values))?;
-        check_times(&mut session, &request.selection.filter, &columns).await?;
+        validate_times(&mut session, &request.selection.filter, &columns).await?;
         let source = format!("{}.{}{clauses}", ident(&database), ident(table));
         let query = format!(
             "SELECT {} FROM {source} LIMIT {} OFFSET {offset}",

@@ -7,9 +7,12 @@
 //!
 //! The rest of the stream, up to 1 GiB, is buffered on this host's disk as fast as the tool writes
 //! it. Otherwise writers would wait for the slowest storage.
+//!
+//! A group backup captures several clusters at one moment. Its gate opens when all of them are
+//! ready to fix their consistency points.
 
 use crate::{
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     counts::{self, Counts},
     galera, gtid,
     login_file::LoginFile,
@@ -56,7 +59,7 @@ pub(super) async fn capture(
     gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
-    let mut session = admin(node).await?.with_long_timeout();
+    let mut session = admin_session(node).await?.with_long_timeout();
     let is_replica =
         session.named_row("reading its replication", "SHOW SLAVE STATUS").await?.is_some();
     let (role, variable) = if is_replica {
@@ -71,7 +74,7 @@ pub(super) async fn capture(
         ),
     };
     let started_at = session.scalar("reading its clock", missing_tables::SELECT_TIME).await?;
-    let tables_before = counts::tables(&mut session).await?;
+    let tables_before = counts::count_tables(&mut session).await?;
     let metadata = BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
@@ -89,13 +92,7 @@ pub(super) async fn capture(
         tool_log: Arc::default(),
         handle: Handle::current(),
     };
-    Ok(Box::new(BackupStream {
-        context,
-        session,
-        facts: metadata,
-        tables_before,
-        is_opened: false,
-    }))
+    Ok(Box::new(BackupStream { context, session, metadata, tables_before, is_opened: false }))
 }
 
 /// The state that a storage's thread needs to start the tool and to report its result.
@@ -115,7 +112,7 @@ struct BackupToolContext {
 struct BackupStream {
     context: BackupToolContext,
     session: Session,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     /// The table counts before the backup. They are exact only if they are the same afterwards.
     tables_before: Counts,
     is_opened: bool,
@@ -152,7 +149,7 @@ impl SnapshotSource for BackupStream {
                 self.context.node.plan.name
             )));
         };
-        let mut metadata = self.facts.clone();
+        let mut metadata = self.metadata.clone();
         // The tool prints no GTID for a replica with an empty binary log. Such a replica has not
         // advanced since it was seeded.
         metadata.stop = parse_position(tool_log).or_else(|| metadata.start.clone());
@@ -161,7 +158,10 @@ impl SnapshotSource for BackupStream {
         metadata.stopped_at = parse_end_time(tool_log);
         let session = &mut self.session;
         let counted = async {
-            Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?))
+            Ok::<_, Error>((
+                counts::count_tables(session).await?,
+                counts::estimate_rows(session).await?,
+            ))
         };
         let (tables_after, rows) = self.context.handle.block_on(counted)?;
         metadata.memory_tables = self.context.handle.block_on(counts::memory_tables(session))?;
@@ -255,7 +255,7 @@ impl BackupToolReader {
                 break;
             }
             file.write_all(&buffer[..read])?;
-            self.files.pass(&buffer[..read]);
+            self.files.feed(&buffer[..read]);
             size += read as u64;
         }
         file.rewind()?;
@@ -270,7 +270,7 @@ impl BackupToolReader {
             &self.context.node,
             self.context.handle.block_on(tool).map_err(Error::internal)??,
         )?;
-        if !self.files.ended_with().is_some_and(|last| LAST_FILE_NAMES.contains(&last)) {
+        if !self.files.last_completed_file().is_some_and(|last| LAST_FILE_NAMES.contains(&last)) {
             let message = format!(
                 "mariadb-backup of {} reported success, but its output is not complete",
                 self.context.node.plan.name
@@ -283,7 +283,7 @@ impl BackupToolReader {
             }
             gate.report_point_fixed();
         }
-        self.context.handle.block_on(missing_tables::ensure_none_lost(
+        self.context.handle.block_on(missing_tables::require_none_lost(
             &self.context.node,
             self.files.tables(),
             &self.context.started_at,
@@ -308,7 +308,7 @@ impl Read for BackupToolReader {
         if read == 0 {
             self.finish_tool().map_err(io::Error::other)?;
         }
-        self.files.pass(&buf[..read]);
+        self.files.feed(&buf[..read]);
         if !self.has_definitions && self.files.has_definitions() {
             self.has_definitions = true;
             self.context

@@ -4,7 +4,7 @@
 use crate::{
     MariaDb,
     config::certificate_file,
-    connect::admin_if_running,
+    connect::admin_session_if_running,
     dialect::{Vendor, dialect},
 };
 use async_trait::async_trait;
@@ -25,7 +25,7 @@ impl NodeCertificates for MariaDb {
             return Ok(());
         }
         node.put_files(vec![private_file(path, pem.reveal())]).await?;
-        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         // Neither statement is written to the binary log, where it would be an errant transaction
         // on a replica.
         let reload = match dialect(node).vendor {

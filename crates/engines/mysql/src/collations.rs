@@ -2,7 +2,7 @@
 //! Unicode character sets, so a table created after an upgrade could not be joined with an older
 //! one. The old defaults apply while the data directory has a marker file.
 
-use crate::{connect::admin, parameters::ConfigLine};
+use crate::{connect::admin_session, parameters::ConfigLine};
 use mainstay_drivers::{Result, engine::Node, files, runtime::FileSpec, upgrade::compare_versions};
 use std::path::PathBuf;
 
@@ -41,5 +41,5 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
     }
     let statement =
         "SET GLOBAL character_set_collations = '', collation_server = utf8mb4_general_ci";
-    admin(node).await?.run("keeping its default collations", statement).await
+    admin_session(node).await?.run("keeping its default collations", statement).await
 }

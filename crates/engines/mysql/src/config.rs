@@ -4,7 +4,7 @@
 use crate::{
     accounts::admin_statements,
     collations,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     dialect::dialect,
     event_owners, galera_config,
     names::socket,
@@ -130,7 +130,7 @@ fn served_lines(node: &Node) -> Vec<ConfigLine> {
     });
     lines.extend(start_limits::lines(node));
     lines.extend(
-        parameters::chosen_lines(parameters::rows(), &node.plan.settings)
+        parameters::chosen_lines(parameters::parameter_table(), &node.plan.settings)
             .into_iter()
             .filter_map(|line| to_config_line(node, line)),
     );
@@ -140,7 +140,7 @@ fn served_lines(node: &Node) -> Vec<ConfigLine> {
 
 fn replication_lines(node: &Node) -> Vec<ConfigLine> {
     vec![
-        ("init_file", arg(&role::file(&node.paths.data))),
+        ("init_file", arg(&role::role_file_path(&node.paths.data))),
         ("read_only", "ON".into()),
         ("log_bin", "binlog".into()),
         ("relay_log", "relay".into()),
@@ -211,7 +211,7 @@ pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Confi
     let was_chosen = |name: &str| {
         name == TIME_ZONE || old_config.lines().any(|line| line.split(' ').next() == Some(name))
     };
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let before = current_values(&mut session, &wanted).await?;
     let differs = |setting: &&MySqlSetting| {
         (setting.is_chosen || was_chosen(setting.name))
@@ -293,7 +293,7 @@ pub(super) fn show_variables_query(wanted: &[MySqlSetting]) -> String {
 /// Returns the current value of each parameter, formatted for people.
 pub(super) async fn current_settings(node: &Node) -> Result<BTreeMap<String, String>> {
     let defaults = parameters::wanted_settings((dialect(node).parameters)(), &BTreeMap::new())?;
-    let current = current_values(&mut admin(node).await?, &defaults).await?;
+    let current = current_values(&mut admin_session(node).await?, &defaults).await?;
     Ok(defaults
         .iter()
         .filter_map(|setting| {

@@ -108,16 +108,16 @@ pub(super) fn node_login_options(
 }
 
 /// Opens an administrator session on the node's private socket.
-pub(super) async fn admin(node: &Node) -> Result<Session> {
-    try_admin(node).await.map_err(|e| sql_error(&node.plan.name, "logging in", &e))
+pub(super) async fn admin_session(node: &Node) -> Result<Session> {
+    try_admin_session(node).await.map_err(|e| sql_error(&node.plan.name, "logging in", &e))
 }
 
 /// Opens an administrator session, or returns `None` if the node is stopped.
-pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
-    unless_stopped(node, admin(node).await).await
+pub(super) async fn admin_session_if_running(node: &Node) -> Result<Option<Session>> {
+    unless_stopped(node, admin_session(node).await).await
 }
 
-pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
+pub(super) async fn try_admin_session(node: &Node) -> sqlx::Result<Session> {
     let mut session = open_session(
         &node.plan.name,
         node_login_options(node, ADMIN, &node.plan.accounts.admin).socket(socket(node)),
@@ -133,7 +133,7 @@ pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
 
 /// Opens a session as the cluster's user and runs `settings` in it. It is for work that must have
 /// no more privileges than clients have.
-pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
+pub(super) async fn user_session(node: &Node, settings: &str) -> Result<Session> {
     let user = &node.plan.accounts.user;
     let login = node_login_options(node, &user.user, &user.password).socket(socket(node));
     open_session(&node.plan.name, login, settings)
@@ -142,11 +142,11 @@ pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
 }
 
 /// Opens a session as the replication user on another node of the cluster.
-pub(super) async fn peer(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
-    peer_at(node, &upstream.name, upstream.address, upstream.port).await
+pub(super) async fn peer_session(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
+    peer_session_at(node, &upstream.name, upstream.address, upstream.port).await
 }
 
-pub(super) async fn peer_at(
+pub(super) async fn peer_session_at(
     node: &Node,
     name: &str,
     address: IpAddr,
@@ -161,7 +161,7 @@ pub(super) async fn peer_at(
 }
 
 /// Opens a session on the source server of a migration.
-pub(super) async fn source(login: MySqlConnectOptions) -> Result<Session> {
+pub(super) async fn source_session(login: MySqlConnectOptions) -> Result<Session> {
     let settings = "SET SESSION sql_mode = '', autocommit = 1, lock_wait_timeout = 5";
     open_session(SOURCE, login, settings).await.map_err(|e| sql_error(SOURCE, "logging in", &e))
 }
@@ -228,7 +228,7 @@ impl Session {
     pub async fn named_row(&mut self, action: &str, statement: &str) -> Result<Option<NamedRow>> {
         let rows =
             self.try_rows(statement).await.map_err(|e| sql_error(&self.server_name, action, &e))?;
-        Ok(rows.first().map(by_name))
+        Ok(rows.first().map(to_named_row))
     }
 
     /// Returns the first value of the first row. It is empty for NULL or if there is no row.
@@ -243,12 +243,12 @@ impl Session {
     }
 
     /// Kills the sessions of all clients, and returns their number.
-    pub async fn end_clients(&mut self) -> Result<usize> {
-        self.end_sessions(CLIENT_IDS).await
+    pub async fn kill_clients(&mut self) -> Result<usize> {
+        self.kill_sessions(CLIENT_IDS).await
     }
 
     /// Kills the sessions whose IDs `listing` selects, and returns their number.
-    pub async fn end_sessions(&mut self, listing: &str) -> Result<usize> {
+    pub async fn kill_sessions(&mut self, listing: &str) -> Result<usize> {
         let clients: Vec<String> = self
             .rows("looking for clients", listing)
             .await?
@@ -287,7 +287,7 @@ impl Session {
     }
 }
 
-pub(super) fn by_name(row: &MySqlRow) -> NamedRow {
+pub(super) fn to_named_row(row: &MySqlRow) -> NamedRow {
     let names = row.columns().iter().map(|c| c.name().to_string());
     names.zip(cells(row)).filter_map(|(name, value)| Some((name, value?))).collect()
 }

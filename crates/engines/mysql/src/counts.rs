@@ -26,12 +26,12 @@ ORDER BY 1";
 pub(super) type Counts = BTreeMap<String, u64>;
 
 /// Counts the tables of each user database.
-pub(super) async fn tables(session: &mut Session) -> Result<Counts> {
+pub(super) async fn count_tables(session: &mut Session) -> Result<Counts> {
     read_counts(session, TABLE_COUNTS).await
 }
 
 /// Reads the estimated number of rows of each InnoDB table.
-pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
+pub(super) async fn estimate_rows(session: &mut Session) -> Result<Counts> {
     read_counts(session, ROW_ESTIMATES).await
 }
 

@@ -15,7 +15,7 @@ const MESSAGES: [&str; 3] = [
 ];
 
 /// Returns the file or table of the newest corrupt page, if one was logged recently.
-pub(super) async fn recent(node: &Node, now: Time) -> Result<Option<String>> {
+pub(super) async fn find_recent_corruption(node: &Node, now: Time) -> Result<Option<String>> {
     let lines = node.runtime.logs(&served_instance(node), SCANNED_LINES).await?;
     Ok(lines.iter().rev().find_map(|line| damaged_location(line, now)))
 }

@@ -2,8 +2,8 @@
 
 use crate::{
     MariaDb,
-    connect::{Session, admin, ident, literal},
-    users::check_characters,
+    connect::{Session, admin_session, ident, literal},
+    users::validate_name,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
@@ -17,7 +17,7 @@ pub(super) const NOT_SYSTEM_DATABASE: &str =
 /// Opens an administrator session that reads current table sizes. By default MySQL caches them for
 /// a day.
 pub(super) async fn statistics_session(node: &Node) -> Result<Session> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     session
         .run(
             "reading sizes",
@@ -71,19 +71,22 @@ impl DatabaseManager for MariaDb {
         if is_system || is_mainstay_name(name) || name.starts_with('#') {
             Err(reserved(name))
         } else {
-            check_characters(name, 64)
+            validate_name(name, 64)
         }
     }
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
         let create = format!("CREATE DATABASE IF NOT EXISTS {}", ident(name));
-        admin(node).await?.run(&format!("creating database {}", sanitize(name)), &create).await
+        admin_session(node)
+            .await?
+            .run(&format!("creating database {}", sanitize(name)), &create)
+            .await
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
-        let mut session = admin(node).await?.with_long_timeout();
+        let mut session = admin_session(node).await?.with_long_timeout();
         session
-            .end_sessions(&format!(
+            .kill_sessions(&format!(
                 "{} AND CAST(DB AS BINARY) = {}",
                 crate::connect::CLIENT_IDS,
                 literal(name)

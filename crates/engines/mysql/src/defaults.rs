@@ -6,7 +6,7 @@
 
 use crate::{
     MariaDb,
-    connect::{Session, admin, literal},
+    connect::{Session, admin_session, literal},
     dialect::{Vendor, dialect},
     event_owners,
     mysql::{discover::plugin_dir, login_cache},
@@ -32,24 +32,24 @@ impl ServerMaintenance for MariaDb {
     async fn repair(&self, node: &Node) -> Result<()> {
         // The agent may have ended between the start of the server and that of its scheduler.
         let scheduler_result = event_owners::after_start(node).await;
-        ensure(node).await.and(scheduler_result)
+        apply_defaults(node).await.and(scheduler_result)
     }
 }
 
-/// Runs [`ensure`] and only logs a failure. The server is usable without these defaults, so they
-/// must not fail a start or a restore.
-pub(super) async fn try_to_ensure(node: &Node) {
-    if let Err(e) = ensure(node).await {
+/// Runs [`apply_defaults`] and only logs a failure. The server is usable without these defaults, so
+/// they must not fail a start or a restore.
+pub(super) async fn apply_or_warn(node: &Node) {
+    if let Err(e) = apply_defaults(node).await {
         tracing::warn!(node = node.plan.name, "time zones or hash functions are missing: {e}");
     }
 }
 
 /// Writes only what is missing, and may run at any moment.
-async fn ensure(node: &Node) -> Result<()> {
+async fn apply_defaults(node: &Node) -> Result<()> {
     const ACTION: &str = "installing its hash functions";
     // This runs once for each process of the server, and so also after a crash.
     login_cache::fill(node).await;
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     session
         .run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */")
         .await?;

@@ -80,7 +80,7 @@ pub(super) struct Dialect {
 
 const MARIADB: Dialect = Dialect {
     vendor: Vendor::MariaDb,
-    parameters: crate::parameters::rows,
+    parameters: crate::parameters::parameter_table,
     client: "mariadb",
     dump: ("mariadb-dump", &[]),
     binlog_tool: ("mariadb-binlog", &["--skip-gtid-strict-mode", "--skip-annotate-row-events"]),
@@ -98,7 +98,7 @@ const MARIADB: Dialect = Dialect {
 
 const MYSQL: Dialect = Dialect {
     vendor: Vendor::MySql,
-    parameters: crate::mysql::parameters::rows,
+    parameters: crate::mysql::parameters::parameter_table,
     client: "mysql",
     dump: ("mysqldump", &["--set-gtid-purged=OFF", "--column-statistics=0"]),
     binlog_tool: ("mysqlbinlog", &["--skip-gtids"]),

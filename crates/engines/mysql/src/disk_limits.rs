@@ -4,7 +4,7 @@ use crate::{
     MariaDb,
     binlog::purge::purge,
     config::first_two_values,
-    connect::{CLIENT_IDS, admin},
+    connect::{CLIENT_IDS, admin_session},
     dialect::{Vendor, dialect},
 };
 use async_trait::async_trait;
@@ -70,7 +70,7 @@ impl DiskLimits for MariaDb {
             // MySQL keeps a session's temporary tablespace until the session ends.
             Vendor::MySql => (SORTS_IN_MYSQL, "CONNECTION"),
         };
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let longest = session
             .scalar(
                 ACTION,
@@ -85,7 +85,7 @@ impl DiskLimits for MariaDb {
 /// Sets the limits in the running server. They last until its next start.
 async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
     const ACTION: &str = "setting its limits of disk space";
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     for (name, current) in
         session.rows(ACTION, SHOW_LIMITS).await?.into_iter().filter_map(first_two_values)
     {

@@ -39,12 +39,15 @@ pub(crate) async fn read(
 /// Reads the last GTID from the binary logs. Other server IDs in them are former histories.
 pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<WalEnd>> {
     let mut last_by_server = BTreeMap::new();
-    let gtid_list =
-        end::read(data, &EventTypes { list: GTID_LIST, gtid: GTID }, |server, event| {
+    let gtid_list = end::read_newest_log(
+        data,
+        &EventTypes { list: GTID_LIST, gtid: GTID },
+        |server, event| {
             if event.get(8..).is_some_and(|domain| read_u32(domain) == 0) {
                 last_by_server.insert(u64::from(server), read_u64(event));
             }
-        })?;
+        },
+    )?;
     let earlier = parse_gtid_list(&gtid_list.unwrap_or_default());
     let gtids: Vec<Gtid> = earlier
         .into_iter()

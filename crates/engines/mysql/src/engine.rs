@@ -81,7 +81,7 @@ impl Engine for MariaDb {
     async fn after_start(&self, node: &Node) -> Result<()> {
         event_owners::after_start(node).await?;
         galera::after_start(node).await?;
-        defaults::try_to_ensure(node).await;
+        defaults::apply_or_warn(node).await;
         collations::after_start(node).await
     }
 
@@ -120,7 +120,7 @@ impl Engine for MariaDb {
 #[async_trait]
 impl SettingsManager for MariaDb {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
-        parameters::describe(parameters::rows())
+        parameters::describe(parameters::parameter_table())
     }
 
     fn resource_needs(
@@ -130,13 +130,17 @@ impl SettingsManager for MariaDb {
     ) -> Vec<ResourceNeed> {
         sizing::resource_needs(
             &sizing::MARIADB,
-            &parameters::describe(parameters::rows()),
+            &parameters::describe(parameters::parameter_table()),
             settings,
         )
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
-        sizing::recommended(&sizing::MARIADB, &parameters::describe(parameters::rows()), share)
+        sizing::recommended(
+            &sizing::MARIADB,
+            &parameters::describe(parameters::parameter_table()),
+            share,
+        )
     }
 
     fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {

@@ -5,10 +5,10 @@
 //! second owner, so a node starts with its scheduler off, and first gives up the events of a copy.
 
 use crate::{
-    connect::{Session, admin, literal, peer},
+    connect::{Session, admin_session, literal, peer_session},
     dialect::{Vendor, dialect},
     events,
-    name_list::first_few,
+    name_list::format_first_names,
     names::REPLICATION,
     parameters::ConfigLine,
     role,
@@ -30,11 +30,12 @@ const ENABLED: &str = "ENABLED";
 const DISABLED: &str = "DISABLED";
 
 /// A one-time event that was due long ago needs no owner. Its time is in its own time zone.
-const STATES: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, STATUS FROM information_schema.EVENTS
+const EVENT_STATUSES_QUERY: &str =
+    "SELECT EVENT_SCHEMA, EVENT_NAME, STATUS FROM information_schema.EVENTS
  WHERE EXECUTE_AT IS NULL OR EXECUTE_AT > UTC_TIMESTAMP() - INTERVAL 1 DAY";
 
 /// The status of each event on one node, by the event's name with its database.
-type States = BTreeMap<String, String>;
+type EventStatuses = BTreeMap<String, String>;
 
 /// Returns the query for the events with this status, in the form that [`events::alter_all`] takes.
 fn events_with_status(status: &str) -> String {
@@ -63,7 +64,7 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
         return Ok(());
     }
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     session.run(ACTION, "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;
     if role::is_first_start(&node.paths.data) {
         let replicated = match dialect(node).vendor {
@@ -89,8 +90,8 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
 /// which marks the events there.
 pub(super) async fn take_over(node: &Node, leaving: &ClusterPeer) -> Result<()> {
     const ACTION: &str = "taking over events";
-    let mut owner = peer(node, leaving).await?;
-    let mut session = admin(node).await?;
+    let mut owner = peer_session(node, leaving).await?;
+    let mut session = admin_session(node).await?;
     for (status, change) in [(ENABLED, "ENABLE"), (DISABLED, "DISABLE")] {
         let owned = owner.rows(ACTION, &events_with_status(status)).await?;
         events::alter_all(&mut session, ACTION, owned, change).await?;
@@ -98,8 +99,8 @@ pub(super) async fn take_over(node: &Node, leaving: &ClusterPeer) -> Result<()> 
     Ok(())
 }
 
-async fn read_states(session: &mut Session) -> Result<States> {
-    let rows = session.rows("listing its events", STATES).await?;
+async fn read_states(session: &mut Session) -> Result<EventStatuses> {
+    let rows = session.rows("listing its events", EVENT_STATUSES_QUERY).await?;
     let entries = rows.iter().filter_map(|row| match row.as_slice() {
         [Some(database), Some(name), Some(status)] => {
             Some((format!("{database}.{name}"), status.clone()))
@@ -109,13 +110,13 @@ async fn read_states(session: &mut Session) -> Result<States> {
     Ok(entries.collect())
 }
 
-async fn read_peer_states(node: &Node, other: &ClusterPeer) -> Result<States> {
-    read_states(&mut peer(node, other).await?).await
+async fn read_peer_states(node: &Node, other: &ClusterPeer) -> Result<EventStatuses> {
+    read_states(&mut peer_session(node, other).await?).await
 }
 
 /// Names the events that do not run exactly once. A node outside the cluster cannot write, so its
 /// events count as not running.
-pub(super) async fn warning(
+pub(super) async fn ownership_warning(
     node: &Node,
     session: &mut Session,
     members: &dyn MultiPrimary,
@@ -145,7 +146,7 @@ pub(super) async fn warning(
 }
 
 /// Describes the events that run on several nodes or on none, and says how to fix them.
-fn describe_faults(local: &States, others: &[States]) -> Option<String> {
+fn describe_faults(local: &EventStatuses, others: &[EventStatuses]) -> Option<String> {
     let mut duplicated = vec![];
     let mut orphaned = vec![];
     for (name, status) in local {
@@ -163,10 +164,14 @@ fn describe_faults(local: &States, others: &[States]) -> Option<String> {
     }
     let mut problems = vec![];
     if !duplicated.is_empty() {
-        problems.push(format!("scheduled events run on several nodes: {}", first_few(&duplicated)));
+        problems.push(format!(
+            "scheduled events run on several nodes: {}",
+            format_first_names(&duplicated)
+        ));
     }
     if !orphaned.is_empty() {
-        problems.push(format!("scheduled events run on no node: {}", first_few(&orphaned)));
+        problems
+            .push(format!("scheduled events run on no node: {}", format_first_names(&orphaned)));
     }
     let remedy = "run ALTER EVENT ... ENABLE once for each, or DISABLE if it must not run";
     (!problems.is_empty()).then(|| format!("{}; {remedy}", problems.join("; ")))
@@ -179,7 +184,8 @@ mod tests {
     #[test]
     fn an_event_needs_exactly_one_owner() {
         const REPLICATED: &str = "SLAVESIDE_DISABLED";
-        let with = |status: &str| States::from([("shop.bill".to_string(), status.to_string())]);
+        let with =
+            |status: &str| EventStatuses::from([("shop.bill".to_string(), status.to_string())]);
         for (local, other, fault) in [
             (ENABLED, REPLICATED, None),
             (REPLICATED, ENABLED, None),
@@ -191,6 +197,6 @@ mod tests {
             let first = found.as_deref().and_then(|message| message.split(';').next());
             assert_eq!(first, fault, "{local} {other}");
         }
-        assert_eq!(describe_faults(&with(REPLICATED), &[States::new()]), None);
+        assert_eq!(describe_faults(&with(REPLICATED), &[EventStatuses::new()]), None);
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     MariaDb,
-    connect::{NamedRow, Session, admin, admin_if_running},
+    connect::{NamedRow, Session, admin_session, admin_session_if_running},
     disk_state, events, gtid,
     role::{self, Role},
 };
@@ -27,7 +27,7 @@ pub(super) const APPLY_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 #[async_trait]
 impl FailoverControl for MariaDb {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        current_position(node, &mut admin(node).await?).await
+        current_position(node, &mut admin_session(node).await?).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
@@ -35,7 +35,7 @@ impl FailoverControl for MariaDb {
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if replica_status(&mut session).await?.is_some() {
             let message = format!(
                 "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
@@ -43,7 +43,7 @@ impl FailoverControl for MariaDb {
             );
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
-        refuse_writes(node, &mut session).await?;
+        make_read_only(node, &mut session).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.
         Ok(WritesStopped { position: current_position(node, &mut session).await?, stopped: false })
@@ -52,7 +52,10 @@ impl FailoverControl for MariaDb {
     async fn resume_writes(&self, node: &Node) -> Result<()> {
         match role::is_replica(&node.paths.data) {
             Some(false) => {
-                admin(node).await?.run("resuming writes", "SET GLOBAL read_only = OFF").await
+                admin_session(node)
+                    .await?
+                    .run("resuming writes", "SET GLOBAL read_only = OFF")
+                    .await
             }
             _ => Ok(()),
         }
@@ -65,7 +68,7 @@ impl FailoverControl for MariaDb {
         timeout: Duration,
     ) -> Result<()> {
         let mut wait = Wait::new(timeout, POLL_INTERVAL);
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         loop {
             let executed = session.scalar("reading its position", gtid::SELECT_EXECUTED).await?;
             let missing = gtid::missing_bytes(&executed, wanted);
@@ -94,7 +97,7 @@ impl FailoverControl for MariaDb {
     }
 
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let is_primary = replica_status(&mut session).await?.is_none()
             && role::is_replica(&node.paths.data) == Some(false);
         if is_primary && session.scalar("reading its role", "SELECT @@read_only").await? == "0" {
@@ -103,7 +106,7 @@ impl FailoverControl for MariaDb {
         session.run("stopping replication", "STOP SLAVE IO_THREAD").await?;
         apply_relay_log(node, &mut session).await?;
         session.run("stopping replication", "STOP SLAVE").await?;
-        role::assume(node, &mut session, "becoming primary", &Role::Primary).await?;
+        role::apply_role(node, &mut session, "becoming primary", &Role::Primary).await?;
         events::enable_replicated(&mut session).await
     }
 
@@ -113,12 +116,12 @@ impl FailoverControl for MariaDb {
             port: upstream.port,
             password: &node.plan.accounts.replication,
         };
-        let Some(mut session) = admin_if_running(node).await? else {
+        let Some(mut session) = admin_session_if_running(node).await? else {
             return role::write(node, &node.paths.data, &role).await.map(drop);
         };
-        refuse_writes(node, &mut session).await?;
+        make_read_only(node, &mut session).await?;
         session.run("stopping replication", "STOP SLAVE").await?;
-        role::assume(node, &mut session, "following its primary", &role).await
+        role::apply_role(node, &mut session, "following its primary", &role).await
     }
 }
 
@@ -143,14 +146,14 @@ async fn current_position(node: &Node, session: &mut Session) -> Result<WalPosit
 
 /// Makes the server read-only. Open transactions then fail at commit. If a statement is still
 /// writing after [`LOCK_TIMEOUT`], all client sessions are killed.
-pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<()> {
+pub(super) async fn make_read_only(node: &Node, session: &mut Session) -> Result<()> {
     let refusing = session.run("stopping writes", "SET GLOBAL read_only = ON");
     tokio::pin!(refusing);
     tokio::select! {
         done = &mut refusing => return done,
         () = sleep(LOCK_TIMEOUT) => {}
     }
-    admin(node).await?.end_clients().await?;
+    admin_session(node).await?.kill_clients().await?;
     refusing.await
 }
 

@@ -11,7 +11,7 @@
 use crate::{
     MariaDb,
     config::{self, first_two_values, main_file},
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     event_owners,
     galera_config::provider_library,
     role::{self, Role},
@@ -69,7 +69,7 @@ impl MultiPrimary for MariaDb {
     }
 
     async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
-        storage_engines::sole_rows(node, absent).await
+        storage_engines::describe_unreplicated_rows(node, absent).await
     }
 
     async fn take_over_jobs(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
@@ -77,7 +77,7 @@ impl MultiPrimary for MariaDb {
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let status = wsrep_status(&mut session).await?;
         let field = |key: &str| status.get(key).map(String::as_str).unwrap_or_default();
         let serves = field("wsrep_ready") == "ON" && field("wsrep_cluster_status") == "Primary";

@@ -2,7 +2,7 @@
 //! database prevents a grant on all databases (`%`) from applying there.
 
 use crate::{
-    connect::{Session, admin, ident, literal},
+    connect::{Session, admin_session, ident, literal},
     dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{
@@ -102,7 +102,7 @@ pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result
                  WHERE g.USER = u.User AND g.HOST = u.Host AND g.PRIV = 'FLUSH_TABLES'
              )"
     );
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     if session.scalar(&action, &outdated).await? == "0" {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     MariaDb, MySql,
-    connect::{Session, admin, by_name},
+    connect::{Session, admin_session, to_named_row},
     damage,
     dialect::{Vendor, dialect},
     event_owners, sequences, storage_engines, transactions, workload,
@@ -27,7 +27,7 @@ pub(super) async fn connection_limit(
     node: &Node,
     session: &mut Session,
 ) -> sqlx::Result<Option<NodeLimit>> {
-    let row = session.try_rows(CONNECTIONS).await?.first().map(by_name).unwrap_or_default();
+    let row = session.try_rows(CONNECTIONS).await?.first().map(to_named_row).unwrap_or_default();
     let number = |name: &str| row.get(name)?.parse::<u64>().ok();
     let cluster = &node.plan.cluster_name;
     let activity = ActionKind::ShowActivity.on(cluster).with_args("--idle");
@@ -46,21 +46,23 @@ pub(super) async fn connection_limit(
 #[async_trait]
 impl HealthChecks for MariaDb {
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport> {
-        let damage = damage::recent(node, now).await?;
-        let mut session = admin(node).await?;
+        let damage = damage::find_recent_corruption(node, now).await?;
+        let mut session = admin_session(node).await?;
         let mut report = HealthReport {
             limits: vec![],
             damage,
-            prepared: transactions::prepared(&mut session, node).await?,
-            longest_transaction: transactions::longest(&mut session).await?,
+            prepared: transactions::list_prepared(&mut session, node).await?,
+            longest_transaction: transactions::longest_transaction(&mut session).await?,
             longest_lock_wait: transactions::longest_lock_wait(&mut session).await?,
-            warnings: Vec::from_iter(storage_engines::warning(node, &mut session).await?),
+            warnings: Vec::from_iter(
+                storage_engines::unreplicated_tables_warning(node, &mut session).await?,
+            ),
         };
         let members: &dyn MultiPrimary = match dialect(node).vendor {
             Vendor::MariaDb => &MariaDb,
             Vendor::MySql => &MySql,
         };
-        report.warnings.extend(event_owners::warning(node, &mut session, members).await?);
+        report.warnings.extend(event_owners::ownership_warning(node, &mut session, members).await?);
         if report.has_slow_session() {
             report.add_lock_holders(&workload::lock_waits(node, &mut session).await?);
         }
@@ -68,8 +70,8 @@ impl HealthChecks for MariaDb {
     }
 
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {
-        let mut session = admin(node).await?;
-        transactions::prepared(&mut session, node).await
+        let mut session = admin_session(node).await?;
+        transactions::list_prepared(&mut session, node).await
     }
 
     async fn fullest_sequence(
@@ -77,6 +79,6 @@ impl HealthChecks for MariaDb {
         node: &Node,
         cache: &mut SequenceCache,
     ) -> Result<Option<NodeLimit>> {
-        sequences::fullest(node, cache).await
+        sequences::nearest_to_maximum(node, cache).await
     }
 }

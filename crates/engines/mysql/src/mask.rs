@@ -18,10 +18,10 @@ use std::collections::BTreeSet;
 
 /// Rolls back prepared transactions, whose rows would appear when somebody commits them.
 pub(super) async fn before_script(node: &Node) -> Result<()> {
-    let mut session = connect::admin(node).await?.with_long_timeout();
+    let mut session = connect::admin_session(node).await?.with_long_timeout();
     // The list has a limit, so it is read until it is empty.
     loop {
-        let prepared = transactions::prepared(&mut session, node).await?;
+        let prepared = transactions::list_prepared(&mut session, node).await?;
         if prepared.is_empty() {
             return Ok(());
         }
@@ -38,9 +38,9 @@ pub(super) async fn after_script(
     masked: &BTreeSet<String>,
     keep: &[String],
 ) -> Result<Vec<String>> {
-    let mut session = connect::admin(node).await?.with_long_timeout();
+    let mut session = connect::admin_session(node).await?.with_long_timeout();
     // MySQL detaches a prepared transaction from its session, so the script's `COMMIT` succeeds.
-    if !transactions::prepared(&mut session, node).await?.is_empty() {
+    if !transactions::list_prepared(&mut session, node).await?.is_empty() {
         let message = "the script left an XA transaction prepared, so the copied data is not used; \
                         end it with XA COMMIT";
         return Err(Error::failed(ErrorCode::ScriptFailed, message).with_field("script"));

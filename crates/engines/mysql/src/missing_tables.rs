@@ -1,7 +1,7 @@
 //! Fails a backup that lacks a MyISAM or Aria table which existed before it began. `mariadb-backup`
 //! can silently skip such a table if it is renamed during the backup.
 
-use crate::connect::{admin, literal};
+use crate::connect::{admin_session, literal};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode};
 use std::collections::BTreeSet;
@@ -25,13 +25,13 @@ WHERE ENGINE IN ('MyISAM', 'Aria')
 
 /// Fails if a table from before `started_at`, by the server's clock, is not in `captured`. Call it
 /// right after the tool has ended, because a table that is renamed later would seem lost.
-pub(super) async fn ensure_none_lost(
+pub(super) async fn require_none_lost(
     node: &Node,
     captured: &BTreeSet<String>,
     started_at: &str,
 ) -> Result<()> {
     const ACTION: &str = "looking for renamed tables";
-    let mut session = admin(node).await?.with_long_timeout();
+    let mut session = admin_session(node).await?.with_long_timeout();
     let mut lost = vec![];
     for row in session.rows(ACTION, TABLES).await? {
         let [Some(database), Some(name), Some(path)] = row.as_slice() else { continue };

@@ -30,18 +30,18 @@ pub(crate) async fn pending_settings(
     Ok(wanted.iter().filter_map(|setting| setting.pending_change(&current)).collect())
 }
 
-/// Builds the observation. `replica_status` is the row of `SHOW SLAVE STATUS`, and `is_idle` means
-/// that the node is a replica whose replication has not started.
+/// Builds the observation. `replica_status` is the row of `SHOW SLAVE STATUS`, and
+/// `is_unstarted_replica` means that the node is a replica whose replication has not started.
 pub(super) fn observe(
     server_status: &NamedRow,
     replica_status: Option<&NamedRow>,
-    is_idle: bool,
+    is_unstarted_replica: bool,
     now: Time,
 ) -> NodeObservation {
     let field = |key: &str| server_status.get(key).map(String::as_str).unwrap_or_default();
     let mut observed = NodeObservation {
         state: EngineState::Ready,
-        role: Some(if replica_status.is_some() || is_idle {
+        role: Some(if replica_status.is_some() || is_unstarted_replica {
             NodeRole::Replica
         } else {
             NodeRole::Primary
@@ -55,7 +55,7 @@ pub(super) fn observe(
         detail: None,
         ..NodeObservation::unknown(now, "")
     };
-    if is_idle {
+    if is_unstarted_replica {
         observed.link_up = Some(false);
         observed.detail = Some("this replica does not replicate".into());
     }

@@ -1,5 +1,8 @@
 //! The parameters that users can set, with types and limits. None of them names files, loads code,
 //! opens the network or disables the binary log that replicas need.
+//!
+//! A `Row` has a parameter's name, kind and default, whether a change needs a restart, and its
+//! description.
 
 use crate::text_settings::{self, SQL_MODE, TIME_ZONE};
 use mainstay_drivers::Result;
@@ -11,6 +14,10 @@ use mainstay_model::{
     error::sanitize,
 };
 use std::collections::BTreeMap;
+
+/// Whether a change of a parameter takes effect only after a restart.
+pub(super) const NEEDS_RESTART: bool = true;
+pub(super) const NO_RESTART: bool = false;
 
 pub(super) const KB: u64 = 1 << 10;
 pub(super) const MB: u64 = 1 << 20;
@@ -33,7 +40,7 @@ pub(super) fn sql_mode(default: &'static str) -> Row {
         SQL_MODE,
         ParameterKind::Text { form: None },
         default,
-        false,
+        NO_RESTART,
         "SQL modes of new sessions, separated by commas; empty for none",
     )
 }
@@ -43,18 +50,18 @@ pub(super) fn time_zone() -> Row {
         TIME_ZONE,
         ParameterKind::Text { form: None },
         "SYSTEM",
-        false,
+        NO_RESTART,
         "Time zone of new sessions, such as Europe/Berlin or +02:00; SYSTEM is UTC",
     )
 }
 
 pub(super) fn binary_log_expiry() -> Row {
     let purpose = "Seconds for which binary logs are kept, as far as the disk has room; a replica that is away for longer must be rebuilt";
-    Row("binlog_expire_logs_seconds", seconds(60, 8_553_600), "259200", false, purpose)
+    Row("binlog_expire_logs_seconds", seconds(60, 8_553_600), "259200", NO_RESTART, purpose)
 }
 
 /// Returns MariaDB's parameters.
-pub(super) fn rows() -> Vec<Row> {
+pub(super) fn parameter_table() -> Vec<Row> {
     [memory(), sessions(), monitoring(), text_and_search()].into_iter().flatten().collect()
 }
 
@@ -64,50 +71,56 @@ fn memory() -> Vec<Row> {
             "innodb_buffer_pool_size",
             bytes(64 * MB, 16 << 40),
             "128MB",
-            true,
+            NEEDS_RESTART,
             "Memory for cached tables and indexes",
         ),
         Row(
             "innodb_log_file_size",
             bytes(16 * MB, 512 * GB),
             "96MB",
-            true,
+            NEEDS_RESTART,
             "Size of the redo log; larger means fewer checkpoints",
         ),
         Row(
             "tmp_table_size",
             bytes(MB, 64 * GB),
             "16MB",
-            false,
+            NO_RESTART,
             "Largest temporary table in memory; larger ones go to disk",
         ),
         Row(
             "max_heap_table_size",
             bytes(MB, 64 * GB),
             "16MB",
-            false,
+            NO_RESTART,
             "Maximum size of MEMORY tables",
         ),
         Row(
             "sort_buffer_size",
             bytes(64 * KB, GB),
             "2MB",
-            false,
+            NO_RESTART,
             "Memory for one sort of one session",
         ),
         Row(
             "join_buffer_size",
             bytes(16 * KB, GB),
             "256kB",
-            false,
+            NO_RESTART,
             "Memory for one join without an index",
         ),
-        Row("max_allowed_packet", bytes(MB, GB), "16MB", false, "Largest statement, row or value"),
+        Row(
+            "max_allowed_packet",
+            bytes(MB, GB),
+            "16MB",
+            NO_RESTART,
+            "Largest statement, row or value",
+        ),
         Row(
             "innodb_io_capacity",
             count(100, 2000),
             "200",
-            false,
+            NO_RESTART,
             "Number of disk operations per second for background work",
         ),
         binary_log_expiry(),
@@ -120,73 +133,73 @@ fn sessions() -> Vec<Row> {
             "max_connections",
             count(10, 100_000),
             "151",
-            false,
+            NO_RESTART,
             "Maximum number of client connections",
         ),
         Row(
             "wait_timeout",
             seconds(1, YEAR),
             "28800",
-            false,
+            NO_RESTART,
             "Seconds after which idle clients are disconnected",
         ),
         Row(
             "interactive_timeout",
             seconds(1, YEAR),
             "28800",
-            false,
+            NO_RESTART,
             "The same for interactive clients, such as the mariadb command",
         ),
         Row(
             "idle_transaction_timeout",
             seconds(0, YEAR),
             "0",
-            false,
+            NO_RESTART,
             "Seconds after which idle transactions are ended; 0 turns it off",
         ),
         Row(
             "net_read_timeout",
             seconds(1, YEAR),
             "30",
-            false,
+            NO_RESTART,
             "Seconds to wait for more data from a client",
         ),
         Row(
             "net_write_timeout",
             seconds(1, YEAR),
             "60",
-            false,
+            NO_RESTART,
             "Seconds to wait for a client to take data",
         ),
         Row(
             "innodb_lock_wait_timeout",
             seconds(0, 100_000_000),
             "50",
-            false,
+            NO_RESTART,
             "Seconds to wait for a row lock",
         ),
         Row(
             "lock_wait_timeout",
             seconds(0, YEAR),
             "86400",
-            false,
+            NO_RESTART,
             "Seconds to wait for a table lock",
         ),
         Row(
             "max_statement_time",
             ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
             "0",
-            false,
+            NO_RESTART,
             "Seconds after which statements are cancelled; 0 turns it off",
         ),
         Row(
             "max_prepared_stmt_count",
             count(0, 4_294_967_295),
             "16382",
-            false,
+            NO_RESTART,
             "Maximum number of prepared statements of all clients",
         ),
-        Row("event_scheduler", ON_OFF, "off", false, "Run scheduled events"),
+        Row("event_scheduler", ON_OFF, "off", NO_RESTART, "Run scheduled events"),
         sql_mode(
             "STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION",
         ),
@@ -196,27 +209,27 @@ fn sessions() -> Vec<Row> {
 
 fn monitoring() -> Vec<Row> {
     vec![
-        Row("slow_query_log", ON_OFF, "off", false, "Log slow statements"),
+        Row("slow_query_log", ON_OFF, "off", NO_RESTART, "Log slow statements"),
         Row(
             "long_query_time",
             ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
             "10",
-            false,
+            NO_RESTART,
             "Seconds after which a statement is slow",
         ),
         Row(
             "log_queries_not_using_indexes",
             ON_OFF,
             "off",
-            false,
+            NO_RESTART,
             "Log statements that use no index, too",
         ),
-        Row("innodb_print_all_deadlocks", ON_OFF, "off", false, "Log all deadlocks"),
+        Row("innodb_print_all_deadlocks", ON_OFF, "off", NO_RESTART, "Log all deadlocks"),
         Row(
             "performance_schema",
             ON_OFF,
             "off",
-            true,
+            NEEDS_RESTART,
             "Collect statistics of statements, waits and locks (takes memory)",
         ),
     ]
@@ -228,21 +241,21 @@ fn text_and_search() -> Vec<Row> {
             "group_concat_max_len",
             count(4, 4_294_967_295),
             "1048576",
-            false,
+            NO_RESTART,
             "Longest result of GROUP_CONCAT, in bytes",
         ),
         Row(
             "innodb_ft_min_token_size",
             count(0, 16),
             "3",
-            true,
+            NEEDS_RESTART,
             "Shortest word in full-text indexes of InnoDB",
         ),
         Row(
             "ft_min_word_len",
             count(1, 84),
             "4",
-            true,
+            NEEDS_RESTART,
             "Shortest word in full-text indexes of other tables",
         ),
     ]
@@ -354,7 +367,9 @@ fn to_server_value(name: &str, kind: &ParameterKind, value: &str) -> Option<Stri
         ParameterKind::Decimal { .. } => {
             value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}"))
         }
-        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => text_settings::to_server_value(name, value),
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => {
+            text_settings::to_server_value(name, value)
+        }
         ParameterKind::Duration { .. } => None,
     }
 }
@@ -373,7 +388,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_harmless_and_defaults_are_values() {
-        for rows in [rows, mysql::parameters::rows] {
+        for rows in [parameter_table, mysql::parameters::parameter_table] {
             let all = describe(rows());
             let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
             assert_eq!(names.len(), all.len());
@@ -403,9 +418,12 @@ mod tests {
             ("datadir", "/etc"),
             ("max_connections", "10\nread_only=0"),
         ]);
-        assert_eq!(chosen_lines(rows(), &given), [("sort_buffer_size", (4 * MB).to_string())]);
         assert_eq!(
-            wanted_settings(rows(), &settings(&[("wait_timeout", "soon")]))
+            chosen_lines(parameter_table(), &given),
+            [("sort_buffer_size", (4 * MB).to_string())]
+        );
+        assert_eq!(
+            wanted_settings(parameter_table(), &settings(&[("wait_timeout", "soon")]))
                 .err()
                 .and_then(|e| e.field)
                 .as_deref(),

@@ -2,7 +2,8 @@
 
 use crate::{
     connect::{
-        Session, TOO_MANY_CONNECTIONS, by_name, error_message, is_timeout, server_error, try_admin,
+        Session, TOO_MANY_CONNECTIONS, error_message, is_timeout, server_error, to_named_row,
+        try_admin_session,
     },
     dialect::{Vendor, dialect},
     health, mysql,
@@ -34,7 +35,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
 }
 
 async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
-    let mut session = match try_admin(node).await {
+    let mut session = match try_admin_session(node).await {
         Ok(session) => session,
         // The server listens but does not answer, so it hangs and its state is unknown.
         Err(e) if is_timeout(&e) || is_backlog_full(&e) => {
@@ -88,17 +89,18 @@ pub(crate) async fn observe_replication(
         return mysql::probe::observe_replication(node, session, now).await;
     }
     let server_status =
-        session.try_rows(SERVER_STATUS).await?.first().map(by_name).unwrap_or_default();
-    let replica_status = session.try_rows("SHOW SLAVE STATUS").await?.first().map(by_name);
+        session.try_rows(SERVER_STATUS).await?.first().map(to_named_row).unwrap_or_default();
+    let replica_status = session.try_rows("SHOW SLAVE STATUS").await?.first().map(to_named_row);
     let replica_hosts = session.try_rows("SHOW SLAVE HOSTS").await?;
-    let replicas = replica_hosts.iter().filter_map(|row| by_name(row).remove("Host")).collect();
+    let replicas =
+        replica_hosts.iter().filter_map(|row| to_named_row(row).remove("Host")).collect();
     // The role file says replica, but replication could not start.
-    let is_idle = node.exposure == Exposure::Served
+    let is_unstarted_replica = node.exposure == Exposure::Served
         && replica_status.is_none()
         && role::is_replica(&node.paths.data) == Some(true);
     let mut observed = NodeObservation {
         replicas,
-        ..observe(&server_status, replica_status.as_ref(), is_idle, now)
+        ..observe(&server_status, replica_status.as_ref(), is_unstarted_replica, now)
     };
     if node.exposure == Exposure::Served {
         observed.pending_settings = pending_settings(node, session).await?;
@@ -112,7 +114,7 @@ async fn observe_process(node: &Node, now: Time, reason: &str) -> NodeObservatio
     observe_by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {reason}")),
-        node.plan.peers.is_none().then(|| role::file(&node.paths.data)),
+        node.plan.peers.is_none().then(|| role::role_file_path(&node.paths.data)),
     )
     .await
 }

@@ -4,7 +4,7 @@
 
 use crate::{
     MariaDb,
-    connect::{admin, ident, peer},
+    connect::{admin_session, ident, peer_session},
     damage, gtid, restore_checks,
     role::{self, Role},
 };
@@ -34,8 +34,10 @@ impl Rewinder for MariaDb {
         _: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
         let end = primary_wal_end(self.read_disk_state(old).await?)?.position;
-        let executed =
-            peer(old, upstream).await?.scalar("comparing histories", gtid::SELECT_EXECUTED).await?;
+        let executed = peer_session(old, upstream)
+            .await?
+            .scalar("comparing histories", gtid::SELECT_EXECUTED)
+            .await?;
         let positions = gtid::parse(&executed).into_iter().map(gtid::Gtid::position);
         let replicated = positions
             .filter(|position| position.history == end.history)
@@ -89,7 +91,7 @@ pub(crate) fn require_same_end(
 /// Makes the server read all tables and indexes, and fails if one is damaged or is not InnoDB.
 pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
     const ACTION: &str = "checking its tables";
-    let mut session = admin(node).await?.with_long_timeout();
+    let mut session = admin_session(node).await?.with_long_timeout();
     for row in session.rows(ACTION, USER_TABLES).await? {
         let [Some(database), Some(name), engine] = row.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));
@@ -110,7 +112,7 @@ pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
         .into_iter()
         .find(|check| check.failed())
         .map(|check| check.detail);
-    let logged = damage::recent(node, jiff::Timestamp::now().into()).await?;
+    let logged = damage::find_recent_corruption(node, jiff::Timestamp::now().into()).await?;
     failed.or(logged).map_or(Ok(()), |location| {
         Err(Error::integrity(format!("its data is damaged: {location}")))
     })

@@ -4,7 +4,7 @@
 use crate::{
     MariaDb,
     accounts::bootstrap_statements,
-    connect::peer,
+    connect::peer_session,
     gtid::{self, Gtid},
     names::REPLICATION,
     role::{self, Role},
@@ -79,7 +79,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
 
 /// Whether the data directory is complete. Its role file is written last.
 fn is_complete(data: &Path) -> bool {
-    files::is_file(role::file(data))
+    files::is_file(role::role_file_path(data))
 }
 
 /// Makes the node a replica of `upstream`, from a new copy unless it already has a replica's data.
@@ -132,8 +132,10 @@ impl ReplicaSeeding for MariaDb {
 /// Copies the primary's data into `staging`. `mariadb-backup` reads the primary's files directly,
 /// so both nodes must be on one host.
 async fn copy_primary(node: &Node, upstream: &ClusterPeer, staging: &Path) -> Result<()> {
-    let source =
-        peer(node, upstream).await?.scalar("looking for its data", "SELECT @@datadir").await?;
+    let source = peer_session(node, upstream)
+        .await?
+        .scalar("looking for its data", "SELECT @@datadir")
+        .await?;
     if !files::is_dir(Path::new(&source).join("mysql")) {
         let show = ActionKind::ShowCluster.on(&node.plan.cluster_name).without_names();
         let message = format!(

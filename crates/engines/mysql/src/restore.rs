@@ -4,7 +4,7 @@ use crate::{
     MariaDb,
     capture::{LAST_FILE_NAMES, STREAM_FILE, capture},
     config::isolated_files,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     counts, defaults, events,
     names::{ADMIN, USER},
     replicate::{BACKUP_INFO_FILES, prepare_copy},
@@ -58,8 +58,8 @@ impl Backups for MariaDb {
 
     async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
-        defaults::try_to_ensure(node).await;
-        let mut session = admin(node).await?.with_long_timeout();
+        defaults::apply_or_warn(node).await;
+        let mut session = admin_session(node).await?.with_long_timeout();
         // The data may have the replication position of an earlier primary.
         session.run("forgetting replication", "DELETE FROM mysql.gtid_slave_pos").await?;
         events::enable_replicated(&mut session).await?;
@@ -69,7 +69,7 @@ impl Backups for MariaDb {
         ])
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         check_all_tables(node).await
     }
 
@@ -208,7 +208,7 @@ pub(super) async fn check_table_counts(
     session: &mut Session,
     metadata: &BackupMetadata,
 ) -> Result<Check> {
-    let counted = counts::tables(session).await?;
+    let counted = counts::count_tables(session).await?;
     let differs = |(name, wanted): (&String, &u64)| {
         let found = counted.get(name).copied().unwrap_or(0);
         (found != *wanted).then(|| format!("{name}: {wanted} in the backup, {found} now"))

@@ -1,7 +1,7 @@
 //! Checks for restore tests: `CHECK TABLE` and a row count of each table, and signs of corruption
 //! in the server's log.
 
-use crate::connect::{admin, ident};
+use crate::connect::{admin_session, ident};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::Check;
 
@@ -15,7 +15,7 @@ ORDER BY TABLE_SCHEMA, TABLE_NAME";
 /// Runs `CHECK TABLE` on each table and counts its rows, which reads them.
 pub(super) async fn check_all_tables(node: &Node) -> Result<Vec<Check>> {
     const ACTION: &str = "checking its tables";
-    let mut session = admin(node).await?.with_long_timeout();
+    let mut session = admin_session(node).await?.with_long_timeout();
     let mut tables = 0u64;
     let mut rows = 0u64;
     let mut problems = vec![];

@@ -32,7 +32,7 @@ pub(super) enum Role<'a> {
 }
 
 /// The path of the role file in a data directory.
-pub(super) fn file(data: &Path) -> PathBuf {
+pub(super) fn role_file_path(data: &Path) -> PathBuf {
     data.join("mainstay-role.sql")
 }
 
@@ -91,12 +91,12 @@ pub(super) async fn write(node: &Node, data: &Path, role: &Role<'_>) -> Result<V
 }
 
 pub(super) async fn write_text(node: &Node, data: &Path, text: String) -> Result<()> {
-    let spec = FileSpec { path: file(data), content: text.into_bytes(), mode: 0o600 };
+    let spec = FileSpec { path: role_file_path(data), content: text.into_bytes(), mode: 0o600 };
     node.put_files(vec![spec]).await
 }
 
 pub(super) async fn read(data: &Path) -> Result<String> {
-    let path = file(data);
+    let path = role_file_path(data);
     unblocked::read_to_string(&path)
         .await
         .map_err(|e| Error::from(e).context(format!("reading {}", path.display())))
@@ -105,7 +105,7 @@ pub(super) async fn read(data: &Path) -> Result<String> {
 /// Writes the role file and applies the role to the running server. If the server refuses to become
 /// a primary, the old file is put back. A replica's file always stays, so that the node never
 /// starts writable again.
-pub(super) async fn assume(
+pub(super) async fn apply_role(
     node: &Node,
     session: &mut Session,
     action: &str,
@@ -128,7 +128,7 @@ async fn run_statements(session: &mut Session, action: &str, statements: &[Strin
     for statement in statements {
         if statement == ACCEPT_WRITES {
             wait_for_logins(session).await?;
-            session.end_clients().await?;
+            session.kill_clients().await?;
         }
         session.run(action, statement).await?;
     }
@@ -154,18 +154,19 @@ async fn wait_for_logins(session: &mut Session) -> Result<()> {
 
 /// Whether the role file has this replication password.
 pub(super) fn has_password(data: &Path, password: &Secret) -> bool {
-    files::read_to_string(file(data)).is_ok_and(|text| text.contains(&literal(password.reveal())))
+    files::read_to_string(role_file_path(data))
+        .is_ok_and(|text| text.contains(&literal(password.reveal())))
 }
 
 /// Whether the role file is a replica's. `None` if it cannot be read.
 pub(super) fn is_replica(data: &Path) -> Option<bool> {
-    files::read_to_string(file(data)).ok().map(|text| text.starts_with(REPLICA_MARKER))
+    files::read_to_string(role_file_path(data)).ok().map(|text| text.starts_with(REPLICA_MARKER))
 }
 
 /// Whether the data is new or copied from another node, and its first start is not complete.
 /// Galera's state transfer deletes the file, and MySQL's file says so.
 pub(super) fn is_first_start(data: &Path) -> bool {
-    match files::read_to_string(file(data)) {
+    match files::read_to_string(role_file_path(data)) {
         Ok(text) => text.contains(FIRST_START_MARKER),
         Err(e) => e.kind() == std::io::ErrorKind::NotFound,
     }

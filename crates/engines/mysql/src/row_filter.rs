@@ -59,11 +59,11 @@ fn number_literal(column: &Column, value: &str) -> Result<String> {
     if is_boolean || value.parse::<f64>().is_ok_and(f64::is_finite) {
         Ok(value.into())
     } else {
-        Err(wrong_type(column, value, "a number"))
+        Err(wrong_type_error(column, value, "a number"))
     }
 }
 
-fn wrong_type(column: &Column, value: &str, expected: &str) -> Error {
+fn wrong_type_error(column: &Column, value: &str, expected: &str) -> Error {
     if value.trim().is_empty() {
         return needs_value(&column.name);
     }
@@ -74,7 +74,7 @@ fn wrong_type(column: &Column, value: &str, expected: &str) -> Error {
 }
 
 /// Refuses dates and times that the server cannot read.
-pub(crate) async fn check_times(
+pub(crate) async fn validate_times(
     session: &mut Session,
     filter: &[RowCondition],
     columns: &[Column],
@@ -91,7 +91,7 @@ pub(crate) async fn check_times(
         };
         let cast = format!("SELECT CAST({} AS {kind}) IS NULL", literal(value));
         if session.scalar("checking the filter", &cast).await? != "0" {
-            return Err(wrong_type(column, value, expected));
+            return Err(wrong_type_error(column, value, expected));
         }
     }
     Ok(())

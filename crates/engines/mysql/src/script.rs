@@ -48,7 +48,7 @@ impl ScriptRunner for MariaDb {
 /// an error anyway.
 async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, BTreeSet<String>)> {
     let mut session =
-        connect::user(node, &session_settings(node, masking)?).await?.with_long_timeout();
+        connect::user_session(node, &session_settings(node, masking)?).await?.with_long_timeout();
     let default_database = node.plan.accounts.user.database.clone().unwrap_or_default();
     if !default_database.is_empty() {
         session.run("opening its database", &format!("USE {}", ident(&default_database))).await?;
@@ -106,7 +106,7 @@ fn split(script: &str, backslash_escapes: bool) -> Result<VecDeque<Statement>> {
         }
         // The last statement may lack its delimiter.
         let delimiter = String::from_utf8_lossy(&splitter.delimiter).into_owned();
-        for text in splitter.line(line.unwrap_or(&delimiter)) {
+        for text in splitter.push_console_line(line.unwrap_or(&delimiter)) {
             let code = without_comments(&text).join(";");
             statements.push_back(Statement::new(first_line, text, &code));
             first_line = number;

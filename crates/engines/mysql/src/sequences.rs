@@ -30,7 +30,10 @@ const ACTIVITY_IN_MYSQL: &str = "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT
 
 /// Returns the counter that is nearest to its maximum. Reading a counter opens its table, so only
 /// the tables that are due according to `cache` are read.
-pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
+pub(super) async fn nearest_to_maximum(
+    node: &Node,
+    cache: &mut SequenceCache,
+) -> Result<Option<NodeLimit>> {
     let mut session = statistics_session(node).await?.with_long_timeout();
     let is_mariadb = matches!(dialect(node).vendor, Vendor::MariaDb);
     if !is_mariadb && session.scalar(ACTION, "SELECT @@performance_schema").await? != "1" {

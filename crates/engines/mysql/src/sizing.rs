@@ -89,13 +89,13 @@ pub(super) fn memory_to_prepare(settings: &BTreeMap<String, String>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::parameters::{describe, rows},
+        super::parameters::{describe, parameter_table},
         *,
     };
 
     #[test]
     fn a_server_leaves_room_for_others() {
-        let all = describe(rows());
+        let all = describe(parameter_table());
         let chosen = recommended(
             &MARIADB,
             &all,

@@ -90,13 +90,13 @@ impl Splitter {
 
     /// Takes the last statement of a dump, which lacks its delimiter. `None` if a quote or a
     /// comment is still open.
-    pub fn rest(&mut self) -> Option<Vec<u8>> {
+    pub fn take_unterminated(&mut self) -> Option<Vec<u8>> {
         (self.state == LexerState::Plain).then(|| std::mem::take(&mut self.statement))
     }
 
     /// Reads one line of the console, and returns the statements that it completes. It refuses
     /// nothing, because the server reports each mistake at once.
-    pub fn line(&mut self, line: &str) -> Vec<String> {
+    pub fn push_console_line(&mut self, line: &str) -> Vec<String> {
         let mut words = line.split_whitespace();
         if !self.is_unfinished()
             && words.next().is_some_and(|word| word.eq_ignore_ascii_case("delimiter"))
@@ -132,10 +132,10 @@ impl Splitter {
         statements
     }
 
-    /// Reads the next span like [`Splitter::span`], except that no statement ends between `/*!` and
-    /// `*/`.
+    /// Reads the next span like [`Splitter::next_span`], except that no statement ends between
+    /// `/*!` and `*/`.
     fn console_span(&mut self, rest: &[u8]) -> (Span, usize) {
-        match (self.span(rest), rest) {
+        match (self.next_span(rest), rest) {
             ((Span::Plain, _), [b'/', b'*', ..]) => {
                 self.open_comment();
                 (Span::Plain, 2)
@@ -146,7 +146,7 @@ impl Splitter {
 
     /// Reads the next span from the rest of a line, which is not empty and has no line end. Returns
     /// its kind and its length.
-    pub fn span(&mut self, rest: &[u8]) -> (Span, usize) {
+    pub fn next_span(&mut self, rest: &[u8]) -> (Span, usize) {
         match (self.state, rest) {
             (LexerState::Comment, _) => (Span::Comment, self.comment_length(rest)),
             (LexerState::Quote(quote), _) => (Span::Quoted, self.quoted_length(quote, rest)),
@@ -200,7 +200,7 @@ pub(crate) fn without_comments(text: &str) -> Vec<String> {
     for line in text.lines() {
         let mut rest = line.as_bytes();
         while !rest.is_empty() {
-            let (span, length) = splitter.span(rest);
+            let (span, length) = splitter.next_span(rest);
             match span {
                 Span::Delimiter => statements.push(splitter.take()),
                 Span::Comment | Span::LineComment => splitter.append(b" "),
@@ -225,7 +225,7 @@ mod tests {
 
     fn split(text: &str) -> (Vec<String>, bool) {
         let mut splitter = Splitter::default();
-        let whole = text.lines().flat_map(|line| splitter.line(line)).collect();
+        let whole = text.lines().flat_map(|line| splitter.push_console_line(line)).collect();
         (whole, splitter.is_unfinished())
     }
 

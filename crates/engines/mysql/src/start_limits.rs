@@ -2,7 +2,7 @@
 //! in its configuration file.
 
 use crate::{
-    connect::{Session, by_name},
+    connect::{Session, to_named_row},
     dialect::{Vendor, dialect},
     parameters::ConfigLine,
 };
@@ -35,7 +35,7 @@ pub(super) async fn lacks_relay_limit(node: &Node, session: &mut Session) -> sql
     if node.exposure != Exposure::Served || node.plan.peers.is_some() {
         return Ok(false);
     }
-    let row = session.try_rows(LIMIT).await?.first().map(by_name).unwrap_or_default();
+    let row = session.try_rows(LIMIT).await?.first().map(to_named_row).unwrap_or_default();
     let is_unlimited = row.get("relay_bytes").is_some_and(|bytes| bytes == "0");
     Ok(is_unlimited && lines(node).iter().any(|(name, _)| *name == RELAY_LIMIT))
 }

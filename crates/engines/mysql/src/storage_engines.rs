@@ -6,9 +6,9 @@
 //! `disabled_storage_engines` leaves its group when a node without that setting creates one.
 
 use crate::{
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     dialect::{Vendor, dialect},
-    name_list::first_few,
+    name_list::format_first_names,
 };
 use mainstay_drivers::{
     Result,
@@ -45,18 +45,21 @@ async fn unreplicated_tables(
 
 /// Describes the rows that only `leaving` has. If that is another node, `node` knows its tables but
 /// not their rows, so any such table is an error.
-pub(super) async fn sole_rows(node: &Node, leaving: &ClusterPeer) -> Result<Option<String>> {
+pub(super) async fn describe_unreplicated_rows(
+    node: &Node,
+    leaving: &ClusterPeer,
+) -> Result<Option<String>> {
     // A MEMORY table is emptied at each stop anyway. Only MyISAM and Aria count their rows exactly.
     const PERSISTENT: &str = "ENGINE <> 'MEMORY'";
     const WITH_ROWS: &str =
         "ENGINE <> 'MEMORY' AND NOT (ENGINE IN ('MyISAM', 'Aria') AND TABLE_ROWS <=> 0)";
     let is_local = leaving.name == node.plan.name;
     let filter = if is_local { WITH_ROWS } else { PERSISTENT };
-    let tables = unreplicated_tables(node, &mut admin(node).await?, filter).await?;
+    let tables = unreplicated_tables(node, &mut admin_session(node).await?, filter).await?;
     if tables.is_empty() {
         return Ok(None);
     }
-    let rows = format!("rows of {}, which are not replicated", first_few(&tables));
+    let rows = format!("rows of {}, which are not replicated", format_first_names(&tables));
     if is_local {
         return Ok(Some(rows));
     }
@@ -64,7 +67,10 @@ pub(super) async fn sole_rows(node: &Node, leaving: &ClusterPeer) -> Result<Opti
 }
 
 /// Names the tables whose rows a multi-primary cluster does not replicate.
-pub(super) async fn warning(node: &Node, session: &mut Session) -> Result<Option<EngineWarning>> {
+pub(super) async fn unreplicated_tables_warning(
+    node: &Node,
+    session: &mut Session,
+) -> Result<Option<EngineWarning>> {
     if node.plan.peers.is_none() {
         return Ok(None);
     }
@@ -72,7 +78,7 @@ pub(super) async fn warning(node: &Node, session: &mut Session) -> Result<Option
     if tables.is_empty() {
         return Ok(None);
     }
-    let tables = first_few(&tables);
+    let tables = format_first_names(&tables);
     let message = match dialect(node).vendor {
         // `ALTER TABLE` would convert different rows on each node.
         Vendor::MariaDb => format!(

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeSet;
 
+/// The offsets of the fields in a chunk's header.
+const TYPE_AT: usize = 9;
+const PATH_LENGTH_AT: usize = 10;
+
 pub(super) const MAGIC: &[u8] = b"XBSTCK01";
 /// The length of a chunk's header: magic number, flags, type, and the length of the path.
 const HEADER_BYTES: usize = 14;
@@ -13,9 +17,13 @@ const MAX_PATH_BYTES: usize = 4096;
 #[derive(Clone, Copy)]
 enum ChunkField {
     Header,
+    /// The file's path, in a chunk of this type.
     Path(u8),
+    /// The length, offset and checksum of a payload.
     Sizes,
+    /// The target of a seek.
     Offset,
+    /// The length of a renamed file's new path.
     NewLength,
     NewPath,
 }
@@ -50,15 +58,15 @@ impl StreamFiles {
     }
 
     /// Parses the next bytes of the stream.
-    pub fn pass(&mut self, mut bytes: &[u8]) {
-        while let Some(taken) = self.pass_until_renamed(bytes) {
+    pub fn feed(&mut self, mut bytes: &[u8]) {
+        while let Some(taken) = self.feed_until_rename(bytes) {
             bytes = &bytes[taken..];
         }
     }
 
     /// Parses bytes up to the end of a chunk that renames a file, and returns how many those were.
     /// `None` if it has parsed all bytes without finding such a chunk.
-    pub fn pass_until_renamed(&mut self, input: &[u8]) -> Option<usize> {
+    pub fn feed_until_rename(&mut self, input: &[u8]) -> Option<usize> {
         let mut bytes = input;
         loop {
             let skipped =
@@ -84,7 +92,7 @@ impl StreamFiles {
     }
 
     /// Returns the path of the file whose end marker is the last thing in the stream so far.
-    pub fn ended_with(&self) -> Option<&str> {
+    pub fn last_completed_file(&self) -> Option<&str> {
         (self.field_bytes.is_empty() && self.last_chunk.0 == b'E')
             .then_some(self.last_chunk.1.as_str())
     }
@@ -100,9 +108,12 @@ impl StreamFiles {
         let (next_field, length) = match self.field {
             ChunkField::Header
                 if field_bytes.starts_with(MAGIC)
-                    && read_length(&field_bytes[10..]) <= MAX_PATH_BYTES =>
+                    && read_length(&field_bytes[PATH_LENGTH_AT..]) <= MAX_PATH_BYTES =>
             {
-                (ChunkField::Path(field_bytes[9]), read_length(&field_bytes[10..]))
+                (
+                    ChunkField::Path(field_bytes[TYPE_AT]),
+                    read_length(&field_bytes[PATH_LENGTH_AT..]),
+                )
             }
             ChunkField::Header => {
                 // The stream is damaged, so all the rest is skipped.
@@ -173,7 +184,7 @@ mod tests {
 
     fn passed(stream: &[u8], piece: usize) -> StreamFiles {
         let mut files = StreamFiles::new();
-        stream.chunks(piece).for_each(|bytes| files.pass(bytes));
+        stream.chunks(piece).for_each(|bytes| files.feed(bytes));
         files
     }
 
@@ -203,7 +214,7 @@ mod tests {
                 "{piece}"
             );
             assert!(!files.has_definitions());
-            assert!(files.ended_with().is_none());
+            assert!(files.last_completed_file().is_none());
         }
     }
 
@@ -213,10 +224,10 @@ mod tests {
         assert!(passed(&begun, 5).has_definitions());
         assert!(!passed(&begun[..begun.len() - 1], 5).has_definitions());
         let whole = [content("info", b"x"), chunk(b'E', "info", b"")].concat();
-        assert_eq!(passed(&whole, 3).ended_with(), Some("info"));
+        assert_eq!(passed(&whole, 3).last_completed_file(), Some("info"));
         let longer = [&whole[..], b"X"].concat();
         for other in [&whole[..whole.len() - 1], &whole[1..], &longer[..]] {
-            assert_eq!(passed(other, 3).ended_with(), None);
+            assert_eq!(passed(other, 3).last_completed_file(), None);
         }
     }
 }

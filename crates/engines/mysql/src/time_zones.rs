@@ -10,9 +10,10 @@ use mainstay_model::Error;
 use std::collections::{BTreeMap, BTreeSet};
 
 const ACTION: &str = "loading the time zones";
-/// The range of loaded transitions: from just before the first time that the servers convert, to
-/// 2038, where their own tools end.
-const TIME_RANGE: (i64, i64) = (-2 * 86_400, i32::MAX as i64);
+/// Transitions are loaded from just before the first time that the servers convert.
+const FIRST_SECOND: i64 = -2 * 86_400;
+/// Transitions are loaded up to 2038, where the servers' own tools end.
+const END_SECOND: i64 = i32::MAX as i64;
 const ROWS_PER_STATEMENT: usize = 5000;
 
 #[derive(Debug, Default, PartialEq)]
@@ -26,16 +27,16 @@ struct Rules {
 
 impl Rules {
     fn read(zone: &TimeZone) -> Rules {
-        let begin = Timestamp::constant(TIME_RANGE.0, 0);
+        let begin = Timestamp::constant(FIRST_SECOND, 0);
         let first = zone.to_offset_info(begin);
         let mut rules = Rules::default();
         rules.add(
-            TIME_RANGE.0,
+            FIRST_SECOND,
             (first.offset().seconds(), first.dst().is_dst(), first.abbreviation().into()),
         );
         for transition in zone
             .following(begin)
-            .take_while(|transition| transition.timestamp().as_second() < TIME_RANGE.1)
+            .take_while(|transition| transition.timestamp().as_second() < END_SECOND)
         {
             rules.add(
                 transition.timestamp().as_second(),

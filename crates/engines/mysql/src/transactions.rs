@@ -16,7 +16,7 @@ const ACTION: &str = "reading the open transactions";
 const AGE_SECONDS: &str = "TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())";
 
 /// Lists the prepared XA transactions, each with the statement that rolls it back.
-pub(super) async fn prepared(
+pub(super) async fn list_prepared(
     session: &mut Session,
     node: &Node,
 ) -> Result<Vec<PreparedTransaction>> {
@@ -73,19 +73,19 @@ fn format_xid(global: &[u8], branch: &[u8], format: &str) -> String {
 }
 
 /// Returns the client session with the oldest transaction, if that counts as slow.
-pub(super) async fn longest(session: &mut Session) -> Result<Option<SlowSession>> {
-    slowest(session, AGE_SECONDS).await
+pub(super) async fn longest_transaction(session: &mut Session) -> Result<Option<SlowSession>> {
+    slowest_session(session, AGE_SECONDS).await
 }
 
 /// Returns the session that has waited longest for a lock. InnoDB reports waits for row locks, and
 /// a session's state shows those for table locks.
 pub(super) async fn longest_lock_wait(session: &mut Session) -> Result<Option<SlowSession>> {
-    slowest(session, "IF(STATE LIKE 'Waiting for%lock', TIME, TIMESTAMPDIFF(SECOND, trx_wait_started, UTC_TIMESTAMP()))").await
+    slowest_session(session, "IF(STATE LIKE 'Waiting for%lock', TIME, TIMESTAMPDIFF(SECOND, trx_wait_started, UTC_TIMESTAMP()))").await
 }
 
 /// Returns the client session with the highest value of the SQL expression `seconds`, if that value
 /// counts as slow.
-async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSession>> {
+async fn slowest_session(session: &mut Session, seconds: &str) -> Result<Option<SlowSession>> {
     let query = format!(
         "SELECT ID, {seconds}
          FROM information_schema.PROCESSLIST

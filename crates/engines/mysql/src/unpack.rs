@@ -120,7 +120,7 @@ pub(super) struct MbstreamWriter<W> {
 
 impl<W: Write> MbstreamWriter<W> {
     fn forward(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while let Some(taken) = self.files.pass_until_renamed(bytes) {
+        while let Some(taken) = self.files.feed_until_rename(bytes) {
             self.output.write_all(&bytes[..taken])?;
             self.output.write_all(&empty_chunk())?;
             bytes = &bytes[taken..];

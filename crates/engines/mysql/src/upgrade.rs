@@ -7,7 +7,7 @@
 
 use crate::{
     MariaDb, collations,
-    connect::admin,
+    connect::admin_session,
     login_file::LoginFile,
     mysql::MySql,
     role::{self, Role},
@@ -111,7 +111,8 @@ impl Upgrades for MySql {
     }
 
     async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
-        let version = admin(node).await?.scalar("reading its version", "SELECT VERSION()").await?;
+        let version =
+            admin_session(node).await?.scalar("reading its version", "SELECT VERSION()").await?;
         Ok(vec![Check::new(
             "upgraded",
             true,

@@ -2,7 +2,7 @@
 
 use crate::{
     MariaDb, accounts,
-    connect::{admin, admin_if_running, literal},
+    connect::{admin_session, admin_session_if_running, literal},
     dialect::{Vendor, dialect},
     grants, mysql, read_only_sessions,
 };
@@ -13,7 +13,8 @@ use mainstay_drivers::{
     users::{DatabaseManager, UserManager},
 };
 use mainstay_engine_support::users::{
-    check_changed_scope, check_scope, is_mainstay_name, reserved, too_long, unmanaged_user_exists,
+    is_mainstay_name, reserved, too_long, unmanaged_user_exists, validate_changed_scope,
+    validate_scope,
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
@@ -39,11 +40,11 @@ impl UserManager for MariaDb {
         {
             return Err(reserved(name));
         }
-        check_characters(name, 32)?;
-        check_limits(node, user)?;
-        check_scope(user, &self.list(node).await?)?;
+        validate_name(name, 32)?;
+        validate_limits(node, user)?;
+        validate_scope(user, &self.list(node).await?)?;
         let count_query = format!("SELECT COUNT(*) FROM mysql.user WHERE User = {}", literal(name));
-        if admin(node).await?.scalar("looking for the user", &count_query).await? == "0" {
+        if admin_session(node).await?.scalar("looking for the user", &count_query).await? == "0" {
             Ok(())
         } else {
             Err(unmanaged_user_exists(name))
@@ -56,8 +57,8 @@ impl UserManager for MariaDb {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
-        check_limits(node, after)?;
-        check_changed_scope(before, after, &self.list(node).await?)?;
+        validate_limits(node, after)?;
+        validate_changed_scope(before, after, &self.list(node).await?)?;
         if before.has_same_rights(after) {
             return Ok(vec![]);
         }
@@ -67,13 +68,13 @@ impl UserManager for MariaDb {
                 sanitize(&after.name)
             )
         };
-        Ok(Vec::from_iter(defined_by(node, &after.name).await?.map(warning)))
+        Ok(Vec::from_iter(objects_defined_by(node, &after.name).await?.map(warning)))
     }
 
     /// Refuses to delete a definer. Views and routines stop working without their definer, and so
     /// do writes to a table with such a trigger.
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
-        let Some(objects) = defined_by(node, name).await? else { return Ok(vec![]) };
+        let Some(objects) = objects_defined_by(node, name).await? else { return Ok(vec![]) };
         let message = format!(
             "user {} is the definer of {objects}, which would stop working",
             sanitize(name)
@@ -83,12 +84,12 @@ impl UserManager for MariaDb {
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         match node.plan.accounts.find(name) {
             Some(account) => {
                 let login = match dialect(node).vendor {
-                    Vendor::MariaDb => accounts::user_login(account),
-                    Vendor::MySql => mysql::accounts::user_login(node, account),
+                    Vendor::MariaDb => accounts::login_statements(account),
+                    Vendor::MySql => mysql::accounts::login_statements(node, account),
                 };
                 grants::ensure(node, &mut session, &account.user, login).await?;
                 mysql::login_cache::fill(node).await;
@@ -107,7 +108,7 @@ impl UserManager for MariaDb {
     }
 
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
-        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         read_only_sessions::ensure(node, &mut session).await?;
         let is_admitted =
             node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled);
@@ -115,18 +116,18 @@ impl UserManager for MariaDb {
     }
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
-        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         let sessions = format!(
             "SELECT ID FROM information_schema.PROCESSLIST WHERE CAST(USER AS BINARY) = {}",
             literal(name)
         );
-        session.end_sessions(&sessions).await.map(drop)
+        session.kill_sessions(&sessions).await.map(drop)
     }
 }
 
 /// Names some of the views, routines, triggers and events whose definer is the user. `None` if
 /// there are none.
-async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
+async fn objects_defined_by(node: &Node, name: &str) -> Result<Option<String>> {
     let kinds = [
         ("view", "VIEWS", "TABLE"),
         ("routine", "ROUTINES", "ROUTINE"),
@@ -137,7 +138,7 @@ async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
         let definer = literal(&format!("{name}@%"));
         format!("SELECT CONCAT('{kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{table} WHERE DEFINER = {definer}")
     });
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let mut objects = vec![];
     for listing in queries {
         objects.extend(
@@ -154,7 +155,7 @@ async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
     Ok((!objects.is_empty()).then_some(first_names))
 }
 
-fn check_limits(node: &Node, user: &DbUser) -> Result<()> {
+fn validate_limits(node: &Node, user: &DbUser) -> Result<()> {
     if user.has_statement_timeout() && dialect(node).vendor == Vendor::MySql {
         let message = "MySQL has no statement timeout for one user; a client can use SET SESSION max_execution_time";
         return Err(Error::invalid("statement_timeout_ms", message));
@@ -164,7 +165,7 @@ fn check_limits(node: &Node, user: &DbUser) -> Result<()> {
 
 /// Checks a name's length and characters. The server stores names in `utf8mb3`, with at most three
 /// bytes a character.
-pub(super) fn check_characters(name: &str, max_chars: usize) -> Result<()> {
+pub(super) fn validate_name(name: &str, max_chars: usize) -> Result<()> {
     if name.chars().any(|c| c.len_utf8() > 3) {
         return Err(Error::invalid(
             "name",

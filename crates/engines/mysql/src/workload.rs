@@ -3,7 +3,7 @@
 use crate::{
     MariaDb,
     config::first_two_values,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     databases::{NOT_SYSTEM_DATABASE, statistics_session},
     dialect::{Vendor, dialect},
 };
@@ -90,7 +90,7 @@ impl WorkloadInspector for MariaDb {
              LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID
              WHERE {IS_CLIENT}"
         );
-        let mut admin = admin(node).await?;
+        let mut admin = admin_session(node).await?;
         let rows = admin.rows("listing the sessions", &query_sessions).await?;
         let waits = lock_waits(node, &mut admin).await?;
         let session = |row: Vec<Option<String>>| {
@@ -137,7 +137,7 @@ impl WorkloadInspector for MariaDb {
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let action = "ending the session";
         let count_query = format!(
             "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {IS_CLIENT}"
@@ -155,7 +155,7 @@ impl WorkloadInspector for MariaDb {
     }
 
     async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let action = "reading the statistics of queries";
         if session.scalar(action, "SELECT @@performance_schema").await? != "1" {
             return Ok(StatementStats::Off { setting: "performance_schema=on" });
@@ -221,7 +221,7 @@ impl WorkloadInspector for MariaDb {
         // MySQL has no status variable for deadlocks.
         const DEADLOCKS: &str =
             "SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_deadlocks'";
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let status = global_status(&mut session).await?;
         let deadlocks = session.scalar("reading its statistics", DEADLOCKS).await?;
         let [operations, requests, cache_misses] =

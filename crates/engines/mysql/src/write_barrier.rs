@@ -5,7 +5,7 @@
 use crate::{
     MariaDb,
     capture::capture,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     role,
 };
 use async_trait::async_trait;
@@ -39,7 +39,7 @@ impl WriteBarrier for MariaDb {
             );
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         // The server's `wait_timeout` starts later, so the lock lasts at least until then.
         let until = Instant::now() + at_most;
         let limits = format!(

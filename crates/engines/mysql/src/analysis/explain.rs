@@ -4,7 +4,7 @@
 
 use super::{
     mariadb_plan, mysql_plan,
-    statement::{as_query, may_be_cut, placeholders, single_statement, tokens},
+    statement::{may_be_truncated, placeholders, single_statement, to_select, tokens},
     target,
 };
 use crate::{
@@ -29,8 +29,8 @@ const READ_ONLY_TRANSACTION: u16 = 1792;
 
 pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<QueryPlan> {
     let statement = single_statement(&request.statement)?;
-    let (query, is_change) = as_query(&statement)?;
-    if request.is_cut() || (request.is_recorded && may_be_cut(&statement)) {
+    let (query, is_change) = to_select(&statement)?;
+    if request.is_cut() || (request.is_recorded && may_be_truncated(&statement)) {
         return Err(failures::truncated_query());
     }
     let placeholders = placeholders(&query);
@@ -85,7 +85,7 @@ async fn open_session(node: &Node, database: Option<&str>) -> Result<Session> {
         PLANNING_TIMEOUT.as_secs(),
         PLANNING_TIMEOUT.as_millis()
     );
-    let mut session = connect::user(node, &settings).await?;
+    let mut session = connect::user_session(node, &settings).await?;
     if let Some(database) = database {
         session.run(ACTION, &format!("USE {}", ident(database))).await?;
     }

@@ -18,6 +18,13 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
+/// The positions of the values in a row of `IndexCatalogue::tables`.
+const ESTIMATED_ROWS: usize = 0;
+const SIZE_BYTES: usize = 1;
+const AGE_SECONDS: usize = 2;
+/// The index name of the row that counts the reads of table scans.
+const NO_INDEX: &str = "";
+
 const ACTION: &str = "reading the indexes";
 /// A warning for MariaDB. A check for duplicates, or the poll of an empty queue, may never find a
 /// row.
@@ -27,7 +34,7 @@ const UNCOUNTED_SEARCHES: &str = "MariaDB does not count a search that finds no 
 /// Rows by database and table, which were their first two values. NULL is an empty string.
 type RowsByTable = BTreeMap<(String, String), Vec<Vec<String>>>;
 
-fn by_table(rows: Rows) -> RowsByTable {
+fn group_by_table(rows: Rows) -> RowsByTable {
     let mut tables = RowsByTable::new();
     for row in rows {
         let mut values = row.into_iter().map(Option::unwrap_or_default);
@@ -45,7 +52,7 @@ struct IndexCatalogue {
     columns: RowsByTable,
     /// The columns that must lead an index: the first at either end of a foreign key, and one with
     /// `AUTO_INCREMENT`.
-    needed: RowsByTable,
+    leading_columns: RowsByTable,
     /// Each index and its uses. The row without an index has the rows that scans have read.
     uses: RowsByTable,
     /// Each index and its size in bytes.
@@ -77,7 +84,7 @@ impl IndexCatalogue {
         let from_foreign_keys = format!(
             "FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND REFERENCED_TABLE_NAME IS NOT NULL AND ORDINAL_POSITION = 1"
         );
-        let mut needed = vec![];
+        let mut leading_columns = vec![];
         for query in [
             format!("SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME {from_foreign_keys}"),
             format!(
@@ -88,7 +95,7 @@ impl IndexCatalogue {
                   WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND EXTRA LIKE '%auto_increment%'"
             ),
         ] {
-            needed.extend(session.rows(ACTION, &query).await?);
+            leading_columns.extend(session.rows(ACTION, &query).await?);
         }
         let uses = format!(
             "SELECT
@@ -101,16 +108,17 @@ impl IndexCatalogue {
             "SELECT database_name, table_name, index_name, stat_value * @@innodb_page_size
                                FROM mysql.innodb_index_stats WHERE stat_name = 'size'";
         Ok(IndexCatalogue {
-            tables: by_table(session.rows(ACTION, &tables).await?),
-            columns: by_table(session.rows(ACTION, &columns).await?),
-            needed: by_table(needed),
-            uses: by_table(session.rows(ACTION, &uses).await?),
-            sizes: by_table(session.rows(ACTION, SIZES).await?),
+            tables: group_by_table(session.rows(ACTION, &tables).await?),
+            columns: group_by_table(session.rows(ACTION, &columns).await?),
+            leading_columns: group_by_table(leading_columns),
+            uses: group_by_table(session.rows(ACTION, &uses).await?),
+            sizes: group_by_table(session.rows(ACTION, SIZES).await?),
         })
     }
 
     fn indexes(&self, table: &(String, String), is_counted: bool) -> Vec<IndexDefinition> {
-        let needed = Vec::from_iter(self.needed.get(table).into_iter().flatten().flatten());
+        let leading_columns =
+            Vec::from_iter(self.leading_columns.get(table).into_iter().flatten().flatten());
         let mut indexes = BTreeMap::<&String, IndexDefinition>::new();
         for row in self.columns.get(table).into_iter().flatten() {
             let [name, is_unique, kind, is_visible, column, options @ ..] = &row[..] else {
@@ -126,7 +134,7 @@ impl IndexCatalogue {
                 // `MATCH` fails without its full-text index, and the uses of that are not counted.
                 is_required: is_unique == "1" || kind != "BTREE",
                 kind: kind.clone(),
-                serves_constraint: needed
+                serves_constraint: leading_columns
                     .iter()
                     .any(|other| other.to_lowercase() == column.to_lowercase()),
                 is_usable: is_visible == "1",
@@ -171,7 +179,7 @@ async fn counted_seconds(session: &mut Session) -> Result<Option<u64>> {
     Ok(uptime.filter(|_| status.values().all(|lost| lost == "0")))
 }
 
-pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
+pub(super) async fn index_advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
     let mut session = statistics_session(node).await?;
     let uptime = counted_seconds(&mut session).await?;
     let mut advice = IndexAdvice {
@@ -190,13 +198,14 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
     for (key, figures) in &catalogue.tables {
         let figure = |at: usize| -> Option<u64> { figures.first()?.get(at)?.parse().ok() };
         // The counters of a table are reset when it is altered.
-        let counted_seconds = uptime.map(|uptime| uptime.min(figure(2).unwrap_or(uptime)));
+        let counted_seconds =
+            uptime.map(|uptime| uptime.min(figure(AGE_SECONDS).unwrap_or(uptime)));
         let table = TableOfFinding { database: &key.0, name: &key.1, counted_seconds };
         advice.findings.extend(table.index_findings(&catalogue.indexes(key, uptime.is_some())));
-        let rows = figure(0).unwrap_or(0);
-        let rows_read = find_number(&catalogue.uses, key, "").unwrap_or(0);
+        let rows = figure(ESTIMATED_ROWS).unwrap_or(0);
+        let rows_read = find_number(&catalogue.uses, key, NO_INDEX).unwrap_or(0);
         if rows >= LARGE_TABLE_ROWS && rows_read >= MIN_SCANS * rows {
-            scanned.push((rows_read, figure(1), table));
+            scanned.push((rows_read, figure(SIZE_BYTES), table));
         }
     }
     let has_unused = advice.findings.iter().any(|finding| finding.problem == IndexProblem::Unused);

@@ -15,11 +15,11 @@ pub(super) fn parse_plan(json: &str, query: &str) -> Result<PlanTree> {
     let document: Value = serde_json::from_str(json)
         .or_else(|_| serde_json::from_str(&escape_strings(json)))
         .map_err(failures::unreadable)?;
-    let mut steps = steps(&document, &tokens(query), &mut 1.0);
+    let mut steps = parse_steps(&document, &tokens(query), &mut 1.0);
     match steps.len() {
         0 => Err(failures::unreadable("it has no steps")),
         1 => Ok(steps.remove(0)),
-        _ => Ok(group("Select", steps)),
+        _ => Ok(group_step("Select", steps)),
     }
 }
 
@@ -35,16 +35,16 @@ fn escape_strings(json: &str) -> String {
 }
 
 /// Returns a step that only combines its inputs.
-fn group(operation: &str, inputs: Vec<PlanTree>) -> PlanTree {
+fn group_step(operation: &str, inputs: Vec<PlanTree>) -> PlanTree {
     PlanTree { operation: operation.into(), inputs, ..PlanTree::default() }
 }
 
 /// Returns the steps in an object or array. `loops` is how often the next table is read, and grows
 /// with each table of a join.
-fn steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
+fn parse_steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
     let mut found = vec![];
     for item in value.as_array().into_iter().flatten() {
-        found.extend(steps(item, query, loops));
+        found.extend(parse_steps(item, query, loops));
     }
     for (key, member) in value.as_object().into_iter().flatten() {
         found.extend(steps_of_member(key, member, query, loops));
@@ -55,11 +55,11 @@ fn steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
 fn steps_of_member(key: &str, member: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
     let operation = match key {
         "table" => return vec![table_step(member, query, loops)],
-        "query_block" => return steps(member, query, &mut 1.0),
+        "query_block" => return parse_steps(member, query, &mut 1.0),
         "expression_cache" | "subquery_cache" => {
             let mut for_each_row = *loops;
-            let inputs = steps(&member["query_block"], query, &mut for_each_row);
-            return vec![group("Subquery for each row", inputs)];
+            let inputs = parse_steps(&member["query_block"], query, &mut for_each_row);
+            return vec![group_step("Subquery for each row", inputs)];
         }
         "nested_loop" if member.as_array().is_some_and(|tables| tables.len() > 1) => "Nested loop",
         "block-nl-join" => "Join buffer",
@@ -67,16 +67,16 @@ fn steps_of_member(key: &str, member: &Value, query: &[&str], loops: &mut f64) -
         "temporary_table" => "Temporary table",
         "materialized" => "Materialize",
         "union_result" | "recursive_union" => "Union",
-        _ => return steps(member, query, loops),
+        _ => return parse_steps(member, query, loops),
     };
     vec![PlanTree {
-        detail: detail(member),
-        conditions: conditions(member),
-        ..group(operation, steps(member, query, loops))
+        detail: step_detail(member),
+        conditions: step_conditions(member),
+        ..group_step(operation, parse_steps(member, query, loops))
     }]
 }
 
-fn detail(node: &Value) -> Option<String> {
+fn step_detail(node: &Value) -> Option<String> {
     let labels = [
         ("sort_key", "Sort key"),
         ("index_condition", "Index condition"),
@@ -87,14 +87,14 @@ fn detail(node: &Value) -> Option<String> {
     Some(Vec::from_iter(parts).join("; ")).filter(|detail| !detail.is_empty())
 }
 
-fn conditions(node: &Value) -> Vec<PlanCondition> {
+fn step_conditions(node: &Value) -> Vec<PlanCondition> {
     let text = node["attached_condition"].as_str();
     Vec::from_iter(text.map(|text| PlanCondition { text: text.into(), rows: None }))
 }
 
 fn table_step(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
     let Some(alias) = node["table_name"].as_str() else {
-        return group(node["message"].as_str().unwrap_or("No table"), vec![]);
+        return group_step(node["message"].as_str().unwrap_or("No table"), vec![]);
     };
     let access = node["access_type"].as_str().unwrap_or_default();
     let kind = match access {
@@ -109,14 +109,14 @@ fn table_step(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
     let rows = node["rows"].as_f64();
     let rows_read = *loops * rows.unwrap_or(0.0);
     *loops = (rows_read * node["filtered"].as_f64().unwrap_or(100.0) / 100.0).max(1.0);
-    let step = group(&format!("{kind} on {alias}{using}"), steps(node, query, &mut 1.0));
+    let step = group_step(&format!("{kind} on {alias}{using}"), parse_steps(node, query, &mut 1.0));
     let is_full = matches!(access, "ALL" | "hash_ALL" | "index" | "hash_index");
     PlanTree {
-        detail: detail(node),
+        detail: step_detail(node),
         rows,
         cost: Some(rows_read + step.cost_of_inputs()),
         scan: find_relation(query, alias).filter(|_| is_full),
-        conditions: conditions(node),
+        conditions: step_conditions(node),
         ..step
     }
 }

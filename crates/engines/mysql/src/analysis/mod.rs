@@ -22,6 +22,6 @@ impl QueryAnalyzer for MariaDb {
     }
 
     async fn index_advice(&self, node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
-        indexes::advice(node, queries).await
+        indexes::index_advice(node, queries).await
     }
 }

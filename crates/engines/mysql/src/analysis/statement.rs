@@ -31,7 +31,7 @@ fn token_ranges(text: &str) -> Vec<Range<usize>> {
     while at < bytes.len() {
         let rest = &bytes[at..];
         let was_in_quotes = splitter.is_in_quotes();
-        let (span, length) = match splitter.span(rest) {
+        let (span, length) = match splitter.next_span(rest) {
             (Span::Plain, _) if rest.starts_with(b"...") => (Span::Plain, 3),
             (Span::Plain, _) => {
                 (Span::Plain, rest.iter().take_while(|byte| is_word_byte(byte)).count().max(1))
@@ -73,7 +73,7 @@ pub(super) fn single_statement(text: &str) -> Result<String> {
 
 /// Whether the digest is so long that the server may have dropped its end. The remainder can be
 /// valid SQL with a very different plan.
-pub(super) fn may_be_cut(digest: &str) -> bool {
+pub(super) fn may_be_truncated(digest: &str) -> bool {
     let size = |token: &str| if token.starts_with('`') { token.len() + 2 } else { 2 };
     tokens(digest).into_iter().map(size).sum::<usize>() + MAX_TOKEN_BYTES > MAX_DIGEST_BYTES
 }
@@ -98,7 +98,7 @@ pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
 
 /// Returns the query that finds the same rows as the statement, and whether the statement changes
 /// them.
-pub(super) fn as_query(text: &str) -> Result<(String, bool)> {
+pub(super) fn to_select(text: &str) -> Result<(String, bool)> {
     let ranges = token_ranges(text);
     let tokens = tokens(text);
     if !begins_with(&tokens, &VERBS) && !begins_with(&tokens, &["WITH"]) {
@@ -154,7 +154,7 @@ mod tests {
 
     fn query(text: &str) -> Option<String> {
         single_statement(text)
-            .and_then(|statement| as_query(&statement))
+            .and_then(|statement| to_select(&statement))
             .ok()
             .map(|(query, _)| query)
     }
@@ -227,7 +227,7 @@ mod tests {
     fn a_digest_near_the_limit_may_be_cut() {
         let digest =
             |columns: usize| format!("SELECT {} ?", "`orders` . `customer` , ".repeat(columns));
-        assert!(!may_be_cut(&digest(30)));
-        assert!(may_be_cut(&digest(39)));
+        assert!(!may_be_truncated(&digest(30)));
+        assert!(may_be_truncated(&digest(39)));
     }
 }

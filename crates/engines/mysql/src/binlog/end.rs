@@ -7,7 +7,7 @@ use super::{
 use mainstay_drivers::{Result, files};
 use std::path::{Path, PathBuf};
 
-const QUERY: u8 = 2;
+const QUERY_EVENT: u8 = 2;
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const END_EVENTS: [u8; 3] = [16, 38, 40];
 const INSIDE_A_TRANSACTION: [&[u8]; 4] = [b"BEGIN", b"XA START", b"XA END", b"SAVEPOINT"];
@@ -22,7 +22,7 @@ pub(crate) struct EventTypes {
 
 /// Reads the newest log that has its GTID list, and returns the body of that event. `visit` gets
 /// the server ID and the GTID event of each complete transaction in the log.
-pub(crate) fn read(
+pub(crate) fn read_newest_log(
     data: &Path,
     types: &EventTypes,
     mut visit: impl FnMut(u32, &[u8]),
@@ -42,7 +42,7 @@ pub(crate) fn read(
         walk(
             log,
             (FIRST_EVENT_OFFSET, files::metadata(log)?.len()),
-            &[types.list, types.gtid, QUERY],
+            &[types.list, types.gtid, QUERY_EVENT],
             |event| {
                 if event.kind == types.list {
                     list.get_or_insert_with(|| event.body.to_vec());
@@ -64,9 +64,9 @@ pub(crate) fn read(
 }
 
 fn ends_transaction(kind: u8, body: &[u8]) -> bool {
-    let is_whole =
+    let is_standalone =
         |statement: &[u8]| !INSIDE_A_TRANSACTION.iter().any(|start| statement.starts_with(start));
-    END_EVENTS.contains(&kind) || kind == QUERY && query_text(body).is_some_and(is_whole)
+    END_EVENTS.contains(&kind) || kind == QUERY_EVENT && query_text(body).is_some_and(is_standalone)
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
     fn a_transaction_counts_only_with_its_last_event() {
         let dir = tempfile::tempdir().unwrap();
         let query =
-            |text: &str| encode_event(QUERY, 0, 7, &[&[0; 14][..], text.as_bytes()].concat());
+            |text: &str| encode_event(QUERY_EVENT, 0, 7, &[&[0; 14][..], text.as_bytes()].concat());
         let gtid = |number: u8| encode_event(33, 0, 7, &[number]);
         let events = [
             gtid(1),
@@ -94,10 +94,11 @@ mod tests {
         let last = |bytes: &[u8]| {
             std::fs::write(dir.path().join("binlog.000009"), bytes).unwrap();
             let mut numbers = vec![];
-            let list = read(dir.path(), &EventTypes { list: 35, gtid: 33 }, |_, gtid| {
-                numbers.push(gtid[0])
-            })
-            .unwrap();
+            let list =
+                read_newest_log(dir.path(), &EventTypes { list: 35, gtid: 33 }, |_, gtid| {
+                    numbers.push(gtid[0])
+                })
+                .unwrap();
             list.map(|_| numbers)
         };
         assert_eq!(last(&log), Some(vec![1, 2]));

@@ -7,6 +7,17 @@ use mainstay_drivers::Result;
 use mainstay_model::Error;
 use std::path::Path;
 
+/// The offsets of the fields in the body of a GTID event, which begins with the sequence number.
+const DOMAIN_AT: usize = 8;
+const GTID_FLAGS_AT: usize = 12;
+/// The offsets of the fields in the body of a query event.
+const DATABASE_LENGTH_AT: usize = 8;
+const ERROR_CODE_AT: usize = 9;
+const VARIABLES_LENGTH_AT: usize = 11;
+const VARIABLES_AT: usize = 13;
+/// An entry of a GTID list has the domain (4 bytes), the server ID (4) and the number (8).
+const LIST_ENTRY_BYTES: usize = 16;
+
 const QUERY: u8 = 2;
 /// The type of the event that precedes a table's row events.
 const TABLE_MAP: u8 = 19;
@@ -40,6 +51,7 @@ pub(super) enum Xa {
 /// The content of a binary log, or of a part of one.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Events {
+    /// The last GTID of the earlier logs. Only the start of a file has it.
     before: Option<Gtid>,
     pub transactions: Vec<Transaction>,
 }
@@ -81,7 +93,8 @@ pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
 pub(crate) fn parse_gtid_list(body: &[u8]) -> Vec<Gtid> {
     // The four highest bits of the count are flags.
     let count = read_u32(body) & 0x0fff_ffff;
-    let entries = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
+    let entries =
+        body.get(4..).unwrap_or_default().chunks_exact(LIST_ENTRY_BYTES).take(count as usize);
     entries
         .filter(|entry| read_u32(entry) == 0)
         .map(|entry| Gtid { server: read_u32(&entry[4..]).into(), number: read_u64(&entry[8..]) })
@@ -92,7 +105,8 @@ fn add_event(events: &mut Events, event: &Event<'_>) {
     let body = event.body;
     if event.kind == GTID_LIST {
         events.before = parse_gtid_list(body).into_iter().max_by_key(|gtid| gtid.number);
-    } else if event.kind == GTID && body.len() >= 12 && read_u32(&body[8..]) == 0 {
+    } else if event.kind == GTID && body.len() >= GTID_FLAGS_AT && read_u32(&body[DOMAIN_AT..]) == 0
+    {
         let gtid = Gtid { server: event.server.into(), number: read_u64(body) };
         events.transactions.push(Transaction {
             offset: event.offset,
@@ -106,7 +120,9 @@ fn add_event(events: &mut Events, event: &Event<'_>) {
     } else if let Some(last) = events.transactions.last_mut() {
         last.has_rows |= event.kind == TABLE_MAP;
         // The error code follows the thread ID, the duration and the length of the database's name.
-        if let (QUERY, Some(&[low, high])) = (event.kind, body.get(9..11)) {
+        if let (QUERY, Some(&[low, high])) =
+            (event.kind, body.get(ERROR_CODE_AT..VARIABLES_LENGTH_AT))
+        {
             last.error =
                 last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
             last.drops_several |= query_text(body).is_some_and(drops_several);
@@ -117,8 +133,8 @@ fn add_event(events: &mut Events, event: &Event<'_>) {
 /// Returns the statement of a query event. It follows the fixed part, the session's variables, and
 /// the database's name with a NUL.
 pub(super) fn query_text(body: &[u8]) -> Option<&[u8]> {
-    let variables = u16::from_le_bytes(*body.get(11..)?.first_chunk()?);
-    body.get(13 + usize::from(variables) + usize::from(body[8]) + 1..)
+    let variables = u16::from_le_bytes(*body.get(VARIABLES_LENGTH_AT..)?.first_chunk()?);
+    body.get(VARIABLES_AT + usize::from(variables) + usize::from(body[DATABASE_LENGTH_AT]) + 1..)
 }
 
 /// Whether the statement is a `DROP` with a list of names. A comment may come first.
@@ -137,7 +153,7 @@ fn parse_xa(body: &[u8]) -> Option<Xa> {
     const IN_GROUP: u8 = 2;
     const PREPARED: u8 = 64;
     const ENDED: u8 = 128;
-    let flags = *body.get(12).filter(|flags| **flags & (PREPARED | ENDED) != 0)?;
+    let flags = *body.get(GTID_FLAGS_AT).filter(|flags| **flags & (PREPARED | ENDED) != 0)?;
     let id = body.get(if flags & IN_GROUP == 0 { 13 } else { 21 }..)?;
     let id = crc32c::crc32c(id.get(..6 + usize::from(*id.get(4)?) + usize::from(*id.get(5)?))?);
     Some(if flags & PREPARED == 0 { Xa::Ended(id) } else { Xa::Prepared(id) })

@@ -7,6 +7,9 @@
 //!
 //! For a replay, the logs are placed in the restored data directory. Once the isolated server runs,
 //! `mariadb-binlog` turns them into statements. MySQL's differences are in [`super::mysql`].
+//!
+//! The spool is a directory of copied logs that wait to be archived. Shared code measures positions
+//! in bytes, so each transaction counts as `TRANSACTION_BYTES`.
 
 pub(super) mod end;
 pub(super) mod events;
@@ -17,7 +20,7 @@ pub(super) mod walk;
 
 use crate::{
     MariaDb,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     gtid,
 };
 use async_trait::async_trait;
@@ -31,15 +34,15 @@ use mainstay_model::{
     backup::Check,
     node::{TRANSACTION_BYTES, WalPosition},
 };
-use spool::{Format, SourceLog, Span, SpoolProgress};
+use spool::{LogReader, SourceLog, SpoolProgress, TransactionSpan};
 use std::path::Path;
 
 /// The size of a binary log while it is archived. A growing log is stored again in each part of the
 /// archive, so it should be small.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
-const LOG_DELETED: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
-const OTHER_HISTORY: &str =
+const LOG_DELETED_MESSAGE: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
+const DIVERGED_MESSAGE: &str =
     "the primary lacks transactions that were archived already, so its history is another one";
 
 #[async_trait]
@@ -53,7 +56,7 @@ impl WalArchiver for MariaDb {
         fresh: bool,
     ) -> Result<Option<WalReceiver>> {
         const ACTION: &str = "preparing its binary log";
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         session.run(ACTION, &format!("SET GLOBAL max_binlog_size = {MAX_FILE_BYTES}")).await?;
         if fresh {
             session.run(ACTION, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
@@ -62,14 +65,14 @@ impl WalArchiver for MariaDb {
     }
 
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if let Some(position) = spooled_position(spool)?
             && gtid::missing_bytes(
                 &session.scalar("reading its position", gtid::SELECT_EXECUTED).await?,
                 &position,
             ) != Some(0)
         {
-            return Ok(other_history(position));
+            return Ok(diverged_spool_end(position));
         }
         let logs = ServerLogs::list(&mut session).await?;
         spool_new_logs(node, spool, logs, MariaDb).await
@@ -115,10 +118,19 @@ impl WalArchiver for MariaDb {
 }
 
 /// MariaDB's log has the sequence number of each transaction, so nothing needs to be counted.
-impl Format for MariaDb {
-    fn read(&self, log: &Path, from: u64, to: u64, _before: Option<u64>) -> Result<Span> {
+impl LogReader for MariaDb {
+    fn read(
+        &self,
+        log: &Path,
+        from: u64,
+        to: u64,
+        _before: Option<u64>,
+    ) -> Result<TransactionSpan> {
         let events = events::read(log, from, to)?;
-        Ok(Span { from: events.previous_number(), last: events.last().map(gtid::Gtid::position) })
+        Ok(TransactionSpan {
+            from: events.previous_number(),
+            last: events.last().map(gtid::Gtid::position),
+        })
     }
 }
 
@@ -128,8 +140,8 @@ pub(super) fn spooled_position(spool: &Path) -> Result<Option<WalPosition>> {
 }
 
 /// Reports that the archive cannot continue, because the primary's history has diverged.
-pub(super) fn other_history(position: WalPosition) -> SpoolEnd {
-    SpoolEnd { position, at: None, broken: Some(OTHER_HISTORY.into()) }
+pub(super) fn diverged_spool_end(position: WalPosition) -> SpoolEnd {
+    SpoolEnd { position, at: None, broken: Some(DIVERGED_MESSAGE.into()) }
 }
 
 /// The binary logs of a running server.
@@ -159,14 +171,14 @@ pub(super) async fn spool_new_logs(
     node: &Node,
     spool: &Path,
     logs: ServerLogs,
-    format: impl Format + Send + 'static,
+    format: impl LogReader + Send + 'static,
 ) -> Result<SpoolEnd> {
     let last = spooled_position(spool)?;
     let spool_dir = spool.to_owned();
     let id = node.plan.id.clone();
     let data = node.paths.data.clone();
     let copied = tokio::task::spawn_blocking(move || {
-        spool::copy_new(&spool_dir, &id, &data, &logs.sources, &format)
+        spool::copy_new_logs(&spool_dir, &id, &data, &logs.sources, &format)
     })
     .await;
     match (copied.map_err(Error::internal)??, last) {
@@ -174,9 +186,9 @@ pub(super) async fn spool_new_logs(
             Ok(SpoolEnd { position: to, at: is_complete.then_some(logs.at), broken: None })
         }
         (SpoolProgress::Gap, Some(position)) => {
-            Ok(SpoolEnd { position, at: None, broken: Some(LOG_DELETED.into()) })
+            Ok(SpoolEnd { position, at: None, broken: Some(LOG_DELETED_MESSAGE.into()) })
         }
-        (SpoolProgress::Truncated, Some(position)) => Ok(other_history(position)),
+        (SpoolProgress::Truncated, Some(position)) => Ok(diverged_spool_end(position)),
         (_, None) => {
             Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet"))
         }
@@ -214,7 +226,7 @@ mod tests {
         let mut sources = vec![write(1, log(&gtids(7, 2..=2), &[]))];
         let id = NodeId::new();
         let names = |sources: &[SourceLog], from: u64, to: u64| {
-            spool::copy_new(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
+            spool::copy_new_logs(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
             let segments = MariaDb
                 .list_segments(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES)
                 .unwrap();

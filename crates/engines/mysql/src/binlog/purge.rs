@@ -1,7 +1,11 @@
 //! Deletes the oldest binary logs of a node when they take too much of its disk.
+//!
+//! The request's goal decides how many. `Routine` purges logs that all consumers have read, down to
+//! the usual limit. `DeleteSpare` purges all logs that they have read. `Emergency` purges down to
+//! the size limit, even logs that a consumer still needs.
 
 use crate::{
-    connect::{Session, admin, literal},
+    connect::{Session, admin_session, literal},
     dialect::{Vendor, dialect},
     gtid, mysql,
 };
@@ -14,6 +18,12 @@ use mainstay_drivers::{
 use mainstay_model::{ActionKind, Error, ErrorCode, node::TRANSACTION_BYTES};
 use std::{path::Path, time::Duration};
 use tokio::time::{sleep, timeout};
+
+/// The columns of `SHOW BINLOG EVENTS`.
+const EVENT_TYPE_COLUMN: usize = 2;
+const INFO_COLUMN: usize = 5;
+/// A start position that every consumer is before.
+const UNKNOWN_START: u64 = u64::MAX;
 
 const ACTION: &str = "deleting old binary logs";
 /// A server that waits for disk space does not show its logs.
@@ -31,7 +41,7 @@ struct BinaryLog {
 /// need a purged log.
 pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
     if request.goal == CleanupLevel::DeleteSpare {
-        admin(node).await?.run(ACTION, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
+        admin_session(node).await?.run(ACTION, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
         sleep(FLUSH_DELAY).await;
     }
     let logs = list_logs(&node.paths.data)?;
@@ -45,7 +55,7 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     if count == 0 {
         return Ok(None);
     }
-    let readers = readers(request)?;
+    let readers = log_consumers(request)?;
     let slowest = readers.iter().map(|reader| reader.reached).min();
     if let Some(reached) = slowest.filter(|_| request.goal != CleanupLevel::Emergency) {
         count = count_fully_read(node, &logs[..=count], reached).await?;
@@ -53,7 +63,7 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     if count == 0 {
         return Ok(None);
     }
-    admin(node)
+    admin_session(node)
         .await?
         .run(ACTION, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name)))
         .await?;
@@ -92,7 +102,7 @@ fn count_over_limit(logs: &[BinaryLog], limit: u64) -> usize {
 }
 
 /// Returns the consumers of the logs. The archive counts as having everything that is in its spool.
-fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
+fn log_consumers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
     let spooled = request
         .spool
         .map(super::spooled_position)
@@ -108,7 +118,7 @@ fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
 
 /// Returns how many of the oldest logs end at or before `reached`. The last one is not counted.
 async fn count_fully_read(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<usize> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let mut count = 0;
     while count + 1 < logs.len()
         && start_position(node, &mut session, &logs[count + 1]).await? <= reached
@@ -129,9 +139,12 @@ async fn start_position(node: &Node, session: &mut Session, log: &BinaryLog) -> 
     let show = format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(&log.name));
     let events =
         timeout(SHOW_TIMEOUT, session.rows(ACTION, &show)).await.map_err(|_| unknown())??;
-    let is_list = |event: &&Vec<Option<String>>| matches!(event.get(2), Some(Some(kind)) if kind == "Gtid_list" || kind == "Previous_gtids");
-    let earlier =
-        events.iter().find(is_list).and_then(|event| event.get(5)?.clone()).ok_or_else(unknown)?;
+    let is_list = |event: &&Vec<Option<String>>| matches!(event.get(EVENT_TYPE_COLUMN), Some(Some(kind)) if kind == "Gtid_list" || kind == "Previous_gtids");
+    let earlier = events
+        .iter()
+        .find(is_list)
+        .and_then(|event| event.get(INFO_COLUMN)?.clone())
+        .ok_or_else(unknown)?;
     if dialect(node).vendor == Vendor::MariaDb {
         return Ok(gtid::position(earlier.trim_start_matches('[').trim_end_matches(']'))
             .map_or(0, |position| position.bytes));
@@ -147,9 +160,11 @@ async fn start_position(node: &Node, session: &mut Session, log: &BinaryLog) -> 
 /// Returns a message that names the consumers that have not reached the oldest log. It names all if
 /// the server does not report where that log begins.
 async fn describe_loss(node: &Node, oldest: &BinaryLog, readers: &[WalConsumer]) -> Option<String> {
-    let start = match admin(node).await {
-        Ok(mut session) => start_position(node, &mut session, oldest).await.unwrap_or(u64::MAX),
-        Err(_) => u64::MAX,
+    let start = match admin_session(node).await {
+        Ok(mut session) => {
+            start_position(node, &mut session, oldest).await.unwrap_or(UNKNOWN_START)
+        }
+        Err(_) => UNKNOWN_START,
     };
     let names: Vec<&str> = readers
         .iter()

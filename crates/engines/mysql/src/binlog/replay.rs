@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     accounts::admin_statements,
-    connect::{LONG_TIMEOUT, Session, admin},
+    connect::{LONG_TIMEOUT, Session, admin_session},
     defaults,
     gtid::{self, Gtid},
     login_file::LoginFile,
@@ -36,7 +36,7 @@ const STAGING_DIR: &str = "mainstay_replay";
 
 /// Uses up a pending sequence number. A transaction that changes nothing in a replay is not logged,
 /// and would leave its number to the next logged statement.
-const USE_LAST_NUMBER: &str =
+const CONSUME_PENDING_SEQUENCE_NUMBER: &str =
     "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
 
 pub(crate) const ACTION: &str = "replaying its binary log";
@@ -77,7 +77,7 @@ fn move_logs(fetched: &Path, staging: &Path) -> Result<()> {
 
 /// A range of one log that is replayed. Without `to`, it goes to the end of the log.
 #[derive(Debug, PartialEq)]
-struct Step {
+struct ReplayStep {
     log: PathBuf,
     from: u64,
     to: Option<u64>,
@@ -87,7 +87,7 @@ struct Step {
 
 #[derive(Debug, PartialEq)]
 struct BinlogReplayPlan {
-    steps: Vec<Step>,
+    steps: Vec<ReplayStep>,
     /// The last transaction in the data after the replay.
     last: Gtid,
     /// The time of that transaction, or `None` if it is already in the backup.
@@ -97,7 +97,7 @@ struct BinlogReplayPlan {
 /// Replays the staged logs up to the target, and checks that the server has reached the last
 /// planned transaction.
 pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
-    let mut session = admin(node).await?.with_long_timeout();
+    let mut session = admin_session(node).await?.with_long_timeout();
     let base = backup_gtid(node, &mut session).await?;
     let staging = staging_dir(node);
     let from = staging.clone();
@@ -117,7 +117,7 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     if has_memory_tables(&mut session).await? {
         session.run(ACTION, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
     }
-    defaults::try_to_ensure(node).await;
+    defaults::apply_or_warn(node).await;
     for steps in
         plan.steps.chunk_by(|a, b| a.harmless_errors.is_empty() && b.harmless_errors.is_empty())
     {
@@ -222,8 +222,8 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
     }
     let is_later = |transaction: &Transaction| transaction.second >= end;
     let mut plan = BinlogReplayPlan { steps: vec![], last: base, last_time: None };
-    let mut without_rows = BTreeSet::new();
-    let mut logs = logs.into_iter().map(with_events).peekable();
+    let mut xids_without_rows = BTreeSet::new();
+    let mut logs = logs.into_iter().map(read_log_events).peekable();
     while let Some((log, events)) = logs.next().transpose()? {
         if events.previous_number().is_some_and(|from| from > plan.last.number) {
             return Err(missing_log_error(&plan.last.position().text));
@@ -235,10 +235,9 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
             .peek()
             .and_then(|next| next.as_ref().ok()?.1.previous_number())
             .unwrap_or(u64::MAX);
-        let with_errors = events
-            .transactions
-            .into_iter()
-            .map(|transaction| (transaction, harmless_errors(&transaction, &mut without_rows)));
+        let with_errors = events.transactions.into_iter().map(|transaction| {
+            (transaction, harmless_errors(&transaction, &mut xids_without_rows))
+        });
         let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = with_errors
             .filter(|(transaction, _)| transaction.gtid.number > plan.last.number)
             .unzip();
@@ -249,7 +248,7 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
         let mut first = 0;
         for group in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
             let to = new.get(first + group.len()).map(|next| next.offset);
-            plan.steps.push(Step {
+            plan.steps.push(ReplayStep {
                 log: log.clone(),
                 from: new[first].offset,
                 to,
@@ -269,16 +268,18 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
 }
 
 /// Returns the errors that a replay of this transaction may have: its original error, or that there
-/// is nothing to commit. The latter happens to an XA transaction in `without_rows`. It has changed
-/// only non-transactional tables, whose rows are logged separately.
-fn harmless_errors(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
+/// is nothing to commit. The latter happens to an XA transaction in `xids_without_rows`. It has
+/// changed only non-transactional tables, whose rows are logged separately.
+fn harmless_errors(transaction: &Transaction, xids_without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
     /// The errors for a table, view or sequence that does not exist or is of another kind.
     const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
     const XA_UNKNOWN: u16 = 1397;
     const XA_ROLLED_BACK: u16 = 1402;
     match transaction.xa {
-        Some(Xa::Prepared(id)) if !transaction.has_rows => _ = without_rows.insert(id),
-        Some(Xa::Ended(id)) if without_rows.remove(&id) => return vec![XA_UNKNOWN, XA_ROLLED_BACK],
+        Some(Xa::Prepared(id)) if !transaction.has_rows => _ = xids_without_rows.insert(id),
+        Some(Xa::Ended(id)) if xids_without_rows.remove(&id) => {
+            return vec![XA_UNKNOWN, XA_ROLLED_BACK];
+        }
         _ => {}
     }
     transaction
@@ -288,7 +289,7 @@ fn harmless_errors(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) 
         .collect()
 }
 
-fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
+fn read_log_events(log: PathBuf) -> Result<(PathBuf, Events)> {
     let events = events::read(&log, FIRST_EVENT_OFFSET, files::metadata(&log)?.len())?;
     Ok((log, events))
 }
@@ -320,7 +321,7 @@ pub(crate) fn diverged_backup_error(last: &str) -> Error {
 
 /// Replays steps that have the same harmless errors through one client. The client's error is
 /// reported first, because it explains a failure of `mariadb-binlog`.
-async fn replay_steps(node: &Node, steps: &[Step]) -> Result<()> {
+async fn replay_steps(node: &Node, steps: &[ReplayStep]) -> Result<()> {
     let login = LoginFile::for_admin(node).await?;
     let harmless = steps.first().map_or(&[][..], |step| &step.harmless_errors);
     let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
@@ -330,7 +331,7 @@ async fn replay_steps(node: &Node, steps: &[Step]) -> Result<()> {
     let input = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output: None };
     let (applied, read) = tokio::join!(
         node.runtime.exec_with_streams(client, input),
-        print_steps(node, steps, output)
+        write_steps_as_sql(node, steps, output)
     );
     let applied = applied?;
     let is_harmless =
@@ -350,7 +351,11 @@ async fn replay_steps(node: &Node, steps: &[Step]) -> Result<()> {
 }
 
 /// Writes the steps as SQL with `mariadb-binlog`.
-async fn print_steps(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
+async fn write_steps_as_sql(
+    node: &Node,
+    steps: &[ReplayStep],
+    mut output: PipeWriter,
+) -> Result<()> {
     for step in steps {
         let mut args = vec![
             "--no-defaults".into(),
@@ -367,9 +372,11 @@ async fn print_steps(node: &Node, steps: &[Step], mut output: PipeWriter) -> Res
             node.runtime.exec_with_streams(command, ToolStreams { input: None, output }).await?,
         )?;
     }
-    Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes()))
-        .await
-        .map_err(Error::internal)??)
+    Ok(tokio::task::spawn_blocking(move || {
+        output.write_all(CONSUME_PENDING_SEQUENCE_NUMBER.as_bytes())
+    })
+    .await
+    .map_err(Error::internal)??)
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ impl SpooledLog {
     }
 
     /// Returns the number of transactions up to the log's end.
-    fn to(&self) -> u64 {
+    fn end_count(&self) -> u64 {
         self.last.bytes / TRANSACTION_BYTES
     }
 
@@ -64,7 +64,7 @@ pub(crate) struct SourceLog {
 }
 
 /// The transactions in a part of a log. They are counted from the cluster's first transaction.
-pub(crate) struct Span {
+pub(crate) struct TransactionSpan {
     /// The number of transactions before the part, or `None` if the log does not show it.
     pub from: Option<u64>,
     /// The last transaction up to the part's end.
@@ -72,15 +72,15 @@ pub(crate) struct Span {
 }
 
 /// Reads one vendor's binary logs.
-pub(crate) trait Format {
+pub(crate) trait LogReader {
     /// Reads the events between two offsets. `before` is the number of transactions before `from`,
     /// unless that is the start of the log.
-    fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span>;
+    fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<TransactionSpan>;
 }
 
 #[derive(Debug, PartialEq)]
 pub(super) enum SpoolProgress {
-    /// The spool has the logs up to `to`. `is_complete` says whether that is the node's last
+    /// The spool has the logs up to `end_count`. `is_complete` says whether that is the node's last
     /// transaction.
     Copied { to: WalPosition, is_complete: bool },
     /// The node's logs lack the transactions that follow the spool's last one.
@@ -134,12 +134,12 @@ fn read_list(spool: &Path, file: &str) -> Result<Vec<SpooledLog>> {
 }
 
 /// Copies the new part of the node's logs into the spool. `sources` are in `data`, oldest first.
-pub(super) fn copy_new(
+pub(super) fn copy_new_logs(
     spool: &Path,
     node: &NodeId,
     data: &Path,
     sources: &[SourceLog],
-    format: &impl Format,
+    format: &impl LogReader,
 ) -> Result<SpoolProgress> {
     let mut logs = list(spool)?;
     let archived = last_archived(spool)?;
@@ -163,16 +163,16 @@ pub(super) fn copy_new(
             is_complete = false;
             break;
         }
-        let known = logs.pop_if(|log| log.is_copy_of(node, source));
-        copied_bytes += source.bytes - known.as_ref().map_or(0, |log| log.bytes);
-        let number = known.as_ref().map_or_else(
+        let existing_copy = logs.pop_if(|log| log.is_copy_of(node, source));
+        copied_bytes += source.bytes - existing_copy.as_ref().map_or(0, |log| log.bytes);
+        let number = existing_copy.as_ref().map_or_else(
             || logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1),
             |log| log.number,
         );
-        let known_bytes = known.as_ref().map_or(0, |log| log.bytes);
+        let known_bytes = existing_copy.as_ref().map_or(0, |log| log.bytes);
         append(&data.join(&source.file), &spool.join(log_name(number)), known_bytes, source.bytes)?;
-        let (from, last) = read_span(&spool.join(log_name(number)), source, known, format)?;
-        if logs.last().is_some_and(|before| from > before.to()) {
+        let (from, last) = read_span(&spool.join(log_name(number)), source, existing_copy, format)?;
+        if logs.last().is_some_and(|before| from > before.end_count()) {
             return Err(Error::integrity(format!(
                 "the binary log before {} is damaged: transactions are missing in it",
                 source.file
@@ -199,7 +199,7 @@ fn first_new_source(
     node: &NodeId,
     data: &Path,
     sources: &[SourceLog],
-    format: &impl Format,
+    format: &impl LogReader,
 ) -> Result<Option<usize>> {
     let Some(last) = last else { return Ok(sources.len().checked_sub(1)) };
     if let Some(index) = sources.iter().position(|source| last.is_copy_of(node, source)) {
@@ -208,7 +208,7 @@ fn first_new_source(
     for (index, source) in sources.iter().enumerate().rev() {
         let from =
             format.read(&data.join(&source.file), FIRST_EVENT_OFFSET, source.bytes, None)?.from;
-        if from.is_some_and(|from| from <= last.to()) {
+        if from.is_some_and(|from| from <= last.end_count()) {
             return Ok(Some(index));
         }
     }
@@ -216,14 +216,14 @@ fn first_new_source(
 }
 
 /// Returns the number of transactions before a copied log, and the last one in it. The part that is
-/// already `known` is not read again.
+/// already `existing_copy` is not read again.
 fn read_span(
     copy: &Path,
     source: &SourceLog,
-    known: Option<SpooledLog>,
-    format: &impl Format,
+    existing_copy: Option<SpooledLog>,
+    format: &impl LogReader,
 ) -> Result<(u64, WalPosition)> {
-    let Some(known) = known else {
+    let Some(existing_copy) = existing_copy else {
         let found = format.read(copy, FIRST_EVENT_OFFSET, source.bytes, None)?;
         let unknown = || {
             Error::unavailable(
@@ -233,9 +233,13 @@ fn read_span(
         };
         return found.from.zip(found.last).ok_or_else(unknown);
     };
-    let found =
-        format.read(copy, known.bytes.max(FIRST_EVENT_OFFSET), source.bytes, Some(known.to()))?;
-    Ok((known.from, found.last.unwrap_or(known.last)))
+    let found = format.read(
+        copy,
+        existing_copy.bytes.max(FIRST_EVENT_OFFSET),
+        source.bytes,
+        Some(existing_copy.end_count()),
+    )?;
+    Ok((existing_copy.from, found.last.unwrap_or(existing_copy.last)))
 }
 
 /// Appends the bytes between two offsets to the copy. Anything that an interrupted call wrote
@@ -286,7 +290,7 @@ mod tests {
         }
 
         fn spooled(&self, spool: &Path, sources: &[SourceLog]) -> SpoolProgress {
-            copy_new(spool, &self.0, self.1.path(), sources, &MariaDb).unwrap()
+            copy_new_logs(spool, &self.0, self.1.path(), sources, &MariaDb).unwrap()
         }
     }
 
@@ -295,7 +299,7 @@ mod tests {
     }
 
     fn spans(spool: &Path) -> Vec<(String, u64, u64)> {
-        list(spool).unwrap().iter().map(|log| (log.name(), log.from, log.to())).collect()
+        list(spool).unwrap().iter().map(|log| (log.name(), log.from, log.end_count())).collect()
     }
 
     #[test]

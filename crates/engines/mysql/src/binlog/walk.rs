@@ -8,6 +8,11 @@ use std::{
     path::Path,
 };
 
+/// The offsets of the fields in an event's header, which begins with the timestamp.
+const TYPE_AT: usize = 4;
+const SERVER_ID_AT: usize = 5;
+const SIZE_AT: usize = 9;
+
 /// The offset of the first event, after the magic number.
 pub(crate) const FIRST_EVENT_OFFSET: u64 = 4;
 
@@ -16,6 +21,7 @@ const HEADER_BYTES: usize = 19;
 pub(crate) struct Event<'a> {
     /// The offset in the file.
     pub offset: u64,
+    /// The Unix time of the event.
     pub second: u32,
     pub kind: u8,
     pub server: u32,
@@ -38,14 +44,14 @@ pub(crate) fn walk(
     while offset + HEADER_BYTES as u64 <= to {
         let mut header = [0; HEADER_BYTES];
         log.read_exact(&mut header)?;
-        let size = u64::from(read_u32(&header[9..]));
+        let size = u64::from(read_u32(&header[SIZE_AT..]));
         // A crash of the server may leave a partial event at the end of the file.
         if size < HEADER_BYTES as u64 || offset + size > to {
             break;
         }
         let body_bytes = size - HEADER_BYTES as u64;
         body.clear();
-        if wanted.contains(&header[4]) {
+        if wanted.contains(&header[TYPE_AT]) {
             log.by_ref().take(body_bytes).read_to_end(&mut body)?;
         } else {
             log.seek_relative(body_bytes as i64)?;
@@ -53,8 +59,8 @@ pub(crate) fn walk(
         if !visit(Event {
             offset,
             second: read_u32(&header),
-            kind: header[4],
-            server: read_u32(&header[5..]),
+            kind: header[TYPE_AT],
+            server: read_u32(&header[SERVER_ID_AT..]),
             body: &body,
         })? {
             break;

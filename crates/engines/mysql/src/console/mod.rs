@@ -5,7 +5,7 @@ mod guard;
 
 use crate::{
     MariaDb,
-    connect::{self, Connection, admin, cells, error_message, server_error},
+    connect::{self, Connection, admin_session, cells, error_message, server_error},
     dialect::dialect,
     split::Splitter,
 };
@@ -135,7 +135,7 @@ impl ConsoleSession for MySqlConsole {
             );
             return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, message));
         }
-        Ok(self.splitter.line(line))
+        Ok(self.splitter.push_console_line(line))
     }
 
     fn clear_input(&mut self) {
@@ -193,7 +193,7 @@ impl ConsoleSession for MySqlConsole {
                 "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {}",
                 self.handle.id
             );
-            if admin(&self.handle.node)
+            if admin_session(&self.handle.node)
                 .await?
                 .scalar("looking for a terminal's session", &count_query)
                 .await?
@@ -347,7 +347,10 @@ impl SessionHandle {
              WHERE PROCESSLIST_ID = {} AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO'",
             self.id
         );
-        Ok(admin(&self.node).await?.scalar("looking for an open transaction", &count_query).await?
+        Ok(admin_session(&self.node)
+            .await?
+            .scalar("looking for an open transaction", &count_query)
+            .await?
             != "0")
     }
 }
@@ -355,7 +358,7 @@ impl SessionHandle {
 #[async_trait]
 impl Interrupter for SessionHandle {
     async fn interrupt(&self) -> Result<()> {
-        admin(&self.node)
+        admin_session(&self.node)
             .await?
             .run("cancelling a statement", &format!("KILL QUERY {}", self.id))
             .await

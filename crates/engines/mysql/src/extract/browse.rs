@@ -74,14 +74,15 @@ pub(super) async fn export(
     }
 }
 
-/// The statements at the start and at the end of an SQL file.
-const FILE_SETTINGS: [&str; 2] = [
+/// The statements at the start of an SQL file.
+const FILE_PROLOGUE: &str =
     "SET NAMES utf8mb4;
 SET @old_sql_mode = @@sql_mode, @old_time_zone = @@time_zone, @old_foreign_key_checks = @@foreign_key_checks;
-SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', foreign_key_checks = 0;\n",
+SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', foreign_key_checks = 0;\n";
+/// The statements at the end of an SQL file.
+const FILE_EPILOGUE: &str =
     "SET NAMES utf8mb4;
-SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @old_foreign_key_checks;\n",
-];
+SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @old_foreign_key_checks;\n";
 
 /// Writes a table as SQL for the engine's client. Its triggers will belong to the user who loads
 /// the file.
@@ -97,9 +98,7 @@ async fn export_sql(
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
     let create = show_create_table(session, source, database, name).await?;
     output
-        .write_all(
-            format!("{}DROP TABLE IF EXISTS {quoted};\n{create};\n", FILE_SETTINGS[0]).as_bytes(),
-        )
+        .write_all(format!("{FILE_PROLOGUE}DROP TABLE IF EXISTS {quoted};\n{create};\n").as_bytes())
         .await?;
     let original = read_tables(session, database, Some(name)).await?.remove(name);
     if original.as_ref().is_some_and(|table| table.is_versioned) {
@@ -144,7 +143,7 @@ async fn export_sql(
             )
             .await?;
     }
-    output.write_all(FILE_SETTINGS[1].as_bytes()).await?;
+    output.write_all(FILE_EPILOGUE.as_bytes()).await?;
     Ok(output.flush().await?)
 }
 

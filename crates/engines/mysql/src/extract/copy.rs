@@ -7,8 +7,8 @@ use super::{
     checksum::Checksum,
     cluster_session, counters,
     definition::{
-        mentions_database, read_exact_columns, read_triggers, refuse_inexact, show_create_table,
-        staging_trigger_name,
+        mentions_database, read_exact_columns, read_triggers, require_exact_columns,
+        show_create_table, staging_trigger_name,
     },
     final_names, find_table, list_tables, qualified_name, requested_database,
     rows::{RowWriter, backup_read_error},
@@ -233,7 +233,7 @@ impl TableCopier<'_> {
                 Some(&table.staging),
             )
             .await?;
-            refuse_inexact(name, columns, copied.get(&table.staging))?;
+            require_exact_columns(name, columns, copied.get(&table.staging))?;
         }
         if !original.has_rows() {
             left_out.push(format!(

@@ -88,7 +88,7 @@ fn inexact_error(table: &str, column: &str) -> Error {
 }
 
 /// Fails if the members or the default of a column differ in the copy.
-pub(crate) fn refuse_inexact(
+pub(crate) fn require_exact_columns(
     table: &str,
     original: &ExactColumns,
     copy: Option<&ExactColumns>,
@@ -157,7 +157,7 @@ fn unquoted_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
 }
 
 /// Returns a line of `SHOW CREATE TABLE` with the exact members and default of its column.
-pub(crate) fn correct_line(line: &[u8], columns: &ExactColumns) -> Vec<u8> {
+pub(crate) fn patch_column_line(line: &[u8], columns: &ExactColumns) -> Vec<u8> {
     let mut line = line.to_vec();
     let Some((_, exact)) =
         columns.iter().find(|(name, _)| line.starts_with(format!("  {} ", ident(name)).as_bytes()))
@@ -209,7 +209,7 @@ pub(super) async fn show_create_table(
     let printed = rows.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
     let lines: Vec<u8> = printed
         .split_inclusive('\n')
-        .flat_map(|line| correct_line(line.as_bytes(), &columns))
+        .flat_map(|line| patch_column_line(line.as_bytes(), &columns))
         .collect();
     Ok(String::from_utf8_lossy(&lines).into_owned())
 }
@@ -336,7 +336,7 @@ pub(super) async fn read_triggers(
         let [_, Some(mode), Some(statement), _, Some(collation), ..] = row.as_slice() else {
             return Err(unreadable());
         };
-        let (when, body) = trigger_parts(statement).ok_or_else(unreadable)?;
+        let (when, body) = split_trigger_statement(statement).ok_or_else(unreadable)?;
         let settings = format!(
             "SET SESSION sql_mode = {}, collation_connection = {}",
             literal(mode),
@@ -348,7 +348,7 @@ pub(super) async fn read_triggers(
 }
 
 /// Splits a `CREATE TRIGGER` into its timing and event, and its body after `FOR EACH ROW`.
-fn trigger_parts(statement: &str) -> Option<(&str, &str)> {
+fn split_trigger_statement(statement: &str) -> Option<(&str, &str)> {
     let bytes = statement.as_bytes();
     let is_name_part = |at: usize| {
         bytes
@@ -411,14 +411,20 @@ mod tests {
     fn only_members_and_the_default_are_replaced() {
         let line = "  `a(``` enum('?)',' DEFAULT ''') NOT NULL DEFAULT '?''' COMMENT '?',\n";
         let wanted = "  `a(``` enum(x'01',x'02') NOT NULL DEFAULT x'02' COMMENT '?',\n";
-        assert_eq!(String::from_utf8(correct_line(line.as_bytes(), &columns())).unwrap(), wanted);
-        assert_eq!(correct_line(b"  `b` enum('?')", &columns()), b"  `b` enum('?')");
+        assert_eq!(
+            String::from_utf8(patch_column_line(line.as_bytes(), &columns())).unwrap(),
+            wanted
+        );
+        assert_eq!(patch_column_line(b"  `b` enum('?')", &columns()), b"  `b` enum('?')");
     }
 
     #[test]
     fn a_trigger_keeps_its_code() {
         let statement = "CREATE DEFINER=`on`@`%` trigger after after update of a on `each row` for each\nrow SET @a = 'it\\'s'";
-        assert_eq!(trigger_parts(statement), Some(("after update of a", " SET @a = 'it\\'s'")));
+        assert_eq!(
+            split_trigger_statement(statement),
+            Some(("after update of a", " SET @a = 'it\\'s'"))
+        );
     }
 
     #[test]
@@ -442,9 +448,12 @@ mod tests {
             let text: String = (0..random.random_range(0..12))
                 .map(|_| parts[random.random_range(0..parts.len())])
                 .collect();
-            assert!(String::from_utf8(correct_line(text.as_bytes(), &columns())).is_ok(), "{text}");
             assert!(
-                trigger_parts(&text)
+                String::from_utf8(patch_column_line(text.as_bytes(), &columns())).is_ok(),
+                "{text}"
+            );
+            assert!(
+                split_trigger_statement(&text)
                     .is_none_or(|(when, body)| text.contains(when) && text.ends_with(body)),
                 "{text}"
             );

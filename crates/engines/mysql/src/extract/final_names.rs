@@ -6,6 +6,9 @@
 //!
 //! The list is filled last. So if a failover loses the end of a copy, the new primary lacks the
 //! names too, which shows that the copy is incomplete.
+//!
+//! `publish` gives the copies their final names, `withdraw` undoes a copy, and `finish` deletes
+//! what is left. A `stage` is the prefix of all staging names of one copy.
 
 use super::{
     ACTION, FROM_USER_TABLES, cluster_session, counters, definition::rename_triggers,
@@ -21,6 +24,10 @@ use mainstay_engine_support::tables::{
 };
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
 use std::time::Duration;
+
+/// The values of `is_published`: whether the copies have their final names.
+const PUBLISHED: bool = true;
+const UNPUBLISHED: bool = false;
 
 const TABLE_EXISTS: u16 = 1050;
 const MAX_NAME_CHARS: usize = 64;
@@ -72,7 +79,7 @@ pub(super) async fn check(
         return Err(table_exists(&format!("{schema}.{name}")));
     }
     if spec.replace {
-        must_replace(&mut session, schema, name, true).await?;
+        validate_replacement(&mut session, schema, name, spec.replace).await?;
     }
     Ok(listed.map(|(_, rows)| rows))
 }
@@ -135,7 +142,7 @@ pub(super) async fn create_list(
     spec: &ExtractSpec,
     is_created: bool,
 ) -> Result<()> {
-    let list = qualified_name(database, &list_name(&spec.stage, false));
+    let list = qualified_name(database, &list_name(&spec.stage, UNPUBLISHED));
     let comment = literal(if is_created { CREATED_COMMENT } else { "" });
     let columns = format!(
         "copy_name varchar({MAX_NAME_CHARS}) PRIMARY KEY, table_name varchar({MAX_NAME_CHARS}) NOT NULL"
@@ -157,16 +164,16 @@ pub(super) async fn fill_list(
         .iter()
         .map(|[staging, final_name]| format!("({}, {})", literal(staging), literal(final_name)))
         .collect();
-    let list = qualified_name(database, &list_name(&spec.stage, false));
+    let list = qualified_name(database, &list_name(&spec.stage, UNPUBLISHED));
     session.run(ACTION, &format!("INSERT INTO {list} VALUES {}", rows.join(", "))).await
 }
 
 async fn find_list(session: &mut Session, stage: &str) -> Result<Option<CopyList>> {
-    let published = list_name(stage, true);
+    let published = list_name(stage, PUBLISHED);
     let query = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COMMENT {FROM_USER_TABLES} AND TABLE_NAME IN ({}, {})",
         literal(&published),
-        literal(&list_name(stage, false))
+        literal(&list_name(stage, UNPUBLISHED))
     );
     let list = |row: Vec<Option<String>>| {
         let [database, name, comment] = <[Option<String>; 3]>::try_from(row).ok()?;
@@ -227,15 +234,15 @@ pub(super) async fn publish(target: &Node, spec: &ExtractSpec) -> Result<()> {
     for (staging, final_name) in names {
         // A whole database is copied into an empty one, so it replaces no table.
         if spec.name.is_some()
-            && must_replace(&mut session, &list.database, &final_name, spec.replace).await?
+            && validate_replacement(&mut session, &list.database, &final_name, spec.replace).await?
         {
             renames.push((final_name.clone(), replaced_name(stage)));
             replaced = Some([final_name.clone(), staging.clone()]);
         }
         renames.push((staging, final_name));
     }
-    renames.push((list_name(stage, false), list_name(stage, true)));
-    swap(target, &mut session, &list.database, &renames, replaced).await
+    renames.push((list_name(stage, UNPUBLISHED), list_name(stage, PUBLISHED)));
+    rename_tables(target, &mut session, &list.database, &renames, replaced).await
 }
 
 /// Renames the tables. `replaced` has the table that gives up its name, and the one that takes it
@@ -244,7 +251,7 @@ pub(super) async fn publish(target: &Node, spec: &ExtractSpec) -> Result<()> {
 /// No ID may be assigned between raising the counter and the rename. MariaDB renames nothing under
 /// `LOCK TABLES`, so another session holds the lock until the rename waits for it, ahead of all
 /// writers. With several primaries, a lock holds back only the writers on one node.
-async fn swap(
+async fn rename_tables(
     target: &Node,
     session: &mut Session,
     database: &str,
@@ -299,7 +306,7 @@ async fn swap(
 
 /// Whether a table with this name exists and is to be replaced. Fails if that is not allowed, if it
 /// is a view, or if foreign keys refer to it, because they would follow the old table.
-async fn must_replace(
+async fn validate_replacement(
     session: &mut Session,
     database: &str,
     name: &str,
@@ -361,8 +368,8 @@ pub(super) async fn withdraw(target: &Node, spec: &ExtractSpec) -> Result<()> {
                 renames.push((old.clone(), final_name));
             }
         }
-        renames.push((list_name(stage, true), list_name(stage, false)));
-        swap(target, &mut session, &list.database, &renames, replaced).await?;
+        renames.push((list_name(stage, PUBLISHED), list_name(stage, UNPUBLISHED)));
+        rename_tables(target, &mut session, &list.database, &renames, replaced).await?;
     }
     drop_staged(&mut session, &list, stage, list.is_created).await
 }
@@ -396,7 +403,8 @@ pub(super) async fn finish(target: &Node, spec: &ExtractSpec) -> Result<()> {
             .await?;
         }
     }
-    drop_staged(&mut session, &list, &spec.stage, false).await
+    let with_database = false;
+    drop_staged(&mut session, &list, &spec.stage, with_database).await
 }
 
 /// Drops the tables with staging names, the list last. With `with_database`, it drops the database
@@ -417,7 +425,9 @@ async fn drop_staged(
     if with_database && others.is_empty() {
         return session.run(ACTION, &format!("DROP DATABASE {}", ident(&list.database))).await;
     }
-    staged.sort_by_key(|name| *name == list_name(stage, true) || *name == list_name(stage, false));
+    staged.sort_by_key(|name| {
+        *name == list_name(stage, PUBLISHED) || *name == list_name(stage, UNPUBLISHED)
+    });
     let tables: Vec<String> =
         staged.iter().map(|name| qualified_name(&list.database, name)).collect();
     session.run(ACTION, &format!("DROP TABLE IF EXISTS {}", tables.join(", "))).await

@@ -20,7 +20,7 @@ pub(super) mod rows;
 
 use crate::{
     config::first_two_values,
-    connect::{self, Session, admin, ident, server_error, sql_error},
+    connect::{self, Session, admin_session, ident, server_error, sql_error},
     names::USER,
 };
 use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
@@ -48,7 +48,7 @@ const FROM_USER_TABLES: &str =
 
 /// Opens a session in the running cluster, as the cluster's user.
 pub(super) async fn cluster_session(target: &Node) -> Result<Session> {
-    let mut session = connect::user(target, COPY_SETTINGS).await?.with_long_timeout();
+    let mut session = connect::user_session(target, COPY_SETTINGS).await?.with_long_timeout();
     session.run(ACTION, READER_SETTINGS).await?;
     Ok(session)
 }
@@ -61,7 +61,7 @@ pub(super) async fn prepare_reading(session: &mut Session) -> Result<()> {
 
 /// Opens an administrator session in the isolated instance of the backup.
 async fn backup_session(source: &Node) -> Result<Session> {
-    let mut session = admin(source).await?.with_long_timeout();
+    let mut session = admin_session(source).await?.with_long_timeout();
     prepare_reading(&mut session).await?;
     Ok(session)
 }

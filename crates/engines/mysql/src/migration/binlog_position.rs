@@ -1,4 +1,6 @@
 //! Positions (file and offset) in the source's binary log.
+//!
+//! The cluster records them in the table `place` of the migration's own database.
 
 use crate::connect::{Rows, Session};
 use mainstay_drivers::Result;

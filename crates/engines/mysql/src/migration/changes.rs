@@ -7,6 +7,9 @@ use super::{
 };
 use std::io::{self, Write};
 
+/// Precedes an event's end offset in the comment that the tool prints before the event.
+const END_POSITION_LABEL: &str = " end_log_pos ";
+
 /// Filters the tool's output for one binary log. A statement is passed on whole or not at all,
 /// because a part of one may be another valid statement.
 pub(super) struct BinlogFilter {
@@ -48,8 +51,13 @@ impl Filter for BinlogFilter {
     fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()> {
         let is_statement_start = !self.is_in_rows && self.statement.is_empty();
         if is_statement_start && (line.starts_with(b"#") || line == b"\n") {
-            let end_text = find_bytes(line, " end_log_pos ").and_then(|index| {
-                str::from_utf8(line[index + 13..].split(u8::is_ascii_whitespace).next()?).ok()
+            let end_text = find_bytes(line, END_POSITION_LABEL).and_then(|index| {
+                str::from_utf8(
+                    line[index + END_POSITION_LABEL.len()..]
+                        .split(u8::is_ascii_whitespace)
+                        .next()?,
+                )
+                .ok()
             });
             self.position.offset =
                 end_text.and_then(|text| text.parse().ok()).unwrap_or(0).max(self.position.offset);

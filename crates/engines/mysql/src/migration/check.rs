@@ -2,7 +2,7 @@
 
 use super::{NOT_SYSTEM_DATABASE, WAS_READ_ONLY, is_read_only, login, unlogged};
 use crate::{
-    connect::{Session, admin, ident, literal},
+    connect::{Session, admin_session, ident, literal},
     dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{
@@ -19,6 +19,10 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{ActionKind, error::sanitize, migration::MigrationCheck, text::pluralize};
 
+/// The values of the `on_server` parameter of [`Grants::missing_privileges`].
+const ON_SERVER: bool = true;
+const ON_DATABASE: bool = false;
+
 const ACTION: &str = "checking the database";
 const LIVE_CHECK: &str = "live replication";
 
@@ -30,7 +34,7 @@ pub(super) async fn check(
         [("TABLES", "TABLE"), ("ROUTINES", "ROUTINE"), ("EVENTS", "EVENT")].map(|(table, prefix)| {
             format!("(SELECT COUNT(*) FROM information_schema.{table} WHERE {prefix}_SCHEMA {NOT_SYSTEM_DATABASE})")
         });
-    let objects: u64 = admin(node)
+    let objects: u64 = admin_session(node)
         .await?
         .scalar(ACTION, &format!("SELECT {}", objects.join(" + ")))
         .await?
@@ -70,9 +74,9 @@ async fn check_source(
         dialect(node).vendor,
         &node.installed.version,
     );
-    let fits = version.fix.is_none();
+    let is_compatible = version.fix.is_none();
     preflight.checks.push(version);
-    if !fits {
+    if !is_compatible {
         return Ok(());
     }
     let from_tables = format!(
@@ -191,8 +195,12 @@ struct Grants {
 impl Grants {
     /// Returns those `privileges` that the user lacks. With `on_server`, only global grants count;
     /// otherwise grants on the database count too.
-    fn lacking(&self, privileges: &[&'static str], on_server: bool) -> Vec<&'static str> {
-        let gives = |line: &str, privilege: &str| {
+    fn missing_privileges(
+        &self,
+        privileges: &[&'static str],
+        on_server: bool,
+    ) -> Vec<&'static str> {
+        let grants_privilege = |line: &str, privilege: &str| {
             let (granted_list, rest) = line.strip_prefix("GRANT ")?.split_once(" ON ")?;
             let scope = rest.split_once(".* TO ")?.0;
             let name = scope.trim_matches('`').replace("``", "`").replace('\\', "");
@@ -206,7 +214,9 @@ impl Grants {
         privileges
             .iter()
             .copied()
-            .filter(|privilege| !self.lines.iter().any(|line| gives(line, privilege) == Some(true)))
+            .filter(|privilege| {
+                !self.lines.iter().any(|line| grants_privilege(line, privilege) == Some(true))
+            })
             .collect()
     }
 }
@@ -218,8 +228,8 @@ async fn check_privileges(
     grants: &Grants,
     user: &str,
 ) -> Result<MigrationCheck> {
-    let mut on_database =
-        grants.lacking(&["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"], false);
+    let mut on_database = grants
+        .missing_privileges(&["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"], ON_DATABASE);
     let mut on_server = vec![];
     let mut on_routines = vec![];
     // Without `EXECUTE`, not even the names of routines are visible.
@@ -232,7 +242,7 @@ async fn check_privileges(
         }
     }
     if dialect(node).has_read_only_databases {
-        on_database.extend(grants.lacking(&["ALTER"], false));
+        on_database.extend(grants.missing_privileges(&["ALTER"], ON_DATABASE));
     } else if session.run(ACTION, "SET GLOBAL read_only = @@GLOBAL.read_only").await.is_err() {
         on_server.push("READ_ONLY ADMIN");
     }
@@ -278,7 +288,7 @@ async fn check_live(
             "set log_bin, binlog_format = ROW and binlog_row_image = FULL".into(),
         ));
     }
-    let lacking = grants.lacking(dialect(node).binlog_read_privileges, true);
+    let lacking = grants.missing_privileges(dialect(node).binlog_read_privileges, ON_SERVER);
     if !lacking.is_empty() {
         obstacles.push((
             "the user cannot read the binary log".into(),
@@ -325,7 +335,7 @@ async fn check_events(node: &Node, session: &mut Session) -> Result<Vec<Migratio
         ),
     };
     let mut checks = vec![MigrationCheck::warning("events at the source", finding, fix)];
-    if admin(node).await?.scalar(ACTION, "SELECT @@event_scheduler").await? != "ON" {
+    if admin_session(node).await?.scalar(ACTION, "SELECT @@event_scheduler").await? != "ON" {
         let settings = ActionKind::ChangeSettings.on(&node.plan.cluster_name);
         let fix = format!("run: {}", settings.with_args("--set event_scheduler=on").command);
         checks.push(MigrationCheck::warning(
@@ -343,7 +353,7 @@ mod tests {
 
     #[test]
     fn only_the_same_engine_in_no_newer_version_is_a_source() {
-        for (source, vendor, target, fits) in [
+        for (source, vendor, target, is_compatible) in [
             ("10.11.6-MariaDB-0+deb12u1-log", Vendor::MariaDb, "11.8.9", true),
             ("11.8.20-MariaDB", Vendor::MariaDb, "11.8.9", true),
             ("11.8.2-MariaDB", Vendor::MariaDb, "10.11.9", false),
@@ -353,7 +363,11 @@ mod tests {
             ("8.0.36", Vendor::MariaDb, "11.8.9", false),
             ("10.11.6-MariaDB", Vendor::MySql, "26.1.0", false),
         ] {
-            assert_eq!(check_versions(source, vendor, target).fix.is_none(), fits, "{source}");
+            assert_eq!(
+                check_versions(source, vendor, target).fix.is_none(),
+                is_compatible,
+                "{source}"
+            );
         }
     }
 
@@ -374,9 +388,9 @@ mod tests {
             database: "my_shop".into(),
         };
         assert_eq!(
-            grants.lacking(&["SELECT", "SHOW VIEW", "EVENT", "TRIGGER", "ALTER"], false),
+            grants.missing_privileges(&["SELECT", "SHOW VIEW", "EVENT", "TRIGGER", "ALTER"], false),
             ["TRIGGER", "ALTER"]
         );
-        assert_eq!(grants.lacking(&["RELOAD", "SELECT"], true), ["SELECT"]);
+        assert_eq!(grants.missing_privileges(&["RELOAD", "SELECT"], true), ["SELECT"]);
     }
 }

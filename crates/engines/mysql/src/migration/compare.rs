@@ -12,7 +12,7 @@ use crate::{
         catalog::{Catalog, Table, read_tables},
         checksum::Checksum,
         cluster_session, counters,
-        definition::{ExactColumns, read_exact_columns, refuse_inexact},
+        definition::{ExactColumns, read_exact_columns, require_exact_columns},
     },
 };
 use mainstay_drivers::{
@@ -36,7 +36,7 @@ type Tables = BTreeMap<String, Table>;
 
 /// Opens a session in the cluster with the same settings as at the source. It is the cluster's
 /// user's, because that user could replace a listed table with a view.
-pub(super) async fn cluster_reader(node: &Node) -> Result<Session> {
+pub(super) async fn open_cluster_reader(node: &Node) -> Result<Session> {
     cluster_session(node).await
 }
 
@@ -71,8 +71,8 @@ impl DatabaseContent {
     }
 
     pub async fn of_cluster(node: &Node, database: &str) -> Result<DatabaseContent> {
-        let mut session = cluster_reader(node).await?;
-        snapshot::begin(node, &mut session, false).await?;
+        let mut session = open_cluster_reader(node).await?;
+        snapshot::begin(node, &mut session, snapshot::WITHOUT_POSITION).await?;
         DatabaseContent::read(session, node, database).await
     }
 
@@ -104,10 +104,10 @@ pub(super) async fn compare_fully(
             differences.push(format!("the table {} {difference}", sanitize(name)));
         }
     }
-    refuse_differences(&differences)?;
+    require_no_differences(&differences)?;
     // The log of `CREATE TABLE … AS SELECT` has the definition as the server prints it.
     let inexact = at_source.exact.iter().try_for_each(|(table, columns)| {
-        refuse_inexact(table, columns, in_cluster.exact.get(table))
+        require_exact_columns(table, columns, in_cluster.exact.get(table))
     });
     inexact.map_err(|e| {
         e.with_hint("if the table was created during the migration, starting again is enough")
@@ -154,7 +154,7 @@ fn missing_tables(source_tables: &Tables, cluster_tables: &Tables) -> Vec<String
 }
 
 /// Fails with the first differences, if there are any.
-fn refuse_differences(differences: &[String]) -> Result<()> {
+fn require_no_differences(differences: &[String]) -> Result<()> {
     if differences.is_empty() {
         return Ok(());
     }
@@ -179,7 +179,10 @@ fn definition_differences(source: &Catalog, cluster: &Catalog) -> Vec<String> {
 
 /// The start of the last full comparison, in seconds of the source's clock and of the cluster's.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct ComparisonStart([u64; 2]);
+pub(super) struct ComparisonStart {
+    source_time: u64,
+    cluster_time: u64,
+}
 
 impl ComparisonStart {
     /// Reads both clocks. The cluster's time is set back a little, because the seconds of two
@@ -201,11 +204,12 @@ impl ComparisonStart {
         let times = mark.split_once(' ').and_then(|(source_time, cluster_time)| {
             Some([source_time.parse().ok()?, cluster_time.parse().ok()?])
         });
-        ComparisonStart(times.unwrap_or_default())
+        let [source_time, cluster_time]: [u64; 2] = times.unwrap_or_default();
+        ComparisonStart { source_time, cluster_time }
     }
 
     pub fn mark(&self) -> String {
-        format!("{} {}", self.0[0], self.0[1])
+        format!("{} {}", self.source_time, self.cluster_time)
     }
 }
 
@@ -218,12 +222,12 @@ pub(super) async fn compare_quickly(
 ) -> Result<MigratedData> {
     let database = &source.database;
     let (mut source_session, mut cluster_session) =
-        tokio::try_join!(snapshot::source_reader(node, source), cluster_reader(node))?;
+        tokio::try_join!(snapshot::open_source_reader(node, source), open_cluster_reader(node))?;
     let (source_tables, cluster_tables) = tokio::try_join!(
         read_tables(&mut source_session, database, None),
         read_tables(&mut cluster_session, database, None)
     )?;
-    refuse_differences(&missing_tables(&source_tables, &cluster_tables))?;
+    require_no_differences(&missing_tables(&source_tables, &cluster_tables))?;
     counters::raise_all(
         &mut source_session,
         &mut cluster_session,
@@ -231,8 +235,9 @@ pub(super) async fn compare_quickly(
         [&source_tables, &cluster_tables],
     )
     .await?;
-    let is_changed = |name: &str| source_tables[name].changed_at >= since.0[0];
-    let is_unlogged = |name: &str| is_changed(name) && cluster_tables[name].changed_at < since.0[1];
+    let is_changed = |name: &str| source_tables[name].changed_at >= since.source_time;
+    let is_unlogged =
+        |name: &str| is_changed(name) && cluster_tables[name].changed_at < since.cluster_time;
     let mut uncompared: Vec<&str> = source_tables
         .iter()
         .filter(|(_, table)| is_compared(table))
@@ -258,7 +263,10 @@ pub(super) async fn compare_quickly(
                 Checksum::read(&mut cluster_session, database, name)
             )?;
             if let Some(difference) = original.brief_difference(&copy) {
-                return refuse_differences(&[format!("the table {} {difference}", sanitize(name))]);
+                return require_no_differences(&[format!(
+                    "the table {} {difference}",
+                    sanitize(name)
+                )]);
             }
             uncompared.retain(|other| *other != name);
         }

@@ -14,7 +14,7 @@ use crate::{
     extract::{
         catalog::{Catalog, read_tables},
         cluster_session,
-        definition::{ExactColumns, correct_line, read_exact_columns, refuse_inexact},
+        definition::{ExactColumns, patch_column_line, read_exact_columns, require_exact_columns},
         rows::RowWriter,
     },
     tools::tool,
@@ -75,7 +75,7 @@ pub(super) async fn copy(
 
 async fn source_catalog(node: &Node, source: &SourceDatabase) -> Result<Catalog> {
     Catalog::read(
-        &mut snapshot::source_reader(node, source).await?.with_long_timeout(),
+        &mut snapshot::open_source_reader(node, source).await?.with_long_timeout(),
         node,
         &source.database,
         None,
@@ -94,7 +94,7 @@ async fn try_copy(
 ) -> Result<Option<(Vec<String>, Option<BinlogPosition>)>> {
     prepare_target(node).await?;
     let database = &source.database;
-    let mut source_session = snapshot::source_reader(node, source).await?.with_long_timeout();
+    let mut source_session = snapshot::open_source_reader(node, source).await?.with_long_timeout();
     let mut cluster = cluster_session(node).await?;
     if node.plan.accounts.user.database.as_ref() == Some(database) {
         // The database exists already, so the tool's `CREATE DATABASE` does not give it the
@@ -124,9 +124,9 @@ async fn try_copy(
     )
     .await?;
     let copied = read_exact_columns(&mut cluster, node, database, None).await?;
-    original
-        .iter()
-        .try_for_each(|(table, columns)| refuse_inexact(table, columns, copied.get(table)))?;
+    original.iter().try_for_each(|(table, columns)| {
+        require_exact_columns(table, columns, copied.get(table))
+    })?;
     let position = snapshot::begin(node, &mut source_session, before.is_some()).await?;
     if let Some(before) = before
         && source_catalog(node, source).await? != *before
@@ -195,7 +195,7 @@ impl Filter for DefinitionFilter {
         if !line.starts_with(b"  ") {
             self.columns = self.tables.remove(line).unwrap_or_default();
         }
-        self.dump.line(&correct_line(line, &self.columns), output)
+        self.dump.line(&patch_column_line(line, &self.columns), output)
     }
 
     fn finish(&mut self, output: &mut impl Write) -> io::Result<()> {

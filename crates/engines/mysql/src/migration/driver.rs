@@ -1,4 +1,7 @@
 //! Implements `Migrator` with the modules beside this one.
+//!
+//! A mark is a value from the source that changes with each write. It shows whether an
+//! administrator has written to the source while it was read-only.
 
 use super::{
     NOT_SYSTEM_DATABASE, WAS_READ_ONLY, check,
@@ -8,7 +11,7 @@ use super::{
 use crate::{
     MariaDb,
     accounts::ensure_database,
-    connect::{Session, admin, ident, literal},
+    connect::{Session, admin_session, ident, literal},
     dialect::dialect,
 };
 use async_trait::async_trait;
@@ -26,6 +29,10 @@ use mainstay_engine_support::migrating::source_changed;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::{path::Path, time::Duration};
 
+/// The values of the `on` parameter of [`read_only_statement`].
+const READ_ONLY: bool = true;
+const WRITABLE: bool = false;
+
 #[async_trait]
 impl Migrator for MariaDb {
     async fn check(
@@ -40,10 +47,10 @@ impl Migrator for MariaDb {
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         let mut session = login::session(node, source).await?;
         if !dialect(node).has_read_only_databases {
-            refuse_shared_account(source, &mut session).await?;
+            require_unshared_account(source, &mut session).await?;
         }
-        session.run("stopping writes", &read_only_statement(node, source, true)).await?;
-        write_mark(node, source, &mut session).await
+        session.run("stopping writes", &read_only_statement(node, source, READ_ONLY)).await?;
+        read_change_mark(node, source, &mut session).await
     }
 
     async fn copy(
@@ -52,7 +59,7 @@ impl Migrator for MariaDb {
         source: &SourceDatabase,
         progress: &Progress,
     ) -> Result<Vec<String>> {
-        Ok(copy::copy(node, source, false, progress).await?.0)
+        Ok(copy::copy(node, source, snapshot::WITHOUT_POSITION, progress).await?.0)
     }
 
     async fn load_dump(
@@ -69,9 +76,9 @@ impl Migrator for MariaDb {
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
-        let mut session = admin(node).await?.with_long_timeout();
+        let mut session = admin_session(node).await?.with_long_timeout();
         // A tool that was killed may still have a statement running.
-        session.end_clients().await?;
+        session.kill_clients().await?;
         let databases_query = format!(
             "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM_DATABASE}"
         );
@@ -107,7 +114,7 @@ impl Migrator for MariaDb {
         };
         let mut session = login::session(node, source).await?;
         if !is_read_only(node, source, &mut session).await?
-            || write_mark(node, source, &mut session).await? != expected_mark
+            || read_change_mark(node, source, &mut session).await? != expected_mark
         {
             return Err(source_changed());
         }
@@ -132,7 +139,7 @@ impl AllowSourceWrites for MariaDb {
         if before == Some(WAS_READ_ONLY) {
             return Ok(());
         }
-        let statement = read_only_statement(node, source, false);
+        let statement = read_only_statement(node, source, WRITABLE);
         let allowed =
             async { login::session(node, source).await?.run("allowing writes", &statement).await };
         allowed.await.map_err(|e| {
@@ -148,14 +155,14 @@ impl AllowSourceWrites for MariaDb {
         source: &SourceDatabase,
         _before: Option<&str>,
     ) -> String {
-        read_only_statement(node, source, false) + ";"
+        read_only_statement(node, source, WRITABLE) + ";"
     }
 }
 
 /// Compares all rows. The source must be read-only.
 async fn compare_all(node: &Node, source: &SourceDatabase) -> Result<MigratedData> {
-    let mut session = snapshot::source_reader(node, source).await?.with_long_timeout();
-    snapshot::begin(node, &mut session, false).await?;
+    let mut session = snapshot::open_source_reader(node, source).await?.with_long_timeout();
+    snapshot::begin(node, &mut session, snapshot::WITHOUT_POSITION).await?;
     let (at_source, in_cluster) = tokio::try_join!(
         DatabaseContent::read(session, node, &source.database),
         DatabaseContent::of_cluster(node, &source.database)
@@ -175,7 +182,7 @@ pub(super) fn read_only_statement(node: &Node, source: &SourceDatabase, on: bool
 
 /// Fails if other sessions use the migration's account, which can still write to a read-only
 /// MariaDB. The migration's own sessions select no database.
-async fn refuse_shared_account(source: &SourceDatabase, session: &mut Session) -> Result<()> {
+async fn require_unshared_account(source: &SourceDatabase, session: &mut Session) -> Result<()> {
     let user = literal(&source.user);
     let database = literal(&source.database);
     let count_sessions = format!(
@@ -199,7 +206,11 @@ async fn refuse_shared_account(source: &SourceDatabase, session: &mut Session) -
 }
 
 /// Returns a value that changes if an administrator writes to a read-only MariaDB.
-async fn write_mark(node: &Node, source: &SourceDatabase, session: &mut Session) -> Result<String> {
+async fn read_change_mark(
+    node: &Node,
+    source: &SourceDatabase,
+    session: &mut Session,
+) -> Result<String> {
     if dialect(node).has_read_only_databases {
         return Ok(String::new());
     }

@@ -4,6 +4,8 @@
 //!
 //! This is not a security boundary: the client runs with that user's privileges, whatever passes
 //! this filter.
+//!
+//! A `kind` is the index of the token that says what a statement defines, such as `TABLE`.
 
 mod databases;
 mod definition;
@@ -21,7 +23,6 @@ use fragments::DumpFragment;
 use notes::Notes;
 use statement::{Statement, line_ends, tokens};
 use std::{
-    
     fs::File,
     io::{self, Write},
     ops::Range,
@@ -71,7 +72,6 @@ pub(super) struct DumpFilter {
     pub notes: Vec<String>,
 }
 
-
 impl DumpFilter {
     /// Returns a filter for the output of the dump tool that is reading a source.
     pub fn new(vendor: Vendor, only_innodb: bool) -> DumpFilter {
@@ -90,7 +90,7 @@ impl DumpFilter {
         }
     }
 
-    pub fn uploaded(vendor: Vendor, upload: Upload) -> DumpFilter {
+    pub fn for_upload(vendor: Vendor, upload: Upload) -> DumpFilter {
         let databases = Databases::new(&upload.database);
         let plain = DumpFilter::new(vendor, upload.only_innodb);
         DumpFilter { upload: Some((upload, databases)), ..plain }
@@ -100,7 +100,7 @@ impl DumpFilter {
         io::Error::other(format!("line {}: {reason}", self.line))
     }
 
-    fn comment(&mut self, comment: &[u8]) -> io::Result<()> {
+    fn read_comment(&mut self, comment: &[u8]) -> io::Result<()> {
         let text = String::from_utf8_lossy(comment.trim_ascii());
         if text == "PostgreSQL database dump" {
             return Err(io::Error::other(
@@ -108,9 +108,9 @@ impl DumpFilter {
             ));
         }
         if let Some((_, databases)) = &mut self.upload {
-            databases.comment(&text);
+            databases.read_comment(&text);
         }
-        self.truncation.comment(&text).map_err(io::Error::other)
+        self.truncation.read_comment(&text).map_err(io::Error::other)
     }
 
     /// Filters the text before a delimiter. With another delimiter than `;`, that may be several
@@ -123,19 +123,19 @@ impl DumpFilter {
             else {
                 break;
             };
-            if !definition::is_simple(&Statement::new(&text[..end], escapes)) {
+            if !definition::has_no_body(&Statement::new(&text[..end], escapes)) {
                 break;
             }
-            self.statement(&text[..end], output)?;
+            self.filter_statement(&text[..end], output)?;
             text = &text[end + 1..];
             if text.trim_ascii().is_empty() {
                 return output.write_all(text);
             }
         }
-        self.statement(text, output)
+        self.filter_statement(text, output)
     }
 
-    fn statement(&mut self, text: &[u8], output: &mut impl Write) -> io::Result<()> {
+    fn filter_statement(&mut self, text: &[u8], output: &mut impl Write) -> io::Result<()> {
         let was_utf16 = self.upload.as_ref().is_some_and(|(upload, _)| upload.was_utf16);
         if was_utf16
             && !text.is_ascii()
@@ -144,7 +144,7 @@ impl DumpFilter {
             return Err(self.error_at_line("it was saved as UTF-16, which changed bytes that are not UTF-8 text; dump again with --result-file"));
         }
         let mut statement = Statement::new(text, self.splitter.backslash_escapes);
-        self.truncation.statement(&statement);
+        self.truncation.read_statement(&statement);
         let (before, after) = match self.adapt(&mut statement) {
             StatementAction::Skip => return output.write_all(&line_ends(text)),
             StatementAction::Keep => (None, None),
@@ -163,16 +163,16 @@ impl DumpFilter {
 
     /// Edits a statement for the cluster, and returns whether it is kept.
     fn adapt(&mut self, statement: &mut Statement<'_>) -> StatementAction {
-        let kind = definition::object_kind(statement);
+        let kind = definition::object_kind_index(statement);
         if let Some(note) = server_statement_note(statement, kind) {
             self.pending_notes.add(note);
             return StatementAction::Skip;
         }
-        if statement.has(0, &["SET"]) && !statement.has(1, &["STATEMENT"]) {
+        if statement.has_words_at(0, &["SET"]) && !statement.has_words_at(1, &["STATEMENT"]) {
             return self.adapt_set(statement);
         }
         let action = self.upload.as_mut().map_or(StatementAction::Keep, |(_, databases)| {
-            databases.statement(statement, kind, &mut self.pending_notes)
+            databases.adapt_statement(statement, kind, &mut self.pending_notes)
         });
         if let Some(kind) = kind.filter(|_| !matches!(action, StatementAction::Skip)) {
             self.adapt_definition(statement, kind);
@@ -182,22 +182,22 @@ impl DumpFilter {
 
     /// Edits the definer, event status and storage engine of a definition.
     fn adapt_definition(&mut self, statement: &mut Statement<'_>, kind: usize) {
-        if let Some(account) = definition::definer(statement)
-            .filter(|account| !statement.has(account.start, &["CURRENT_USER"]))
+        if let Some(account) = definition::definer_tokens(statement)
+            .filter(|account| !statement.has_words_at(account.start, &["CURRENT_USER"]))
         {
             self.pending_notes.add("views, routines, triggers and events belong to the cluster's user, whoever defined them");
             statement.replace(account, " CURRENT_USER ");
         }
         let replica = if self.vendor == Vendor::MySql { "REPLICA" } else { "SLAVE" };
-        if statement.has(0, &["CREATE"])
-            && statement.has(kind, &["EVENT"])
+        if statement.has_words_at(0, &["CREATE"])
+            && statement.has_words_at(kind, &["EVENT"])
             && definition::disable_event(statement, replica)
         {
             self.pending_notes.add(
                 "events that were disabled only because the old server was a replica are enabled",
             );
         }
-        if statement.has(kind, &["TABLE"])
+        if statement.has_words_at(kind, &["TABLE"])
             && self.only_innodb
             && definition::convert_to_innodb(statement)
         {
@@ -215,9 +215,9 @@ impl DumpFilter {
                 .any(|name| name.names_any(&["utf8", "utf8mb3", "utf8mb4"]));
         }
         let ends: Vec<usize> = statement
-            .outermost()
+            .top_level_indexes()
             .into_iter()
-            .filter(|at| statement.has(*at, &[","]))
+            .filter(|at| statement.has_words_at(*at, &[","]))
             .chain([statement.tokens.len()])
             .collect();
         let mut start = 1;
@@ -228,8 +228,8 @@ impl DumpFilter {
             is_global = first.is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"])
                 || is_global && !first.is_any(&["SESSION", "LOCAL"]);
             let (name, value) = parse_assignment(statement, start..end);
-            self.truncation.set(&name, &statement.tokens[value.clone()]);
-            let is_scoped = statement.has(start, &["@", "@"])
+            self.truncation.read_assignment(&name, &statement.tokens[value.clone()]);
+            let is_scoped = statement.has_words_at(start, &["@", "@"])
                 && statement.token(start + 2).is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"]);
             if is_global && !first.is("@") || is_scoped || name == "sql_log_bin" {
                 self.pending_notes.add(SERVER_NOTE);
@@ -256,7 +256,7 @@ impl DumpFilter {
             let has_mode = |at: usize| {
                 statement.token(at).value().to_ascii_uppercase().contains("NO_BACKSLASH_ESCAPES")
             };
-            let is_taken_out = statement.has(value.start, &["REPLACE"]);
+            let is_taken_out = statement.has_words_at(value.start, &["REPLACE"]);
             self.splitter.backslash_escapes = is_taken_out || !value.clone().any(has_mode);
             let token = statement.token(value.start);
             let modes = token.value();
@@ -297,7 +297,7 @@ fn server_statement_note(statement: &Statement<'_>, kind: Option<usize>) -> Opti
     let verb = statement.token(0);
     let next = statement.token(1);
     let is_account = kind.is_some_and(|at| statement.token(at).is_any(&["USER", "ROLE"]))
-        || statement.has(0, &["RENAME", "USER"]);
+        || statement.has_words_at(0, &["RENAME", "USER"]);
     let is_login = verb.is("SET") && next.is_any(&["PASSWORD", "ROLE", "DEFAULT"]);
     if is_account || is_login || verb.is_any(&["GRANT", "REVOKE"]) {
         return Some(ACCOUNTS_NOTE);
@@ -310,15 +310,15 @@ fn server_statement_note(statement: &Statement<'_>, kind: Option<usize>) -> Opti
 /// Parses an assignment into the variable's name in lower case, with `@` for a user variable, and
 /// the tokens of its value.
 fn parse_assignment(statement: &Statement<'_>, tokens: Range<usize>) -> (String, Range<usize>) {
-    let Some(equals) = tokens.clone().find(|at| statement.has(*at, &["="])) else {
+    let Some(equals) = tokens.clone().find(|at| statement.has_words_at(*at, &["="])) else {
         return (String::new(), tokens.end..tokens.end);
     };
     let name = statement
-        .token(equals - 1 - usize::from(statement.has(equals - 1, &[":"])))
+        .token(equals - 1 - usize::from(statement.has_words_at(equals - 1, &[":"])))
         .value()
         .to_ascii_lowercase();
-    let is_user_variable =
-        statement.has(tokens.start, &["@"]) && !statement.has(tokens.start + 1, &["@"]);
+    let is_user_variable = statement.has_words_at(tokens.start, &["@"])
+        && !statement.has_words_at(tokens.start + 1, &["@"]);
     (if is_user_variable { format!("@{name}") } else { name }, equals + 1..tokens.end)
 }
 
@@ -338,7 +338,8 @@ impl Filter for DumpFilter {
             {
                 Some(DumpFragment::Statement(text)) => self.filter_statements(&text, output)?,
                 Some(DumpFragment::Between(text)) => {
-                    text.strip_prefix(b"-- ").map_or(Ok(()), |comment| self.comment(comment))?;
+                    text.strip_prefix(b"-- ")
+                        .map_or(Ok(()), |comment| self.read_comment(comment))?;
                     output.write_all(text)?;
                 }
                 None => break,
@@ -355,7 +356,7 @@ impl Filter for DumpFilter {
     /// The client runs a last statement that lacks its delimiter. One that also lacks its line end
     /// may have been cut anywhere.
     fn finish(&mut self, output: &mut impl Write) -> io::Result<()> {
-        let Some(last) = self.splitter.rest() else {
+        let Some(last) = self.splitter.take_unterminated() else {
             let location =
                 format!("a value, a name or a comment from line {} on", self.pending_notes.line);
             return Err(io::Error::other(format!(
@@ -374,7 +375,7 @@ impl Filter for DumpFilter {
                 .add("the last statement has no delimiter; make sure that the dump is not cut off");
             self.filter_statements(&last, output)?;
         }
-        self.truncation.check_complete().map_err(io::Error::other)?;
+        self.truncation.require_complete().map_err(io::Error::other)?;
         let location = |line: &u64| {
             if self.upload.is_some() { format!(" (first at line {line})") } else { String::new() }
         };

@@ -3,10 +3,12 @@
 use super::{
     binlog_position::{ACTION, MIGRATION_NAME, no_position_error},
     copy,
-    live::{Follower, exclusive_session},
-    login, unlogged, verify,
+    live::{Follower, NO_BYTE_LIMIT, exclusive_session},
+    login,
+    snapshot::WITH_POSITION,
+    unlogged, verify,
 };
-use crate::{MariaDb, connect::admin};
+use crate::{MariaDb, connect::admin_session};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -29,20 +31,20 @@ impl LiveMigration for MariaDb {
         _before: Option<&str>,
         progress: &Progress,
     ) -> Result<Vec<String>> {
-        if let Some((found, fix)) =
+        if let Some((problem, fix)) =
             unlogged::obstacles(&mut login::session(node, source).await?, &source.database)
                 .await?
                 .pop()
         {
-            return Err(Error::conflict(ErrorCode::SourceUnlogged, found)
+            return Err(Error::conflict(ErrorCode::SourceUnlogged, problem)
                 .with_hint(format!("{fix}; or use --method once")));
         }
-        let (notes, position) = copy::copy(node, source, true, progress).await?;
+        let (notes, position) = copy::copy(node, source, WITH_POSITION, progress).await?;
         let position = position.ok_or_else(no_position_error)?;
         let table = format!(
             "CREATE TABLE {MIGRATION_NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB"
         );
-        admin(node)
+        admin_session(node)
             .await?
             .run_all(
                 ACTION,
@@ -77,7 +79,7 @@ impl LiveMigration for MariaDb {
     ) -> Result<String> {
         let mut follower = Follower::open(node, source).await?;
         let mark = self.stop_writes(node, source).await?;
-        follower.apply(None, u64::MAX).await.map(|()| format!("{mark}\n{verified}"))
+        follower.apply(None, NO_BYTE_LIMIT).await.map(|()| format!("{mark}\n{verified}"))
     }
 
     async fn detach(&self, node: &Node, _name: &str) -> Result<()> {

@@ -6,7 +6,7 @@ use super::{
     login, pipe, prepare_target, release_target,
 };
 use crate::{
-    connect::{Session, admin, ident},
+    connect::{Session, admin_session, ident},
     dialect::dialect,
     extract::cluster_session,
 };
@@ -88,7 +88,7 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
     prepare_target(node).await?;
     let client = login::cluster_user_login(node).await?;
     let (printed, client_output) = io::pipe()?;
-    let warnings = tokio::task::spawn_blocking(move || changed_values(printed));
+    let warnings = tokio::task::spawn_blocking(move || summarize_changed_values(printed));
     let upload = Upload {
         database: node.plan.accounts.user.database.clone().unwrap_or_default(),
         only_innodb: dialect(node).only_innodb || node.plan.peers.is_some(),
@@ -101,16 +101,16 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
         node,
         &client,
         file.content,
-        DumpFilter::uploaded(dialect(node).vendor, upload),
+        DumpFilter::for_upload(dialect(node).vendor, upload),
         progress,
     );
     let mut notes =
         cancellable(progress, "loading the dump", loading).await.map_err(with_advice)?.notes;
     notes.extend(warnings.await.map_err(Error::internal)??);
-    let mut session = admin(node).await?.with_long_timeout();
-    notes.extend(other_databases(&mut session, &default_database).await?);
+    let mut session = admin_session(node).await?.with_long_timeout();
+    notes.extend(check_loaded_databases(&mut session, &default_database).await?);
     if only_innodb {
-        refuse_other_engines(&mut session).await?;
+        require_only_innodb(&mut session).await?;
     }
     release_target(node).await?;
     Ok(notes)
@@ -133,7 +133,7 @@ fn with_advice(error: Error) -> Error {
 
 /// Summarises the warnings about changed values in the client's output. Dumps turn strict mode off,
 /// so the server only warns: `Warning (Code 1265): Data truncated …`.
-fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
+fn summarize_changed_values(printed: impl Read) -> io::Result<Option<String>> {
     let mut printed = BufReader::new(printed);
     let mut line = vec![];
     let mut count = 0u64;
@@ -154,7 +154,10 @@ fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
 }
 
 /// Returns a note if data arrived in other databases than the cluster's. Fails if nothing arrived.
-async fn other_databases(session: &mut Session, default_database: &str) -> Result<Option<String>> {
+async fn check_loaded_databases(
+    session: &mut Session,
+    default_database: &str,
+) -> Result<Option<String>> {
     let used = format!(
         "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} \
          UNION SELECT ROUTINE_SCHEMA FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_SYSTEM_DATABASE} ORDER BY 1"
@@ -177,7 +180,7 @@ async fn other_databases(session: &mut Session, default_database: &str) -> Resul
     }))
 }
 
-async fn refuse_other_engines(session: &mut Session) -> Result<()> {
+async fn require_only_innodb(session: &mut Session) -> Result<()> {
     let other = format!(
         "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} \
          AND TABLE_TYPE = 'BASE TABLE' AND ENGINE NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED') LIMIT 1"

@@ -5,6 +5,10 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 use std::ops::Range;
 
+/// The columns of `SHOW BINLOG EVENTS`.
+const START_COLUMN: usize = 1;
+const END_COLUMN: usize = 4;
+
 const EVENTS_PER_QUERY: u32 = 10_000;
 
 pub(super) struct Event<'a> {
@@ -35,8 +39,10 @@ pub(super) async fn for_each_event(
         };
         for (index, event) in events.iter().enumerate() {
             // Within a transaction, MariaDB reports only where events begin.
-            let Some(end) =
-                events.get(index + 1).and_then(|next| number(next, 1)).or_else(|| number(event, 4))
+            let Some(end) = events
+                .get(index + 1)
+                .and_then(|next| number(next, START_COLUMN))
+                .or_else(|| number(event, END_COLUMN))
             else {
                 break;
             };

@@ -7,6 +7,8 @@
 //! position in the source's log, so that none is applied twice or skipped after a crash. DDL
 //! commits implicitly, without such a record, so the cluster's own binary log shows which DDL was
 //! applied.
+//!
+//! The positions are rows of the table `place` in the migration's own database.
 
 use super::{
     allow_large_statements,
@@ -16,7 +18,7 @@ use super::{
     login, pipe, unsupported_statements,
 };
 use crate::{
-    connect::{Session, admin, ident, literal},
+    connect::{Session, admin_session, ident, literal},
     dialect::dialect,
     login_file::LoginFile,
     tools::tool,
@@ -27,6 +29,9 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, Secret};
 use std::time::Duration;
 
+/// The `max_bytes` with which [`Follower::apply`] does not stop early.
+pub(super) const NO_BYTE_LIMIT: u64 = u64::MAX;
+
 /// The offset of the first event in a binary log.
 const FIRST_EVENT_OFFSET: u64 = 4;
 /// The ID of the row that records the position in the cluster's own binary log after which DDL may
@@ -36,7 +41,7 @@ const BEFORE_DDL_ROW: u8 = 2;
 /// Opens an administrator session that holds the migration's lock. It also kills any client that a
 /// crash has left applying changes.
 pub(super) async fn exclusive_session(node: &Node) -> Result<Session> {
-    let mut session = admin(node).await?.with_long_timeout();
+    let mut session = admin_session(node).await?.with_long_timeout();
     let clients =
         format!("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{MIGRATION_NAME}'");
     if session.scalar(ACTION, &format!("SELECT GET_LOCK('{MIGRATION_NAME}', 60)")).await? == "1" {
@@ -195,7 +200,7 @@ impl<'a> Follower<'a> {
                 is_ddl(&event, database)
                     .then(|| BinlogPosition { offset: event.end, ..begin.clone() }),
             );
-            unsupported_statements::refuse(&event, database)
+            unsupported_statements::require_supported(&event, database)
         };
         for_each_event(&mut self.source_session, &begin.file, begin.offset..end, collect).await?;
         Ok(ends)

@@ -36,7 +36,7 @@ pub(super) async fn session(node: &Node, source: &SourceDatabase) -> Result<Sess
         SourceTls::Off if dialect(node).needs_tls => login.ssl_mode(MySqlSslMode::Preferred),
         SourceTls::Off => login,
     };
-    connect::source(login).await
+    connect::source_session(login).await
 }
 
 /// The option file for a tool that connects to the source, and the file with the certificates that

@@ -25,7 +25,7 @@ mod verify;
 
 use crate::{
     MariaDb,
-    connect::{Session, admin, literal},
+    connect::{Session, admin_session, literal},
     dialect::{Vendor, dialect},
     events, mysql,
     parameters::chosen_lines,
@@ -39,7 +39,7 @@ use mainstay_drivers::{
 /// Empties the cluster, and lets it accept statements of any size until [`release_target`].
 async fn prepare_target(node: &Node) -> Result<()> {
     MariaDb.clear_target(node).await?;
-    allow_large_statements(&mut admin(node).await?).await
+    allow_large_statements(&mut admin_session(node).await?).await
 }
 
 async fn allow_large_statements(admin: &mut Session) -> Result<()> {
@@ -70,7 +70,7 @@ async fn is_read_only(
 
 /// Restores `max_allowed_packet` and enables the scheduled events, once the copy is complete.
 async fn release_target(node: &Node) -> Result<()> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let configured = chosen_lines((dialect(node).parameters)(), &node.plan.settings)
         .into_iter()
         .find(|(name, _)| *name == "max_allowed_packet");

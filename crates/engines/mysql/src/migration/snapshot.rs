@@ -11,6 +11,10 @@ use mainstay_model::{Error, ErrorCode};
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// The values of the `with_position` parameters: whether the binary log position is needed.
+pub(super) const WITH_POSITION: bool = true;
+pub(super) const WITHOUT_POSITION: bool = false;
+
 const ACTION: &str = "taking a snapshot";
 const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
 /// How long to wait for the running statements at the source.
@@ -18,7 +22,7 @@ const STATEMENT_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCK_TRIES: u32 = 10;
 
 /// Opens a session at the source that reads values unchanged and has no statement timeout.
-pub(super) async fn source_reader(node: &Node, source: &SourceDatabase) -> Result<Session> {
+pub(super) async fn open_source_reader(node: &Node, source: &SourceDatabase) -> Result<Session> {
     let mut session = login::session(node, source).await?;
     prepare_reading(&mut session).await?;
     Ok(session)

@@ -13,9 +13,11 @@ use mainstay_model::{Error, ErrorCode};
 const DDL_KEYWORDS: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
 /// Fails if the event is such a statement.
-pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
+pub(super) fn require_supported(event: &Event, database: &str) -> Result<()> {
     let reason = match event.kind.starts_with("Query") {
-        true if is_missed(event.text, database) => "its session had not selected the database",
+        true if is_skipped_by_binlog_tool(event.text, database) => {
+            "its session had not selected the database"
+        }
         true if has_definer(event.text, database) => "it defines a view, trigger, routine or event",
         _ => return Ok(()),
     };
@@ -42,7 +44,7 @@ fn has_definer(text: &str, database: &str) -> bool {
 
 /// Whether the statement changes the database from a session that had not selected it. `text`
 /// begins with `use NAME; ` if the session had selected any database.
-fn is_missed(text: &str, database: &str) -> bool {
+fn is_skipped_by_binlog_tool(text: &str, database: &str) -> bool {
     if text.starts_with(&format!("use {}; ", ident(database))) {
         return false;
     }
@@ -78,7 +80,7 @@ mod tests {
             "use `mysql`; /* by a tool */ alter table `shop` . `t` add n int",
             "DROP TABLE a.b,`shop`.`t`",
         ] {
-            assert!(is_missed(missed, "shop"), "{missed}");
+            assert!(is_skipped_by_binlog_tool(missed, "shop"), "{missed}");
         }
         for other in [
             "use `shop`; TRUNCATE shop.orders",
@@ -90,7 +92,7 @@ mod tests {
             "ALTER DATABASE `shop` READ ONLY = 1",
             "COMMIT",
         ] {
-            assert!(!is_missed(other, "shop"), "{other}");
+            assert!(!is_skipped_by_binlog_tool(other, "shop"), "{other}");
         }
     }
 }

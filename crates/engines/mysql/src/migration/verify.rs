@@ -5,7 +5,7 @@
 use super::{
     binlog_position::{BinlogPosition, no_position_error},
     compare::{self, ComparisonStart, DatabaseContent},
-    live::Follower,
+    live::{Follower, NO_BYTE_LIMIT},
     snapshot,
 };
 use mainstay_drivers::{
@@ -36,17 +36,18 @@ async fn try_verify(
     source: &SourceDatabase,
     follower: &mut Follower<'_>,
 ) -> Result<Option<LiveVerification>> {
-    let mut session = snapshot::source_reader(node, source).await?;
+    let mut session = snapshot::open_source_reader(node, source).await?;
     let since =
-        ComparisonStart::now(&mut session, &mut compare::cluster_reader(node).await?).await?;
-    let position =
-        snapshot::begin(node, &mut session, true).await?.ok_or_else(no_position_error)?;
+        ComparisonStart::now(&mut session, &mut compare::open_cluster_reader(node).await?).await?;
+    let position = snapshot::begin(node, &mut session, snapshot::WITH_POSITION)
+        .await?
+        .ok_or_else(no_position_error)?;
     // A transaction is in the log before snapshots see it.
     if follower.is_past(&position).await? {
         return Ok(None);
     }
     let in_cluster = async {
-        follower.apply(Some(&position), u64::MAX).await?;
+        follower.apply(Some(&position), NO_BYTE_LIMIT).await?;
         DatabaseContent::of_cluster(node, &source.database).await
     };
     let (at_source, in_cluster) = tokio::join!(

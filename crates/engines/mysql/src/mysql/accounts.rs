@@ -2,7 +2,7 @@
 
 use super::password::password_hash;
 use crate::{
-    accounts::{ensure_database, login_options},
+    accounts::{NO_CONNECTION_LIMIT, ensure_database, login_options},
     connect::{Session, ident, literal},
     grants::LoginStatements,
     names::{ADMIN, REPLICATION},
@@ -17,7 +17,7 @@ const REPLICATION_PRIVILEGES: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BA
 pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &replication_and_user_statements(node)).await?;
     ensure_database(node, session).await?;
-    crate::grants::ensure_all(node, session, &|account| user_login(node, account)).await?;
+    crate::grants::ensure_all(node, session, &|account| login_statements(node, account)).await?;
     // The administrator comes last, so that an earlier failure leaves Mainstay's login unchanged.
     session.run_all("setting up its accounts", &admin_statements(node)).await
 }
@@ -25,7 +25,7 @@ pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()>
 /// Returns the statements for a database user's account. `RETAIN CURRENT PASSWORD` makes the
 /// primary password the secondary one. Setting the old and then the new password like this leaves
 /// exactly these two, and neither fails in between if it worked before.
-pub(crate) fn user_login(
+pub(crate) fn login_statements(
     node: &Node,
     DbAccount { user, password, old_password, .. }: &DbAccount,
 ) -> LoginStatements {
@@ -37,7 +37,8 @@ pub(crate) fn user_login(
             password_hash(password, &salt_seed)
         )
     };
-    let options = login_options(user.connection_limit.unwrap_or(0), "", user.disabled);
+    let options =
+        login_options(user.connection_limit.unwrap_or(NO_CONNECTION_LIMIT), "", user.disabled);
     let current = identified(password);
     let set = match old_password {
         Some(old) => vec![
@@ -57,7 +58,8 @@ pub(crate) fn user_login(
 fn account_statements(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
     let account_name = format!("{}@{}", literal(name), literal(host));
     let salt_seed = format!("{}/{name}", node.plan.cluster);
-    let options = login_options(0, "", false);
+    let is_locked = false;
+    let options = login_options(NO_CONNECTION_LIMIT, "", is_locked);
     [
         format!("CREATE USER IF NOT EXISTS {account_name} ACCOUNT LOCK"),
         format!(

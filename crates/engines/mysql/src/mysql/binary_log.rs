@@ -4,7 +4,7 @@
 use super::create_select;
 use crate::{
     binlog::replay::has_memory_tables,
-    connect::{LONG_TIMEOUT, Session, admin},
+    connect::{LONG_TIMEOUT, Session, admin_session},
     login_file::LoginFile,
     tools::{require_success, tool},
 };
@@ -84,7 +84,7 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     }
     let login = LoginFile::for_admin(node).await?;
     let mut reader_args = vec!["--no-defaults".to_string()];
-    if has_memory_tables(&mut admin(node).await?.with_long_timeout()).await? {
+    if has_memory_tables(&mut admin_session(node).await?.with_long_timeout()).await? {
         reader_args.push("--idempotent".into());
     }
     reader_args.extend(stop.map(|offset| format!("--stop-position={offset}")));

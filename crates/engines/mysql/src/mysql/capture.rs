@@ -5,6 +5,9 @@
 //! from before the clone up to the group's point, and fixing that point takes milliseconds whatever
 //! the size of the data. A restore replays this log, and skips the transactions that the clone
 //! already has.
+//!
+//! A group backup captures several clusters at one moment. Its gate opens when all of them are
+//! ready to fix their consistency points.
 
 use super::{
     binary_log::{self, BINLOG_DIR},
@@ -14,7 +17,7 @@ use super::{
     status::replica_status,
 };
 use crate::{
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     counts::{self, Counts},
 };
 use mainstay_drivers::{
@@ -56,7 +59,7 @@ pub(super) async fn capture(
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
     remove_leftovers(node).await?;
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let is_replica = node.plan.peers.is_none() && replica_status(&mut session).await?.is_some();
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
     // The clone has every transaction that was committed by now.
@@ -64,7 +67,7 @@ pub(super) async fn capture(
     let start = position(node, &mut session).await?;
     let first_log =
         if gate.is_some() { Some(binary_log::current_file(&mut session).await?) } else { None };
-    let tables_before = counts::tables(&mut session).await?;
+    let tables_before = counts::count_tables(&mut session).await?;
     let scratch = ScratchDir(scratch_path(&node.paths.root));
     progress.start_phase("copying the data on its host");
     clone_to(node, &CloneSource::Itself, &scratch.0, progress).await?;
@@ -91,7 +94,7 @@ pub(super) async fn capture(
         gate,
         progress: progress.clone(),
         session,
-        facts: metadata,
+        metadata,
         tables_before,
         first_log,
         bytes,
@@ -180,7 +183,7 @@ struct Capture {
     gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     session: Session,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     /// The table counts before the backup. They are exact only if they are the same afterwards.
     tables_before: Counts,
     /// The binary log that was current when the clone began. Only a group backup has it.
@@ -202,10 +205,13 @@ impl SnapshotSource for Capture {
         if self.phase != Phase::End || !self.checksums.is_complete()? {
             return Err(Error::internal("a backup was finished before its files were read"));
         }
-        let mut metadata = self.facts.clone();
+        let mut metadata = self.metadata.clone();
         let session = &mut self.session;
         let counted = async {
-            Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?))
+            Ok::<_, Error>((
+                counts::count_tables(session).await?,
+                counts::estimate_rows(session).await?,
+            ))
         };
         let (tables_after, rows) = self.handle.block_on(counted)?;
         metadata.memory_tables = self.handle.block_on(counts::memory_tables(session))?;
@@ -230,7 +236,7 @@ impl Capture {
     /// Returns the next entry. A phase begins only when all files of the previous one were read.
     fn advance(&mut self) -> Result<Option<SourceEntry>> {
         loop {
-            self.refuse_cancelled()?;
+            self.require_not_cancelled()?;
             if let Some(item) = self.items.next() {
                 return self.entry(item).map(Some);
             }
@@ -238,7 +244,7 @@ impl Capture {
                 return Ok(None);
             }
             while !self.checksums.is_complete()? {
-                self.refuse_cancelled()?;
+                self.require_not_cancelled()?;
             }
             if self.phase == Phase::Late {
                 self.phase = Phase::End;
@@ -249,7 +255,7 @@ impl Capture {
         }
     }
 
-    fn refuse_cancelled(&self) -> Result<()> {
+    fn require_not_cancelled(&self) -> Result<()> {
         if self.progress.is_cancelled() {
             return Err(Error::failed(
                 ErrorCode::Cancelled,
@@ -314,10 +320,10 @@ impl Capture {
         };
         let (logs, stop) = self.handle.block_on(point)?;
         gate.report_point_fixed();
-        self.facts.as_of = Some(as_of);
-        self.facts.stopped_at = Some(now());
-        self.facts.history = stop.history.clone();
-        self.facts.stop = Some(stop);
+        self.metadata.as_of = Some(as_of);
+        self.metadata.stopped_at = Some(now());
+        self.metadata.history = stop.history.clone();
+        self.metadata.stop = Some(stop);
         let log_dir = Path::new(LATE_DIR).join(BINLOG_DIR);
         items.push(CloneEntry::read(self.node.paths.root.clone(), log_dir.clone())?);
         for (name, size) in logs {

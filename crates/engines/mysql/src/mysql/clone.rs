@@ -5,7 +5,9 @@
 //! clone is killed. A clone has only InnoDB's rows, so a server with tables of another on-disk
 //! storage engine, such as MyISAM, is refused.
 
-use crate::connect::{Session, admin, ident, literal, peer, server_error, sql_error};
+use crate::connect::{
+    Session, admin_session, ident, literal, peer_session, server_error, sql_error,
+};
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
@@ -70,8 +72,8 @@ pub(super) enum CloneSource {
 impl CloneSource {
     async fn session(&self, node: &Node) -> Result<Session> {
         match self {
-            CloneSource::Itself => admin(node).await,
-            CloneSource::Upstream(upstream) => peer(node, upstream).await,
+            CloneSource::Itself => admin_session(node).await,
+            CloneSource::Upstream(upstream) => peer_session(node, upstream).await,
         }
     }
 

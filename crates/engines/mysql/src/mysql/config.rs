@@ -10,7 +10,7 @@ use crate::{
     event_owners,
     names::socket,
     parameters::{ConfigLine, chosen_lines},
-    role::file as role_file,
+    role::role_file_path as role_file,
     start_limits,
     tools::{base_dir, environment},
 };
@@ -129,7 +129,7 @@ fn served_lines(node: &Node) -> Vec<ConfigLine> {
         ("report_port", node.plan.port.to_string()),
         ("slow_query_log_file", arg(&slow_log_file(node))),
     ];
-    let chosen = chosen_lines(parameters::rows(), &node.plan.settings);
+    let chosen = chosen_lines(parameters::parameter_table(), &node.plan.settings);
     if let Some((_, size)) = chosen.iter().find(|(name, _)| *name == BUFFER_POOL) {
         // Otherwise the server rounds the size up to a multiple of these two.
         lines.extend([

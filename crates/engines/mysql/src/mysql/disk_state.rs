@@ -2,7 +2,7 @@
 //! with a clone, so a primary is compared only by its own transactions.
 
 use super::{
-    events::{GTID, PREVIOUS_GTIDS, decode_gtid_set, format_uuid},
+    events::{GTID, NUMBER_END, PREVIOUS_GTIDS, SERVER_UUID_AT, decode_gtid_set, format_uuid},
     gtid,
 };
 use crate::binlog::{
@@ -17,11 +17,17 @@ use std::{collections::BTreeMap, path::Path};
 /// GTID set that includes the highest number of each server.
 pub(super) fn log_end(data: &Path) -> Result<Option<WalEnd>> {
     let mut last_by_server = BTreeMap::new();
-    let previous_gtids =
-        end::read(data, &EventTypes { list: PREVIOUS_GTIDS, gtid: GTID }, |_, event| {
-            last_by_server
-                .extend(event.get(1..25).map(|id| (format_uuid(&id[..16]), read_u64(&id[16..]))));
-        })?;
+    let previous_gtids = end::read_newest_log(
+        data,
+        &EventTypes { list: PREVIOUS_GTIDS, gtid: GTID },
+        |_, event| {
+            last_by_server.extend(
+                event
+                    .get(SERVER_UUID_AT..NUMBER_END)
+                    .map(|id| (format_uuid(&id[..16]), read_u64(&id[16..]))),
+            );
+        },
+    )?;
     let Some(previous_gtids) = previous_gtids else { return Ok(None) };
     let later = last_by_server.iter().map(|(server, number)| format!(",{server}:{number}"));
     let text = decode_gtid_set(&previous_gtids)? + &later.collect::<String>();

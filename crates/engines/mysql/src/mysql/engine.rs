@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     MariaDb, config as shared,
-    connect::admin,
+    connect::admin_session,
     defaults,
     dialect::{OTHER_PARAMETERS, TLS_URL, UNVERIFIED_TLS_URL, WIRE},
     event_owners,
@@ -92,7 +92,7 @@ impl Engine for MySql {
         event_owners::after_start(node).await?;
         role::after_start(node).await?;
         group::after_start(node).await?;
-        defaults::try_to_ensure(node).await;
+        defaults::apply_or_warn(node).await;
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl Engine for MySql {
 #[async_trait]
 impl SettingsManager for MySql {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
-        describe(parameters::rows())
+        describe(parameters::parameter_table())
     }
 
     fn resource_needs(
@@ -139,11 +139,15 @@ impl SettingsManager for MySql {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        sizing::resource_needs(&parameters::REDO_LOG, &describe(parameters::rows()), settings)
+        sizing::resource_needs(
+            &parameters::REDO_LOG,
+            &describe(parameters::parameter_table()),
+            settings,
+        )
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
-        sizing::recommended(&parameters::REDO_LOG, &describe(parameters::rows()), share)
+        sizing::recommended(&parameters::REDO_LOG, &describe(parameters::parameter_table()), share)
     }
 
     fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {
@@ -217,7 +221,7 @@ impl AccountManager for MySql {
     /// Sets up all accounts. A replica only updates its replication password, because its accounts
     /// come with the binary log.
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if node.exposure == Exposure::Served
             && node.plan.peers.is_none()
             && let Some(status) = replica_status(&mut session).await?

@@ -6,6 +6,13 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, Time};
 use std::{io, path::Path};
 
+/// The offsets of the fields in the body of a GTID event.
+pub(super) const SERVER_UUID_AT: usize = 1;
+const NUMBER_AT: usize = 17;
+pub(super) const NUMBER_END: usize = 25;
+const IMMEDIATE_TIME_AT: usize = 42;
+const ORIGINAL_TIME_AT: usize = 49;
+
 /// The type of the event with the GTID set of all earlier logs.
 pub(super) const PREVIOUS_GTIDS: u8 = 35;
 /// The type of the event that begins a transaction. A tagged GTID, which only administrators can
@@ -75,9 +82,9 @@ fn parse_transaction(event: &Event<'_>) -> Option<Transaction> {
         bytes[..7].copy_from_slice(event.body.get(offset..offset + 7)?);
         Some(u64::from_le_bytes(bytes))
     };
-    let committed = match time(42)? {
+    let committed = match time(IMMEDIATE_TIME_AT)? {
         immediate if immediate & HAS_ORIGINAL_TIME == 0 => immediate,
-        _ => time(49)?,
+        _ => time(ORIGINAL_TIME_AT)?,
     };
     let committed = match i64::try_from(committed) {
         Ok(micros) if micros > 0 => Time::from_micros(micros),
@@ -87,12 +94,14 @@ fn parse_transaction(event: &Event<'_>) -> Option<Transaction> {
     Some(Transaction {
         offset: event.offset,
         committed,
-        server: *event.body.get(1..17)?.first_chunk()?,
-        number: read_u64(event.body.get(17..25)?),
+        server: *event.body.get(SERVER_UUID_AT..NUMBER_AT)?.first_chunk()?,
+        number: read_u64(event.body.get(NUMBER_AT..NUMBER_END)?),
     })
 }
 
-/// Decodes a binary GTID set into the server's notation: `UUID:1-5:7-7,…`.
+/// Decodes a binary GTID set into the server's notation: `UUID:1-5:7-7,…`. The set begins with the
+/// number of servers. Each has its UUID (16 bytes), the number of its ranges, and the start and
+/// exclusive end of each range. All numbers have 8 bytes.
 pub(super) fn decode_gtid_set(bytes: &[u8]) -> io::Result<String> {
     let truncated = || {
         io::Error::new(

@@ -2,14 +2,14 @@
 
 use super::{
     MySql, disk_state, gtid, login_cache,
-    role::{assume, follow_later, refuse_errant_transactions, replica_of},
+    role::{apply_role, replica_of, require_no_errant_transactions, write_pending_replica_role},
     status::replica_status,
 };
 use crate::{
     MariaDb,
-    connect::{NamedRow, Session, admin, admin_if_running, literal},
+    connect::{NamedRow, Session, admin_session, admin_session_if_running, literal},
     events,
-    failover::{APPLY_STALL_TIMEOUT, POLL_INTERVAL, refuse_writes},
+    failover::{APPLY_STALL_TIMEOUT, POLL_INTERVAL, make_read_only},
     role::{Role, is_replica},
 };
 use async_trait::async_trait;
@@ -34,7 +34,7 @@ pub(super) const SELECT_EXECUTED: &str =
 #[async_trait]
 impl FailoverControl for MySql {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        current_position(&mut admin(node).await?).await
+        current_position(&mut admin_session(node).await?).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
@@ -46,7 +46,7 @@ impl FailoverControl for MySql {
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if replica_status(&mut session).await?.is_some() {
             let message = format!(
                 "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
@@ -54,7 +54,7 @@ impl FailoverControl for MySql {
             );
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
-        refuse_writes(node, &mut session).await?;
+        make_read_only(node, &mut session).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.
         Ok(WritesStopped { position: current_position(&mut session).await?, stopped: false })
@@ -71,7 +71,7 @@ impl FailoverControl for MySql {
         timeout: Duration,
     ) -> Result<()> {
         let mut wait = Wait::new(timeout, POLL_INTERVAL);
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let query = format!(
             "SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed) AS lacking, @@GLOBAL.gtid_executed AS held",
             literal(&wanted.text)
@@ -105,7 +105,7 @@ impl FailoverControl for MySql {
     }
 
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let is_primary = replica_status(&mut session).await?.is_none()
             && is_replica(&node.paths.data) == Some(false);
         if is_primary
@@ -116,7 +116,7 @@ impl FailoverControl for MySql {
         session.run("stopping replication", "STOP REPLICA IO_THREAD").await?;
         apply_relay_log(node, &mut session).await?;
         session.run("stopping replication", "STOP REPLICA").await?;
-        assume(node, &mut session, "becoming primary", &Role::Primary).await?;
+        apply_role(node, &mut session, "becoming primary", &Role::Primary).await?;
         // The last changes that it applied may have altered an account.
         login_cache::fill(node).await;
         events::enable_selected(&mut session, DISABLED_ON_REPLICA).await
@@ -124,16 +124,16 @@ impl FailoverControl for MySql {
 
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let role = replica_of(node, upstream.address, upstream.port);
-        let Some(mut session) = admin_if_running(node).await? else {
-            return follow_later(node, &node.paths.data, &role).await;
+        let Some(mut session) = admin_session_if_running(node).await? else {
+            return write_pending_replica_role(node, &node.paths.data, &role).await;
         };
-        refuse_writes(node, &mut session).await?;
+        make_read_only(node, &mut session).await?;
         // The role file is written before the steps that may fail, so that the node never starts as
         // a primary again.
-        follow_later(node, &node.paths.data, &role).await?;
+        write_pending_replica_role(node, &node.paths.data, &role).await?;
         session.run("stopping replication", "STOP REPLICA").await?;
-        refuse_errant_transactions(node, &mut session, upstream.address, upstream.port).await?;
-        assume(node, &mut session, "following its primary", &role).await
+        require_no_errant_transactions(node, &mut session, upstream.address, upstream.port).await?;
+        apply_role(node, &mut session, "following its primary", &role).await
     }
 }
 

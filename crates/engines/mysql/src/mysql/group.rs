@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     config::render,
-    connect::{NamedRow, Session, admin, by_name, peer},
+    connect::{NamedRow, Session, admin_session, peer_session, to_named_row},
     event_owners,
     parameters::ConfigLine,
     tools::base_dir,
@@ -82,12 +82,12 @@ impl MultiPrimary for MySql {
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         const ACTION: &str = "looking for the other nodes";
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let executed = session.named_row(ACTION, SELECT_EXECUTED).await?.unwrap_or_default();
         let members: Vec<NamedRow> = session
             .try_rows(MEMBERS)
             .await
-            .map(|rows| rows.iter().map(by_name).collect())
+            .map(|rows| rows.iter().map(to_named_row).collect())
             .unwrap_or_default();
         let is_online = has_quorum(&members);
         let others = online_peers(node, &members);
@@ -187,7 +187,7 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     let mut seeds = vec![];
     for other in node.plan.peers.iter().flatten() {
         // A node that does not answer cannot serve as a seed either.
-        let Ok(mut session) = peer(node, other).await else { continue };
+        let Ok(mut session) = peer_session(node, other).await else { continue };
         let Ok(peer_address) = session
             .scalar("asking for its address", "SELECT @@GLOBAL.group_replication_local_address")
             .await
@@ -252,7 +252,7 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
     if !is_member(node) {
         return Ok(());
     }
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     session.run("joining its group", "SET GLOBAL group_replication_bootstrap_group = OFF").await?;
     let unlogged = count_unlogged(node, &mut session).await?;
     let count_file =

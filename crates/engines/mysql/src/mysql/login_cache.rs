@@ -6,7 +6,9 @@
 //! is empty after a start and loses an account when that is altered. One login over TLS fills it.
 
 use crate::{
-    connect::{Session, TOO_MANY_CONNECTIONS, admin, node_login_options, server_error, sql_error},
+    connect::{
+        Session, TOO_MANY_CONNECTIONS, admin_session, node_login_options, server_error, sql_error,
+    },
     dialect::{Vendor, dialect},
     names::socket,
 };
@@ -63,8 +65,8 @@ pub(crate) async fn fill(node: &Node) {
     }
     LAST_LOGINS.lock().retain(|key, _| key.node != node.plan.id.as_str());
     let filling = async {
-        let mut session = admin(node).await?;
-        log_in_where_due(node, &mut session).await
+        let mut session = admin_session(node).await?;
+        log_in_uncached(node, &mut session).await
     };
     let filled = timeout(FILL_TIMEOUT, filling).await;
     if let Err(e) = filled.unwrap_or_else(|_| Err(Error::timed_out("the logins took too long"))) {
@@ -76,7 +78,7 @@ pub(crate) async fn fill(node: &Node) {
 /// It takes the session, which a timeout leaves in the middle of a statement.
 pub(crate) async fn refresh(node: &Node, mut session: Session) {
     if has_cache(node)
-        && let Ok(Err(e)) = timeout(REFRESH_TIMEOUT, log_in_where_due(node, &mut session)).await
+        && let Ok(Err(e)) = timeout(REFRESH_TIMEOUT, log_in_uncached(node, &mut session)).await
     {
         tracing::debug!(node = node.plan.name, "some logins may need TLS for now: {e}");
     }
@@ -87,7 +89,7 @@ fn has_cache(node: &Node) -> bool {
 }
 
 /// Logs in with each password that the cache may lack.
-async fn log_in_where_due(node: &Node, session: &mut Session) -> Result<()> {
+async fn log_in_uncached(node: &Node, session: &mut Session) -> Result<()> {
     let rows = session.rows("reading its accounts", ACCOUNTS).await?;
     for (user, password) in client_logins(node) {
         let is_of_user =

@@ -6,6 +6,9 @@
 //!
 //! The log has commit times in microseconds. A replay stops before the first transaction after the
 //! target time. The server itself skips the transactions that the backup already has.
+//!
+//! The spool is a directory of copied logs that wait to be archived. The transactions of the
+//! initial data are called unlogged.
 
 use super::{
     MySql,
@@ -21,10 +24,10 @@ use crate::{
         replay::{
             ACTION, diverged_backup_error, list_logs, missing_log_error, staging_dir, success_check,
         },
-        spool::{Format, Span},
+        spool::{LogReader, TransactionSpan},
         walk::FIRST_EVENT_OFFSET,
     },
-    connect::{Session, admin, literal},
+    connect::{Session, admin_session, literal},
     defaults,
 };
 use async_trait::async_trait;
@@ -54,22 +57,23 @@ impl WalArchiver for MySql {
     }
 
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if let Some(position) = binlog::spooled_position(spool)? {
             // `gtid_owned` is read first, because a transaction may commit between the two queries.
             let owned = compact(
                 &session.scalar("reading its position", "SELECT @@GLOBAL.gtid_owned").await?,
             );
             let lacking =
-                subtract(&mut session, &literal(&position.text), "@@GLOBAL.gtid_executed").await?;
-            if is_owned(&owned, &lacking) {
+                subtract_gtids(&mut session, &literal(&position.text), "@@GLOBAL.gtid_executed")
+                    .await?;
+            if is_being_committed(&owned, &lacking) {
                 return Err(Error::unavailable(
                     ErrorCode::PositionUnknown,
                     "the server is still committing its last transaction",
                 ));
             }
             if !lacking.is_empty() {
-                return Ok(binlog::other_history(position));
+                return Ok(binlog::diverged_spool_end(position));
             }
         }
         let logs = ServerLogs::list(&mut session).await?;
@@ -124,7 +128,7 @@ impl WalArchiver for MySql {
 }
 
 /// Returns the GTIDs of `set` that are not in `other`. Both are SQL expressions.
-async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<String> {
+async fn subtract_gtids(session: &mut Session, set: &str, other: &str) -> Result<String> {
     Ok(compact(
         &session
             .scalar("comparing transactions", &format!("SELECT GTID_SUBTRACT({set}, {other})"))
@@ -135,7 +139,7 @@ async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<Strin
 /// Whether a session is still committing this transaction. It is in the binary log before it is in
 /// `gtid_executed`, on a slow disk for seconds. `owned` has the form
 /// `UUID:NUMBER#SESSION:NUMBER#SESSION`, directly followed by the next UUID.
-fn is_owned(owned: &str, gtid: &str) -> bool {
+fn is_being_committed(owned: &str, gtid: &str) -> bool {
     let Some((server, number)) = gtid.split_once(':') else { return false };
     owned.split(server).skip(1).any(|numbers| numbers.contains(&format!(":{number}#")))
 }
@@ -148,7 +152,7 @@ async fn unlogged_gtids(node: &Node, session: &mut Session, logs: &ServerLogs) -
     // the result is never wrong.
     let purged = session.scalar("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
     let deleted = events::previous_gtids(&node.paths.data.join(&first.file))?;
-    subtract(session, &literal(&purged), &literal(&deleted)).await
+    subtract_gtids(session, &literal(&purged), &literal(&deleted)).await
 }
 
 /// Adds a set to the file atomically. The sets of earlier primaries stay, as their logs do.
@@ -184,15 +188,15 @@ fn recorded_unlogged(dir: &Path) -> String {
 /// Reads MySQL's binary logs. It holds the number of transactions that are in no log of the server.
 struct MySqlFormat(u64);
 
-impl Format for MySqlFormat {
-    fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span> {
+impl LogReader for MySqlFormat {
+    fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<TransactionSpan> {
         let Events { before: set, transactions: found } = events::read(log, from, to)?;
         let Some(first) = before.or_else(|| Some(self.0 + count_transactions(set.as_deref()?)))
         else {
-            return Ok(Span { from: None, last: None });
+            return Ok(TransactionSpan { from: None, last: None });
         };
         let last = found.last().map(Transaction::gtid).or(set);
-        Ok(Span {
+        Ok(TransactionSpan {
             from: Some(first),
             last: last.map(|text| archive_position(text, first + found.len() as u64)),
         })
@@ -216,8 +220,8 @@ struct GtidReplayPlan {
 /// Replays the staged logs up to the target. Fails if the archive has a gap, or if the backup has
 /// transactions that the archive's history lacks.
 async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
-    let mut session = admin(node).await?.with_long_timeout();
-    defaults::try_to_ensure(node).await;
+    let mut session = admin_session(node).await?.with_long_timeout();
+    defaults::apply_or_warn(node).await;
     // A group backup has its own binary logs, which come first.
     binary_log::replay(node).await?;
     // Either log may bring an old password back.
@@ -232,13 +236,17 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
         .map_err(Error::internal)??;
     let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
     if is_empty
-        || !subtract(&mut session, &literal(&plan.before), &union(&[&executed, &plan.replayed]))
-            .await?
-            .is_empty()
+        || !subtract_gtids(
+            &mut session,
+            &literal(&plan.before),
+            &union(&[&executed, &plan.replayed]),
+        )
+        .await?
+        .is_empty()
     {
         return Err(missing_log_error(&executed));
     }
-    let diverged = subtract(
+    let diverged = subtract_gtids(
         &mut session,
         &literal(&executed),
         &union(&[&recorded_unlogged(&dir), &plan.before, &plan.replayed]),
@@ -250,7 +258,7 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     binary_log::apply(node, &plan.logs, plan.stop).await?;
     session.run_all(ACTION, &admin_statements(node)).await?;
     let lacking =
-        subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
+        subtract_gtids(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
     remove_dir(&dir).await?;
     match lacking.is_empty() {
         true => success_check(&mut session, goal, plan.last).await,
@@ -375,9 +383,9 @@ mod tests {
             (format!("{B}:7"), false),
             (String::new(), false),
         ] {
-            assert_eq!(is_owned(&owned, &gtid), is_its, "{gtid}");
+            assert_eq!(is_being_committed(&owned, &gtid), is_its, "{gtid}");
         }
-        assert!(!is_owned("", &format!("{A}:101")));
+        assert!(!is_being_committed("", &format!("{A}:101")));
     }
 
     #[test]

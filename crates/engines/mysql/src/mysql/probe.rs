@@ -5,7 +5,7 @@ use super::{
     status::with_mariadb_names,
 };
 use crate::{
-    connect::{NamedRow, Session, by_name},
+    connect::{NamedRow, Session, to_named_row},
     observe::{observe, pending_settings},
     role::is_replica,
 };
@@ -21,24 +21,34 @@ pub(crate) async fn observe_replication(
     now: Time,
 ) -> sqlx::Result<NodeObservation> {
     let executed =
-        session.try_rows(SELECT_EXECUTED).await?.first().map(by_name).unwrap_or_default();
-    let clients = session.try_rows(COUNT_CLIENTS).await?.first().map(by_name).unwrap_or_default();
-    let replica_status =
-        session.try_rows("SHOW REPLICA STATUS").await?.first().map(by_name).map(with_mariadb_names);
+        session.try_rows(SELECT_EXECUTED).await?.first().map(to_named_row).unwrap_or_default();
+    let clients =
+        session.try_rows(COUNT_CLIENTS).await?.first().map(to_named_row).unwrap_or_default();
+    let replica_status = session
+        .try_rows("SHOW REPLICA STATUS")
+        .await?
+        .first()
+        .map(to_named_row)
+        .map(with_mariadb_names);
     let replica_status = replica_status.filter(|_| node.plan.peers.is_none());
     let replica_hosts = session.try_rows("SHOW REPLICAS").await?;
     let is_served = node.exposure == Exposure::Served;
     // The role file says replica, but replication has not started: the node's GTID set was not
     // compared yet, or has diverged.
     let has_replica_role = is_served && is_replica(&node.paths.data) == Some(true);
-    let is_idle = has_replica_role
+    let is_unstarted_replica = has_replica_role
         && replica_status
             .as_ref()
             .is_none_or(|status| are_threads_stopped(status) && !has_error(status));
     let mut observed = NodeObservation {
-        replicas: replica_hosts.iter().filter_map(|row| by_name(row).remove("Host")).collect(),
+        replicas: replica_hosts.iter().filter_map(|row| to_named_row(row).remove("Host")).collect(),
         position: Some(parse_position(&executed, replica_status.as_ref())),
-        ..observe(&clients, replica_status.as_ref().filter(|_| !is_idle), is_idle, now)
+        ..observe(
+            &clients,
+            replica_status.as_ref().filter(|_| !is_unstarted_replica),
+            is_unstarted_replica,
+            now,
+        )
     };
     if is_served {
         observed.pending_settings = pending_settings(node, session).await?;

@@ -3,7 +3,7 @@
 
 use super::{MySql, gtid, role};
 use crate::{
-    connect::peer,
+    connect::peer_session,
     rejoin::{require_same_end, verify_tables},
 };
 use async_trait::async_trait;
@@ -34,7 +34,7 @@ impl Rewinder for MySql {
             return Err(Error::conflict(ErrorCode::NotClean, message));
         }
         let end = primary_wal_end(self.read_disk_state(old).await?)?.position;
-        let executed = peer(old, upstream)
+        let executed = peer_session(old, upstream)
             .await?
             .scalar("comparing histories", "SELECT @@GLOBAL.gtid_executed")
             .await?;
@@ -70,7 +70,7 @@ impl RewindPlan for MySql {
         upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<RebuildMethod> {
-        role::follow_later(
+        role::write_pending_replica_role(
             old,
             &old.paths.data,
             &role::replica_of(old, upstream.address, upstream.port),

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     config::render,
-    connect::peer,
-    role::{file, is_replica},
+    connect::peer_session,
+    role::{is_replica, role_file_path},
     tools::{require_success, tool},
 };
 use async_trait::async_trait;
@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 /// can log in.
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     let data = &node.paths.data;
-    if files::is_file(file(data)) {
+    if files::is_file(role_file_path(data)) {
         return Ok(());
     }
     let staging = sibling(data, ".new");
@@ -61,7 +61,7 @@ pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progres
     let data = &node.paths.data;
     let role = role::replica_of(node, upstream.address, upstream.port);
     match is_replica(data) {
-        Some(true) => return role::follow_later(node, data, &role).await,
+        Some(true) => return role::write_pending_replica_role(node, data, &role).await,
         Some(false) => {
             let message = format!(
                 "{} has the data of a primary; move that data away before {} can join",
@@ -147,9 +147,11 @@ async fn clone_upstream(
 
 /// Fails unless both nodes are on one host, because the primary writes the clone itself.
 async fn require_same_host(node: &Node, upstream: &ClusterPeer) -> Result<()> {
-    let source =
-        peer(node, upstream).await?.scalar("looking for its data", "SELECT @@datadir").await?;
-    if files::is_file(file(Path::new(&source))) {
+    let source = peer_session(node, upstream)
+        .await?
+        .scalar("looking for its data", "SELECT @@datadir")
+        .await?;
+    if files::is_file(role_file_path(Path::new(&source))) {
         return Ok(());
     }
     let show = ActionKind::ShowCluster.on(&node.plan.cluster_name).without_names();

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     config::isolated_files,
-    connect::admin,
+    connect::admin_session,
     defaults, events,
     names::{ADMIN, USER},
     restore::{check_table_counts, require_same_series, series},
@@ -60,8 +60,8 @@ impl Backups for MySql {
     }
 
     async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
-        let mut session = admin(node).await?;
-        defaults::try_to_ensure(node).await;
+        let mut session = admin_session(node).await?;
+        defaults::apply_or_warn(node).await;
         replay(node).await?;
         // The log may have changed the password of this session.
         session.run_all("setting up its accounts", &admin_statements(node)).await?;
@@ -78,7 +78,7 @@ impl Backups for MySql {
         Ok(vec![started, check_table_counts(&mut session, metadata).await?])
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         check_all_tables(node).await
     }
 

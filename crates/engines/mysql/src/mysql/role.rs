@@ -12,7 +12,7 @@ use super::{
     status::{replica_status, source_address},
 };
 use crate::{
-    connect::{Session, admin, literal, peer_at},
+    connect::{Session, admin_session, literal, peer_session_at},
     names::REPLICATION,
     role::{FIRST_START_MARKER, Role, is_replica, read, write_text},
 };
@@ -106,7 +106,11 @@ pub(super) async fn write_new_primary(node: &Node, data: &Path) -> Result<()> {
 
 /// Writes a replica's role file without `START REPLICA`, which is added once the GTID sets were
 /// compared. A file that already follows this primary stays as it is.
-pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
+pub(super) async fn write_pending_replica_role(
+    node: &Node,
+    data: &Path,
+    role: &Role<'_>,
+) -> Result<()> {
     let statements = role_statements(role);
     let old_text = read(data).await.unwrap_or_default();
     if statements.iter().all(|s| old_text.contains(s.as_str())) {
@@ -117,7 +121,7 @@ pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> R
 
 /// Writes the role file and applies the role to the running server. If the server refuses, the old
 /// file is put back.
-pub(super) async fn assume(
+pub(super) async fn apply_role(
     node: &Node,
     session: &mut Session,
     action: &str,
@@ -143,10 +147,10 @@ pub(super) async fn update_replication_password(
 ) -> Result<()> {
     let role = replica_of(node, address, port);
     if !read(&node.paths.data).await?.contains(START_REPLICA) {
-        return follow_later(node, &node.paths.data, &role).await;
+        return write_pending_replica_role(node, &node.paths.data, &role).await;
     }
     session.run("stopping replication", "STOP REPLICA").await?;
-    assume(node, session, "changing the login of replication", &role).await
+    apply_role(node, session, "changing the login of replication", &role).await
 }
 
 /// Removes the statements of the first start from the role file. A replica that has not started to
@@ -164,16 +168,21 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
     if is_replica(data) != Some(true) || text.contains(START_REPLICA) {
         return Ok(());
     }
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let Some((address, port)) =
         replica_status(&mut session).await?.as_ref().and_then(source_address)
     else {
         return Ok(());
     };
-    match refuse_errant_transactions(node, &mut session, address, port).await {
+    match require_no_errant_transactions(node, &mut session, address, port).await {
         Ok(()) => {
-            assume(node, &mut session, "following its primary", &replica_of(node, address, port))
-                .await
+            apply_role(
+                node,
+                &mut session,
+                "following its primary",
+                &replica_of(node, address, port),
+            )
+            .await
         }
         // The probe reports that the node does not replicate, and what to do.
         Err(e) => {
@@ -188,7 +197,7 @@ pub(super) fn replica_of(node: &Node, address: IpAddr, port: u16) -> Role<'_> {
 }
 
 /// Fails if the node has errant transactions, which its primary lacks.
-pub(super) async fn refuse_errant_transactions(
+pub(super) async fn require_no_errant_transactions(
     node: &Node,
     session: &mut Session,
     address: IpAddr,
@@ -196,7 +205,7 @@ pub(super) async fn refuse_errant_transactions(
 ) -> Result<()> {
     const ACTION: &str = "comparing histories";
     let executed = session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?;
-    let mut primary = peer_at(node, &format!("{address}:{port}"), address, port).await?;
+    let mut primary = peer_session_at(node, &format!("{address}:{port}"), address, port).await?;
     let errant = primary
         .scalar(
             ACTION,

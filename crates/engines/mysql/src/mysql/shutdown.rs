@@ -2,7 +2,7 @@
 //! not survive a restart. Otherwise, while a replica or the archive reads its binary log, a
 //! stopping server first waits 8 seconds without serving clients.
 
-use crate::connect::admin;
+use crate::connect::admin_session;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
@@ -22,5 +22,5 @@ async fn set_offline(node: &Node, action: &str, value: &str) -> Result<()> {
     if node.exposure == Exposure::Isolated || node.plan.peers.is_some() {
         return Ok(());
     }
-    admin(node).await?.run(action, &format!("SET GLOBAL offline_mode = {value}")).await
+    admin_session(node).await?.run(action, &format!("SET GLOBAL offline_mode = {value}")).await
 }

@@ -3,8 +3,8 @@
 //! left out.
 
 use super::{
+    definition::{database_qualifiers, databases_of_sequences},
     notes::Notes,
-    definition::{databases_of_sequences, qualifiers},
     statement::Statement,
 };
 use crate::connect::ident;
@@ -47,7 +47,7 @@ impl Databases {
 
     /// Reads the database's old name from a comment of the dump tools: `Host: db    Database:
     /// shop`.
-    pub fn comment(&mut self, text: &str) {
+    pub fn read_comment(&mut self, text: &str) {
         let named = text
             .strip_prefix("Database: ")
             .or_else(|| Some(text.strip_prefix("Host: ")?.split_once(" Database: ")?.1));
@@ -58,7 +58,7 @@ impl Databases {
 
     /// Edits the database names in a statement. `kind` is the index of the token that says what the
     /// statement defines.
-    pub fn statement(
+    pub fn adapt_statement(
         &mut self,
         statement: &mut Statement<'_>,
         kind: Option<usize>,
@@ -66,7 +66,7 @@ impl Databases {
     ) -> StatementAction {
         let action = match kind.filter(|at| statement.token(*at).is_any(&["DATABASE", "SCHEMA"])) {
             Some(at) => self.adapt_database_ddl(statement, at, notes),
-            None if statement.has(0, &["USE"]) => {
+            None if statement.has_words_at(0, &["USE"]) => {
                 self.use_database(statement.token(1).value(), notes)
             }
             None if statement.token(0).is_any(&SESSION_KEYWORDS) => StatementAction::Keep,
@@ -122,9 +122,9 @@ impl Databases {
             "ENCRYPTION",
             "READ",
         ]);
-        if statement.has(0, &["ALTER"]) && is_named && self.is_old_name(&name) {
+        if statement.has_words_at(0, &["ALTER"]) && is_named && self.is_old_name(&name) {
             self.rename(statement, vec![at], notes);
-        } else if statement.has(0, &["CREATE"])
+        } else if statement.has_words_at(0, &["CREATE"])
             && self.created.insert(name.clone())
             && name == self.default_database
             && self.is_default_empty
@@ -149,7 +149,7 @@ impl Databases {
     ) -> StatementAction {
         if SYSTEM_DATABASES.contains(&self.current.as_str()) {
             let is_qualified = |at: usize| {
-                statement.has(at + 1, &["."]) && self.exists(&statement.token(at).value())
+                statement.has_words_at(at + 1, &["."]) && self.exists(&statement.token(at).value())
             };
             if !(1..kind.unwrap_or(0) + 5).any(is_qualified) {
                 return StatementAction::Skip;
@@ -177,7 +177,7 @@ impl Databases {
                 statement.position(&["FOR", "EACH", "ROW"]).unwrap_or(0)
             };
             let (checked, unchecked): (Vec<usize>, Vec<usize>) =
-                qualifiers(statement, &old).into_iter().partition(|at| *at < code_start);
+                database_qualifiers(statement, &old).into_iter().partition(|at| *at < code_start);
             indexes.extend(checked);
             if !unchecked.is_empty() {
                 let old = sanitize(&old);

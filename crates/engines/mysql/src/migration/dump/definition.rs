@@ -26,9 +26,9 @@ const BEFORE_A_TABLE: [&str; 8] =
     ["FROM", "JOIN", "STRAIGHT_JOIN", "INTO", "UPDATE", "TABLE", "VIEW", "REFERENCES"];
 
 /// Returns the index of the token that says what a statement creates, alters or drops.
-pub(super) fn object_kind(statement: &Statement<'_>) -> Option<usize> {
+pub(super) fn object_kind_index(statement: &Statement<'_>) -> Option<usize> {
     statement.token(0).is_any(&["CREATE", "ALTER", "DROP"]).then_some(())?;
-    let from = definer(statement).map_or(1, |account| account.end);
+    let from = definer_tokens(statement).map_or(1, |account| account.end);
     (from..)
         .find(|at| !is_before_kind(statement.token(*at)))
         .filter(|at| statement.token(*at).is_any(&OBJECT_KINDS))
@@ -59,24 +59,24 @@ fn is_before_kind(token: Token<'_>) -> bool {
 }
 
 /// Whether a `;` ends the statement, because it has no body with statements of its own.
-pub(super) fn is_simple(statement: &Statement<'_>) -> bool {
+pub(super) fn has_no_body(statement: &Statement<'_>) -> bool {
     let verb = statement.token(0);
     verb.is_any(&[
         "SET", "USE", "DROP", "GRANT", "REVOKE", "FLUSH", "CHANGE", "START", "STOP", "RESET",
         "RENAME", "COMMIT", "LOCK", "UNLOCK",
     ]) || verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"])
-        || object_kind(statement).is_some_and(|at| {
+        || object_kind_index(statement).is_some_and(|at| {
             !statement.token(at).is_any(&["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"])
         })
 }
 
 /// Returns the tokens of the account after `DEFINER =`: a name, with a host unless it is a role. An
 /// unquoted host may contain dots.
-pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
+pub(super) fn definer_tokens(statement: &Statement<'_>) -> Option<Range<usize>> {
     let head =
         statement.tokens.iter().take(8).take_while(|token| !token.is_any(&OBJECT_KINDS)).count();
-    let name = (1..head).find(|at| statement.has(*at, &["DEFINER", "="]))? + 2;
-    if !statement.has(name + 1, &["@"]) {
+    let name = (1..head).find(|at| statement.has_words_at(*at, &["DEFINER", "="]))? + 2;
+    if !statement.has_words_at(name + 1, &["@"]) {
         return Some(name..name + 1);
     }
     let mut end = name + 3;
@@ -94,14 +94,16 @@ pub(super) fn disable_event(statement: &mut Statement<'_>, replica: &str) -> boo
     let is_after_schedule = |at: &usize| {
         *at > schedule && statement.token(*at).is_any(&["ENABLE", "DISABLE", "COMMENT", "DO"])
     };
-    let Some(at) = statement.outermost().into_iter().find(is_after_schedule) else { return false };
+    let Some(at) = statement.top_level_indexes().into_iter().find(is_after_schedule) else {
+        return false;
+    };
     let disabled = format!("DISABLE ON {replica}");
-    let was_disabled = statement.has(at, &["DISABLE", "ON"]);
+    let was_disabled = statement.has_words_at(at, &["DISABLE", "ON"]);
     if was_disabled {
         statement.replace(at + 2..at + 3, replica);
-    } else if statement.has(at, &["ENABLE"]) {
+    } else if statement.has_words_at(at, &["ENABLE"]) {
         statement.replace(at..at + 1, &disabled);
-    } else if !statement.has(at, &["DISABLE"]) {
+    } else if !statement.has_words_at(at, &["DISABLE"]) {
         statement.insert(at, &disabled);
     }
     was_disabled
@@ -110,12 +112,12 @@ pub(super) fn disable_event(statement: &mut Statement<'_>, replica: &str) -> boo
 /// Converts a table to InnoDB, and removes the options that InnoDB refuses. Returns whether it had
 /// another engine.
 pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
-    let mut options = statement.outermost();
+    let mut options = statement.top_level_indexes();
     options.truncate(
         options.iter().position(|at| statement.token(*at).is("SELECT")).unwrap_or(options.len()),
     );
     if let Some(partitions) =
-        options.iter().copied().find(|at| statement.has(*at, &["PARTITION", "BY"]))
+        options.iter().copied().find(|at| statement.has_words_at(*at, &["PARTITION", "BY"]))
     {
         options.retain(|at| *at < partitions);
         options.extend(
@@ -123,7 +125,7 @@ pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
                 .take_while(|at| !statement.token(*at).is("SELECT")),
         );
     }
-    let value = |at: usize| at + 1 + usize::from(statement.has(at + 1, &["="]));
+    let value = |at: usize| at + 1 + usize::from(statement.has_words_at(at + 1, &["="]));
     let has_option = |at: usize, name: &str, values: &[&str]| {
         statement.token(at).is(name) && statement.token(value(at)).names_any(values)
     };
@@ -146,7 +148,7 @@ pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
         statement.replace(at..at + 1, "InnoDB");
     }
     for option in refused {
-        let has_comma = statement.has(option.start - 1, &[","]);
+        let has_comma = statement.has_words_at(option.start - 1, &[","]);
         statement.replace(option.start - usize::from(has_comma)..option.end, "");
     }
     true
@@ -155,19 +157,20 @@ pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
 /// Returns the indexes of the database tokens in `nextval(database.sequence)`.
 pub(super) fn databases_of_sequences(statement: &Statement<'_>) -> Vec<usize> {
     let is_call = |at: usize| {
-        statement.token(at - 2).is_any(&SEQUENCE_FUNCTIONS) && statement.has(at - 1, &["("])
+        statement.token(at - 2).is_any(&SEQUENCE_FUNCTIONS)
+            && statement.has_words_at(at - 1, &["("])
     };
     (2..statement.tokens.len())
         .filter(|at| {
-            statement.has(at + 1, &["."])
-                && (is_call(*at) || statement.has(at - 2, &["VALUE", "FOR"]))
+            statement.has_words_at(at + 1, &["."])
+                && (is_call(*at) || statement.has_words_at(at - 2, &["VALUE", "FOR"]))
         })
         .collect()
 }
 
 /// Returns the indexes of the tokens where this name is certainly a database, and not a table or an
 /// alias.
-pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize> {
+pub(super) fn database_qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize> {
     let trigger_head = statement.position(&["FOR", "EACH", "ROW"]).unwrap_or(0);
     let is_database = |at: &usize| {
         let before = statement.tokens[..*at].iter().rev().find(|token| !token.is("("));
@@ -176,8 +179,8 @@ pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize
         is_table || *at < trigger_head || statement.token(at + 3).is_any(&[".", "("])
     };
     let is_named = |at: &usize| {
-        statement.has(at + 1, &["."])
-            && !statement.has(at - 1, &["."])
+        statement.has_words_at(at + 1, &["."])
+            && !statement.has_words_at(at - 1, &["."])
             && statement.token(*at).value() == database
     };
     (1..statement.tokens.len()).filter(is_named).filter(is_database).collect()
@@ -188,7 +191,8 @@ pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize
 fn is_in_function(statement: &Statement<'_>, at: usize) -> bool {
     let mut depth = 0;
     let opens = |at: &usize| {
-        depth += i32::from(statement.has(*at, &[")"])) - i32::from(statement.has(*at, &["("]));
+        depth += i32::from(statement.has_words_at(*at, &[")"]))
+            - i32::from(statement.has_words_at(*at, &["("]));
         depth < 0
     };
     (1..at).rev().find(opens).is_some_and(|at| {

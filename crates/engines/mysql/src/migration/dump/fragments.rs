@@ -77,7 +77,7 @@ pub(super) fn next_fragment<'a>(
 /// Returns the number of leading bytes that belong to no statement.
 fn gap_length(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String> {
     if splitter.is_in_comment() {
-        return Ok(Some(splitter.span(line).1));
+        return Ok(Some(splitter.next_span(line).1));
     }
     if line[0].is_ascii_whitespace() {
         return Ok(Some(line.len() - line.trim_ascii_start().len()));
@@ -135,7 +135,7 @@ fn statement_length(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usiz
     let mut at = 0;
     while at < line.len() {
         let rest = &line[at..];
-        let (span, length) = splitter.span(rest);
+        let (span, length) = splitter.next_span(rest);
         at += match (span, rest) {
             (Span::Delimiter, _) => return Ok((at, length)),
             (Span::LineComment, _) => line_comment_length(rest)?,

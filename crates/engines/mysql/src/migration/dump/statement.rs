@@ -131,16 +131,16 @@ impl<'a> Statement<'a> {
     }
 
     /// Whether these words follow each other from the token at this index on.
-    pub fn has(&self, index: usize, words: &[&str]) -> bool {
+    pub fn has_words_at(&self, index: usize, words: &[&str]) -> bool {
         words.iter().enumerate().all(|(n, word)| self.token(index + n).is(word))
     }
 
     pub fn position(&self, words: &[&str]) -> Option<usize> {
-        (0..self.tokens.len()).find(|at| self.has(*at, words))
+        (0..self.tokens.len()).find(|at| self.has_words_at(*at, words))
     }
 
     /// Returns the indexes of the tokens outside of all parentheses.
-    pub fn outermost(&self) -> Vec<usize> {
+    pub fn top_level_indexes(&self) -> Vec<usize> {
         let mut depth = 0;
         let is_outside = |at: &usize| {
             depth += i32::from(self.tokens[*at].is("(")) - i32::from(self.tokens[*at].is(")"));

@@ -15,7 +15,7 @@ fn run_filter(mut dump: DumpFilter, text: &[u8]) -> io::Result<(String, Vec<Stri
 }
 
 fn filter_upload(text: &str) -> io::Result<(String, Vec<String>)> {
-    run_filter(DumpFilter::uploaded(Vendor::MySql, upload()), text.as_bytes())
+    run_filter(DumpFilter::for_upload(Vendor::MySql, upload()), text.as_bytes())
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn what_cannot_be_loaded_is_refused_with_its_cause() {
     }
     let decoded = |text: &str| {
         run_filter(
-            DumpFilter::uploaded(Vendor::MySql, Upload { was_utf16: true, ..upload() }),
+            DumpFilter::for_upload(Vendor::MySql, Upload { was_utf16: true, ..upload() }),
             text.as_bytes(),
         )
     };

@@ -32,7 +32,7 @@ enum Tool {
 
 impl TruncationCheck {
     /// Reads the text of a comment between statements.
-    pub fn comment(&mut self, text: &str) -> Result<(), String> {
+    pub fn read_comment(&mut self, text: &str) -> Result<(), String> {
         if text.starts_with("MySQL dump ") || text.starts_with("MariaDB dump ") {
             // The tool's own header has a version here. Several dumps may be concatenated.
             if text
@@ -59,11 +59,13 @@ impl TruncationCheck {
         Ok(())
     }
 
-    pub fn statement(&mut self, statement: &Statement<'_>) {
+    pub fn read_statement(&mut self, statement: &Statement<'_>) {
         let verb = statement.token(0);
         let next = statement.token(1);
         self.has_statements |= !verb.text.is_empty();
-        if statement.has(0, &["START", "TRANSACTION"]) || verb.is("BEGIN") && !next.is("NOT") {
+        if statement.has_words_at(0, &["START", "TRANSACTION"])
+            || verb.is("BEGIN") && !next.is("NOT")
+        {
             self.is_in_transaction = true;
             self.has_uncommitted_rows = false;
         } else if verb.is_any(&["COMMIT", "ROLLBACK"]) && statement.position(&["TO"]).is_none() {
@@ -83,7 +85,7 @@ impl TruncationCheck {
     }
 
     /// Reads one assignment of a `SET`.
-    pub fn set(&mut self, name: &str, value: &[Token<'_>]) {
+    pub fn read_assignment(&mut self, name: &str, value: &[Token<'_>]) {
         let last = value.last().copied().unwrap_or_default();
         if self
             .saved_variable
@@ -124,7 +126,7 @@ impl TruncationCheck {
     }
 
     /// Fails if the dump, which has ended, is empty or truncated.
-    pub fn check_complete(&self) -> Result<(), String> {
+    pub fn require_complete(&self) -> Result<(), String> {
         self.require_closing_comment()?;
         if !self.has_statements {
             return Err("it has no statements; the command that made it has probably failed, so run it again".into());
