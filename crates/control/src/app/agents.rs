@@ -250,11 +250,11 @@ impl AgentRouter {
             .filter(|entry| entry.last_seen.protocol().is_some_and(|theirs| theirs < protocol))
         {
             Some(HostEntry { host, .. }) => {
-                let sentence = format!(
+                let message = format!(
                     "host {} runs an older version of Mainstay, which cannot do this; upgrade it first",
                     host.name
                 );
-                Err(Error::conflict(ErrorCode::HostOutdated, sentence))
+                Err(Error::conflict(ErrorCode::HostOutdated, message))
             }
             None => Ok(()),
         }

@@ -1,4 +1,7 @@
 //! The storage write queue: which operations are writing to each storage, and which are waiting.
+//!
+//! Each operation has a *ticket* for its storages. The ticket is `taken` once the operation may
+//! write.
 
 use crate::plan::storages::{
     location,
@@ -23,23 +26,24 @@ pub struct WriteQueue {
 pub(crate) struct WriteQueueState {
     /// Each ticket with the number of operations that share it. The members of a group share one.
     tickets: BTreeMap<QueueOrder, (QueueTicket, usize)>,
+    /// Each storage's name, and the most operations that may write to it at once.
     limits: HashMap<StorageId, (String, Option<u32>)>,
     /// Whether only one ticket is taken at a time, whatever the limits allow.
     is_serial: bool,
 }
 
 impl WriteQueueState {
-    fn listed(&self) -> Vec<QueueTicket> {
+    fn tickets_in_order(&self) -> Vec<QueueTicket> {
         self.tickets.values().map(|(ticket, _)| ticket.clone()).collect()
     }
 
     fn limit(&self, storage: &StorageId) -> Option<u32> {
-        self.limits.get(storage).and_then(|(_, most)| *most)
+        self.limits.get(storage).and_then(|(_, max_writers)| *max_writers)
     }
 
     /// Admits the waiting operations that the limits now allow.
     fn advance(&mut self) {
-        let mut admitted = write_queue::next(&self.listed(), |s| self.limit(s));
+        let mut admitted = write_queue::next(&self.tickets_in_order(), |s| self.limit(s));
         if self.is_serial {
             let is_free = self.tickets.values().all(|(ticket, _)| !ticket.taken);
             admitted.truncate(usize::from(is_free));
@@ -52,7 +56,7 @@ impl WriteQueueState {
     /// The progress message for a waiting operation. `None` once it may write.
     pub(crate) fn waiting_message(&self, order: &QueueOrder) -> Option<String> {
         let position = self.tickets.keys().position(|o| o == order)?;
-        let listed = self.listed();
+        let listed = self.tickets_in_order();
         if listed[position].taken {
             return None;
         }

@@ -1,4 +1,7 @@
-//! Rows of backups and their copies.
+//! Creates, updates and guards the records of backups and their copies.
+//!
+//! A *copy* is a backup's data in one storage, where it is a *snapshot* in the cluster's
+//! repository. The status of a backup follows from those of its copies.
 
 pub mod adoption;
 pub mod cluster_storages;
@@ -38,7 +41,7 @@ use mainstay_store::{Paging, restores::RestoreFilter};
 pub const DEFAULT_RETENTION_DAYS: i64 = 7;
 
 /// Fails while a restore reads this backup.
-pub(crate) async fn unread(tx: &mut Tx, backup: &BackupId) -> Result<()> {
+pub(crate) async fn require_not_being_restored(tx: &mut Tx, backup: &BackupId) -> Result<()> {
     running_restores(tx)
         .await?
         .iter()
@@ -67,14 +70,14 @@ async fn running_restores(tx: &mut Tx) -> Result<Vec<Restore>> {
 }
 
 fn backup_in_use_error(Restore { backup, target_name, .. }: &Restore) -> Error {
-    let sentence = format!(
+    let message = format!(
         "backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation"
     );
-    Error::conflict(ErrorCode::BackupInUse, sentence)
+    Error::conflict(ErrorCode::BackupInUse, message)
 }
 
 /// Creates the record of a copy that is about to be written to this storage.
-pub(crate) fn copy(row: &store::storages::StorageRow) -> StoredCopy {
+pub(crate) fn new_copy_record(row: &store::storages::StorageRow) -> StoredCopy {
     StoredCopy {
         storage: row.id.clone(),
         storage_name: row.name.to_string(),
@@ -94,7 +97,7 @@ pub(crate) fn copy(row: &store::storages::StorageRow) -> StoredCopy {
 }
 
 /// Creates the row of a backup that starts now. `days` is its retention.
-pub(crate) fn row(
+pub(crate) fn new_backup_record(
     app: &App,
     cluster: &Cluster,
     kind: BackupKind,
@@ -102,10 +105,10 @@ pub(crate) fn row(
     days: Option<i64>,
     copies: Vec<StoredCopy>,
 ) -> Backup {
-    row_at(app.now(), cluster, kind, description, days, copies)
+    new_backup_record_at(app.now(), cluster, kind, description, days, copies)
 }
 
-fn row_at(
+fn new_backup_record_at(
     now: Time,
     cluster: &Cluster,
     kind: BackupKind,
@@ -143,11 +146,11 @@ fn row_at(
 }
 
 /// The name of the check that says in which storage a backup was found.
-pub(crate) const ADOPTED: &str = "adopted";
+pub(crate) const ADOPTED_CHECK: &str = "adopted";
 
 /// The row for a backup that was found in a storage. Only its structure was checked, not its data,
 /// so it is not verified.
-pub(crate) fn adopted(
+pub(crate) fn adopted_backup_record(
     now: Time,
     source: &Cluster,
     kind: BackupKind,
@@ -164,7 +167,7 @@ pub(crate) fn adopted(
         status: BackupStatus::Completed,
         snapshot: Some(discovered.snapshot.clone()),
         verified_at: Some(now),
-        ..copy(storage)
+        ..new_copy_record(storage)
     };
     Backup {
         id: discovered.backup.clone(),
@@ -175,13 +178,16 @@ pub(crate) fn adopted(
         finished_at: Some(discovered.created_at),
         data_bytes: Some(discovered.data_bytes),
         metadata: Some(discovered.facts.clone()),
-        checks: vec![mainstay_model::backup::Check::new(ADOPTED, true, detail)],
-        ..row_at(now, source, kind, discovered.description.clone(), None, vec![copy])
+        checks: vec![mainstay_model::backup::Check::new(ADOPTED_CHECK, true, detail)],
+        ..new_backup_record_at(now, source, kind, discovered.description.clone(), None, vec![copy])
     }
 }
 
 /// Creates the record of a new copy for each storage, or for its successor.
-pub(crate) async fn copies_in(tx: &mut Tx, storages: &[StorageId]) -> Result<Vec<StoredCopy>> {
+pub(crate) async fn new_copy_records(
+    tx: &mut Tx,
+    storages: &[StorageId],
+) -> Result<Vec<StoredCopy>> {
     let mut copies = Vec::new();
     for id in storages {
         let mut row = store::storages::get(tx, id).await?;
@@ -190,7 +196,7 @@ pub(crate) async fn copies_in(tx: &mut Tx, storages: &[StorageId]) -> Result<Vec
             let Some(successor) = store::storages::get(tx, &next).await.optional()? else { break };
             row = successor;
         }
-        copies.push(copy(&row));
+        copies.push(new_copy_record(&row));
     }
     Ok(copies)
 }
@@ -201,7 +207,7 @@ pub async fn get(app: &App, id: &BackupId) -> Result<Backup> {
 
 /// Returns the backup that a new one is compared with: the last good one or, if a restore has
 /// replaced the data since, the one that was restored. That may be of another version.
-pub(crate) async fn compared_with(
+pub(crate) async fn comparison_baseline(
     tx: &mut Tx,
     last_good: Option<Backup>,
     restores: &[Restore],
@@ -211,8 +217,8 @@ pub(crate) async fn compared_with(
     }
     let Some(restore) = suspicious::source(restores) else { return Ok(None) };
     let mut restored = store::backups::get(tx, &restore.backup).await.optional()?;
-    if let Some(facts) = restored.as_mut().and_then(|b| b.metadata.as_mut()) {
-        facts.engine_version.clear();
+    if let Some(metadata) = restored.as_mut().and_then(|b| b.metadata.as_mut()) {
+        metadata.engine_version.clear();
     }
     Ok(restored)
 }
@@ -220,7 +226,7 @@ pub(crate) async fn compared_with(
 /// Saves a backup, and updates the group backup that it is part of.
 pub(crate) async fn update(tx: &mut Tx, backup: &Backup) -> Result<()> {
     store::backups::update(tx, backup).await?;
-    group_backups::part_changed(tx, backup).await
+    group_backups::update_after_member_change(tx, backup).await
 }
 
 /// Sets the backup's status from its copies.
@@ -228,7 +234,7 @@ pub(crate) async fn update(tx: &mut Tx, backup: &Backup) -> Result<()> {
 /// A backup that is being deleted stays so. One that failed its restore test stays failed until a
 /// restore test passes. Expired copies are ignored; but if no other copy is good any more,
 /// announced deletions of copies are cancelled.
-pub(crate) fn settle(backup: &mut Backup) {
+pub(crate) fn update_status_from_copies(backup: &mut Backup) {
     if !backup.copies.iter().any(StoredCopy::is_good) {
         backup.undelete_copies();
     }
@@ -257,7 +263,7 @@ pub(crate) fn settle(backup: &mut Backup) {
 }
 
 /// Pins or unpins the backup. Pinning cancels the announced deletions of its copies.
-pub(crate) async fn pin_in(tx: &mut Tx, mut row: Backup, pinned: bool) -> Result<Backup> {
+pub(crate) async fn set_pinned(tx: &mut Tx, mut row: Backup, pinned: bool) -> Result<Backup> {
     require_not_deleting(&row)?;
     row.pinned = pinned;
     if pinned {
@@ -284,17 +290,17 @@ pub(crate) fn require_not_deleting(backup: &Backup) -> Result<()> {
 }
 
 /// Fails unless a copy of the backup has a snapshot, whether it is good or has failed.
-pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
+pub(crate) fn require_snapshot(backup: &Backup) -> Result<()> {
     if backup.copies.iter().any(|c| c.snapshot.is_some()) {
         return Ok(());
     }
-    Err(not_restorable(backup))
+    Err(not_restorable_error(backup))
 }
 
 /// Returns the error for a backup that cannot be restored. Known damage has its own code, so that
 /// clients can tell it from a wrong request. The kind is not `Integrity`, as an operation would
 /// take that for damage that it has just found.
-pub(crate) fn not_restorable(backup: &Backup) -> Error {
+pub(crate) fn not_restorable_error(backup: &Backup) -> Error {
     let why =
         backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
     let was_found_bad = backup.restore_test.as_ref().is_some_and(|test| !test.ok)
@@ -313,10 +319,11 @@ pub async fn good_copy(
     backup: &Backup,
     storage: Option<&StorageId>,
 ) -> Result<(RepositoryRef, String)> {
-    let fits = |c: &&StoredCopy| c.is_good() && storage.is_none_or(|s| &c.storage == s);
-    let copy = backup.copies.iter().find(fits).ok_or_else(|| not_restorable(backup))?;
-    let snapshot = copy.snapshot.clone().ok_or_else(|| not_restorable(backup))?;
-    Ok((repositories::repository_of(app, backup, &copy.storage).await?, snapshot))
+    let is_wanted_copy = |c: &&StoredCopy| c.is_good() && storage.is_none_or(|s| &c.storage == s);
+    let copy =
+        backup.copies.iter().find(is_wanted_copy).ok_or_else(|| not_restorable_error(backup))?;
+    let snapshot = copy.snapshot.clone().ok_or_else(|| not_restorable_error(backup))?;
+    Ok((repositories::repository_of_backup(app, backup, &copy.storage).await?, snapshot))
 }
 
 /// Storages that have, or had, copies of the cluster's backups or parts of its WAL archive.
@@ -344,7 +351,7 @@ pub(crate) async fn storages_used(app: &App, cluster: &ClusterId) -> Result<Vec<
 }
 
 /// Returns the label that is stored with the backup's snapshots.
-pub(crate) fn label(backup: &Backup) -> SnapshotLabel {
+pub(crate) fn snapshot_label(backup: &Backup) -> SnapshotLabel {
     let kind = serde_json::to_value(backup.kind)
         .ok()
         .and_then(|v| v.as_str().map(String::from))

@@ -1,4 +1,7 @@
-//! Rows of clusters and nodes, and checks that most requests share.
+//! Creates the records of clusters and nodes, and has the guards that most requests share.
+//!
+//! A *copy* is a cluster that was made from the data of another one (its *source*), usually for
+//! tests. An *attached* cluster is run by the user, and Mainstay only backs it up.
 
 pub mod certificates;
 pub mod gateways;
@@ -66,7 +69,7 @@ pub(crate) async fn insert_rows(
     store::accounts::put(tx, app.store.sealer(), &cluster.id, accounts).await
 }
 
-pub(crate) fn cluster_row(app: &App, project: &Project, deployment: &Deployment) -> Cluster {
+pub(crate) fn new_cluster_record(app: &App, project: &Project, deployment: &Deployment) -> Cluster {
     Cluster {
         id: ClusterId::new(),
         project: project.id.clone(),
@@ -105,7 +108,7 @@ fn unassigned_address(port: u16) -> SocketAddress {
 
 /// Chooses the hosts for the nodes of a new cluster: `count` nodes, or that many for each of
 /// `shards`. `hosts` are the names that the user gave, if any.
-pub(crate) async fn place(
+pub(crate) async fn choose_hosts(
     app: &App,
     cluster: &Cluster,
     shards: Option<u32>,
@@ -115,12 +118,12 @@ pub(crate) async fn place(
     let Some(shards) = shards else {
         return placement::choose(app, cluster, count as usize, hosts, None).await;
     };
-    check_shards(app, shards)?;
+    validate_shard_count(app, shards)?;
     placement::choose_shards(app, cluster, shards as usize, count as usize, hosts).await
 }
 
 /// An error unless a cluster can have so many shards here.
-pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
+pub(crate) fn validate_shard_count(app: &App, shards: u32) -> Result<()> {
     if !(1..=MAX_SHARDS).contains(&shards) {
         return Err(Error::invalid(
             "shards",
@@ -129,12 +132,12 @@ pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
             ),
         ));
     }
-    super::nodes::shards::check_endpoint_address(app.options.endpoint_address)
+    super::nodes::shards::validate_endpoint_address(app.options.endpoint_address)
 }
 
-/// Creates the rows of new nodes on the hosts that [`place`] chooses. The first node of the
+/// Creates the rows of new nodes on the hosts that [`choose_hosts`] chooses. The first node of the
 /// cluster, and of each shard, is the primary.
-pub(crate) async fn node_rows(
+pub(crate) async fn new_node_records(
     app: &App,
     cluster: &mut Cluster,
     shards: Option<u32>,
@@ -142,11 +145,11 @@ pub(crate) async fn node_rows(
     hosts: &[String],
 ) -> Result<Vec<Node>> {
     cluster.mode = if shards.is_some() { ClusterMode::Sharded } else { cluster.mode };
-    let hosts = place(app, cluster, shards, count, hosts).await?.hosts;
-    Ok(node_rows_on(app, cluster, shards, count, hosts))
+    let hosts = choose_hosts(app, cluster, shards, count, hosts).await?.hosts;
+    Ok(new_node_records_on(app, cluster, shards, count, hosts))
 }
 
-pub(crate) fn node_rows_on(
+pub(crate) fn new_node_records_on(
     app: &App,
     cluster: &mut Cluster,
     shards: Option<u32>,
@@ -197,10 +200,14 @@ pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Account
 }
 
 /// An error if the cluster was changed since it was read.
-pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluster) -> Result<()> {
+pub(crate) async fn require_unchanged(
+    tx: &mut mainstay_operations::Tx,
+    cluster: &Cluster,
+) -> Result<()> {
     let current = store::clusters::get(tx, &cluster.id).await?;
-    let decisive = |c: &Cluster| (c.desired_state, c.primary.clone(), c.protected, c.expires_at());
-    if decisive(&current) == decisive(cluster) {
+    let guarded_fields =
+        |c: &Cluster| (c.desired_state, c.primary.clone(), c.protected, c.expires_at());
+    if guarded_fields(&current) == guarded_fields(cluster) {
         return Ok(());
     }
     Err(Error::conflict(
@@ -210,7 +217,7 @@ pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluste
 }
 
 /// An error if the cluster is deleted or being deleted.
-pub fn alive(cluster: &Cluster) -> Result<()> {
+pub fn require_not_deleted(cluster: &Cluster) -> Result<()> {
     if cluster.desired_state == DesiredState::Deleted {
         return Err(Error::conflict(
             ErrorCode::ClusterDeleted,
@@ -221,7 +228,7 @@ pub fn alive(cluster: &Cluster) -> Result<()> {
 }
 
 /// An error if the cluster runs without Mainstay.
-pub fn managed(cluster: &Cluster) -> Result<()> {
+pub fn require_managed(cluster: &Cluster) -> Result<()> {
     if cluster.setup.attached {
         let attach = ActionKind::AttachCluster.on(&cluster.name);
         let why = format!(
@@ -235,9 +242,9 @@ pub fn managed(cluster: &Cluster) -> Result<()> {
 }
 
 /// An error unless Mainstay runs the cluster.
-pub fn running(cluster: &Cluster) -> Result<()> {
-    alive(cluster)?;
-    managed(cluster)?;
+pub fn require_running(cluster: &Cluster) -> Result<()> {
+    require_not_deleted(cluster)?;
+    require_managed(cluster)?;
     if cluster.desired_state == DesiredState::Stopped {
         return Err(Error::conflict(
             ErrorCode::ClusterStopped,
@@ -248,8 +255,11 @@ pub fn running(cluster: &Cluster) -> Result<()> {
 }
 
 /// Loads the topology of a cluster whose servers can be queried. Fails for any other cluster.
-pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::Topology> {
-    running(cluster)?;
+pub(crate) async fn load_serving_topology(
+    app: &App,
+    cluster: &Cluster,
+) -> Result<topology::Topology> {
+    require_running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     match topology.primary_plan() {
         Ok(_) if cluster.phase != Some(ClusterStatus::Creating) => Ok(topology),
@@ -261,7 +271,7 @@ pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::To
 }
 
 /// An error if the cluster has termination protection.
-pub fn unprotected(cluster: &Cluster, action: &str) -> Result<()> {
+pub fn require_unprotected(cluster: &Cluster, action: &str) -> Result<()> {
     if cluster.protected {
         let disable = ActionKind::DisableProtection.on(&cluster.name).without_program();
         let why = format!(
@@ -276,7 +286,7 @@ pub fn unprotected(cluster: &Cluster, action: &str) -> Result<()> {
 
 /// Refuses a restore after which a disposable copy would have the data of another cluster than its
 /// source.
-pub(crate) async fn accepts_backup_of(
+pub(crate) async fn require_accepts_backup_of(
     app: &App,
     cluster: &Cluster,
     from: &ClusterId,
@@ -284,12 +294,12 @@ pub(crate) async fn accepts_backup_of(
     if *from == cluster.id || cluster.setup.copy.as_ref().is_none_or(|copy| copy.source == *from) {
         return Ok(());
     }
-    masking::accepts_unmasked(app, cluster, Some(from)).await?;
-    accepts_other_data(cluster)
+    masking::require_unmasked_data_allowed(app, cluster, Some(from)).await?;
+    require_no_expiry(cluster)
 }
 
 /// Refuses data that the expiry of a copy would delete, although its source does not have it.
-pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
+pub(crate) fn require_no_expiry(cluster: &Cluster) -> Result<()> {
     let Some(at) = cluster.expires_at() else { return Ok(()) };
     let name = &cluster.name;
     let keep = ActionKind::DisableExpiry.on(name);
@@ -302,7 +312,7 @@ pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
 
 /// Returns the settings of a cluster that is a copy of another one, and fails for any other
 /// cluster.
-pub(crate) fn copy_of(cluster: &Cluster) -> Result<&CopyConfig> {
+pub(crate) fn require_copy_config(cluster: &Cluster) -> Result<&CopyConfig> {
     let name = &cluster.name;
     let not_a_copy = || {
         let copy = ActionKind::CreateCopy.on(name).without_names();

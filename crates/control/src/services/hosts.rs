@@ -1,4 +1,7 @@
 //! Hosts: their rows, their reachability, and calls to several hosts at once.
+//!
+//! The *first host* runs the control plane. Where a host is an `Option<HostId>`, `None` is the
+//! first host.
 
 pub mod builds;
 pub(crate) mod claims;
@@ -34,7 +37,7 @@ use std::{collections::BTreeMap, time::Duration};
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The traffic that one gateway has counted, by the address of the node.
-pub(crate) type Counted = BTreeMap<String, NodeTraffic>;
+pub(crate) type TrafficByAddress = BTreeMap<String, NodeTraffic>;
 
 /// Returns all hosts, beginning with the first (control-plane) host. If that has no name, it gets
 /// the name of its machine.
@@ -57,15 +60,15 @@ pub(crate) async fn ensure_first(app: &App) -> Result<()> {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    store::hosts::put(&mut tx, &row(app, String::new())).await?;
+    store::hosts::put(&mut tx, &new_host_record(app, String::new())).await?;
     store::commit(tx).await
 }
 
-pub(crate) fn row(app: &App, name: String) -> Host {
-    row_at(app.now(), name)
+pub(crate) fn new_host_record(app: &App, name: String) -> Host {
+    new_host_record_at(app.now(), name)
 }
 
-pub(crate) fn row_at(joined_at: mainstay_model::Time, name: String) -> Host {
+pub(crate) fn new_host_record_at(joined_at: mainstay_model::Time, name: String) -> Host {
     Host {
         id: Default::default(),
         name,
@@ -91,7 +94,7 @@ pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host
     app.agent.cache_host(&host)
 }
 
-pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<HostId>> {
+pub(crate) async fn host_of_primary(app: &App, cluster: &ClusterId) -> Result<Option<HostId>> {
     let mut conn = app.store.read().await?;
     match store::clusters::get(&mut conn, cluster).await?.primary {
         Some(primary) => Ok(store::nodes::get(&mut conn, &primary).await?.host),
@@ -130,18 +133,18 @@ pub(crate) async fn check_health(app: &App, entry: &HostEntry) {
     let measure_host = async {
         let HostMeasurement { host: resources, protocol, .. } =
             entry.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await?;
-        let is_back =
+        let needs_description =
             entry.last_seen.protocol() != Some(protocol) || entry.last_seen.health_error.is_some();
         app.host_usage.record(entry.host.id_unless_first(), app.now(), resources.clone());
         Ok::<_, Error>((
             resources,
-            if is_back { Some(entry.agent.call(&DescribeAgent {}).await?) } else { None },
+            if needs_description { Some(entry.agent.call(&DescribeAgent {}).await?) } else { None },
         ))
     };
     let answer = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, measure_host).await;
     if matches!(&answer, Ok(Err(e)) if e.code == ErrorCode::ControlPlaneReplaced)
         && let Ok(Some((claim, source))) =
-            tokio::time::timeout(HEALTH_CHECK_TIMEOUT, claims::ask_host(entry)).await
+            tokio::time::timeout(HEALTH_CHECK_TIMEOUT, claims::fetch_host_claim(entry)).await
     {
         return app.leadership.step_down(ReplacementCause::By { claim, source });
     }
@@ -172,7 +175,10 @@ pub(crate) async fn check_health(app: &App, entry: &HostEntry) {
 }
 
 /// Returns the host with the least memory among these. Unreachable hosts are left out.
-pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Option<HostId>> {
+pub(crate) async fn host_with_least_memory(
+    app: &App,
+    hosts: &[Option<HostId>],
+) -> Result<Option<HostId>> {
     let first = app.first_host_description().await?.host.memory_bytes;
     let memory = |host: &Option<HostId>| {
         host.as_ref().map_or(Some(first), |id| {
@@ -191,8 +197,8 @@ pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Opti
 pub(crate) async fn measure(
     app: &App,
     nodes: Vec<&Node>,
-) -> Result<(HostMeasurement, Vec<(Option<HostId>, Counted)>)> {
-    let mut nodes_by_host = by_host(nodes);
+) -> Result<(HostMeasurement, Vec<(Option<HostId>, TrafficByAddress)>)> {
+    let mut nodes_by_host = group_by_host(nodes);
     // Clients may come through a host that has no node.
     for host in app.agent.reachable_hosts().into_iter().chain([None]) {
         nodes_by_host.entry(host).or_default();

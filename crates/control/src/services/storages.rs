@@ -1,4 +1,8 @@
-//! Finds backup storages and reads their rows.
+//! Creates and finds the records of backup storages, and adds their credentials for the agent.
+//!
+//! A change of a storage's encryption key (a *rekey*) creates a successor with the same name. The
+//! old record is renamed, keeps its backups, and names the successor in `followed_by`. `edition`
+//! counts these generations from 1, and `place` is the storage's location, such as a bucket.
 
 pub(crate) mod comparison;
 pub mod read_budget;
@@ -16,17 +20,19 @@ use mainstay_model::{
 use mainstay_store as store;
 use mainstay_store::{Store, storages::StorageRow};
 
-pub const DEFAULT: &str = "local";
+/// The name of the built-in storage that every project has.
+pub const LOCAL_STORAGE_NAME: &str = "local";
 /// After a change of its encryption key, the old storage's name gets this suffix and a number.
-pub const EDITION: &str = "-edition-";
+pub const REKEYED_NAME_SUFFIX: &str = "-edition-";
 
 /// The name of the secret with the storage's credentials.
-pub(crate) const SECRET: &str = "storage_login";
+pub(crate) const CREDENTIALS_SECRET: &str = "storage_login";
 
-pub(crate) fn row(
+/// Builds the record of a new storage, without saving it.
+pub(crate) fn new_storage_record(
     project: &ProjectId,
     name: &str,
-    place: &StorageLocation,
+    storage_location: &StorageLocation,
     region: Option<String>,
     now: mainstay_model::Time,
 ) -> Result<StorageRow> {
@@ -34,9 +40,9 @@ pub(crate) fn row(
         id: StorageId::new(),
         project: project.clone(),
         name: Name::parse(name)?,
-        kind: place.kind().into(),
+        kind: storage_location.kind().into(),
         region,
-        place: serde_json::to_value(place).map_err(Error::internal)?,
+        place: serde_json::to_value(storage_location).map_err(Error::internal)?,
         created_at: now,
         limits: StorageLimits::default(),
         edition: 1,
@@ -48,10 +54,11 @@ pub(crate) fn row(
 
 /// Returns the storage with its decrypted credentials. The result is for the agent, and must never
 /// be stored.
-pub async fn spec(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
+pub async fn spec_with_credentials(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
     let place = location::place_of(row)?;
     let mut conn = store.read().await?;
-    let secret = store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), SECRET).await?;
+    let secret =
+        store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), CREDENTIALS_SECRET).await?;
     let holds_backups = store::backups::are_expected_in(&mut conn, &row.id).await?
         || !store::wal::clusters_in(&mut conn, &row.id).await?.is_empty();
     Ok(StorageSpec {
@@ -77,9 +84,9 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     Ok(row)
 }
 
-/// An error if the storage's encryption key was changed: its successor takes the backups. Also if
-/// it is read-only.
-pub fn takes_backups(row: &StorageRow) -> Result<()> {
+/// Fails unless new backups can be written to the storage: it must be neither read-only nor
+/// replaced by a rekey.
+pub fn require_writable(row: &StorageRow) -> Result<()> {
     if let Some(time) = location::as_of(row) {
         let why = format!(
             "storage {0} is read-only: it shows its bucket as of {time}; run `mainstay storage undelete {0}` first",
@@ -90,7 +97,7 @@ pub fn takes_backups(row: &StorageRow) -> Result<()> {
     match row.followed_by {
         None => Ok(()),
         Some(_) => {
-            let name = row.name.as_str().split(EDITION).next().unwrap_or_default();
+            let name = row.name.as_str().split(REKEYED_NAME_SUFFIX).next().unwrap_or_default();
             let why = format!(
                 "storage {} only keeps its existing backups since its encryption key was changed; new backups go to {name}",
                 row.name

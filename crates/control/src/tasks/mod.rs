@@ -67,7 +67,7 @@ pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
 }
 
 /// The tasks before the loop also run when they are woken, so they have their own loops around
-/// [`supervisor::activate`].
+/// [`supervisor::run_supervised`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
     let app = tasks.app;
     let shutdown = tasks.shutdown;
@@ -378,6 +378,6 @@ async fn run_periodically(task: Periodic, shutdown: CancellationToken, app: Arc<
     let mut tick = tokio::time::interval(task.period);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while shutdown.run_until_cancelled(tick.tick()).await.is_some() {
-        supervisor::activate(&app, task.name, (task.run)(app.clone())).await;
+        supervisor::run_supervised(&app, task.name, (task.run)(app.clone())).await;
     }
 }

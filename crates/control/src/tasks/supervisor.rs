@@ -63,7 +63,7 @@ pub(super) async fn repeat(
                 return;
             },
         }
-        activate(app, task, run(app)).await;
+        run_supervised(app, task, run(app)).await;
     }
 }
 
@@ -91,11 +91,11 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let now = app.now();
     let condition = |task: &str| {
-        let sentence = format!(
+        let message = format!(
             "the background task {task} crashed and was started again; some of its work may not be done. This is a bug in Mainstay: \
              search its log for \"panicked\", and report it"
         );
-        AlertCondition::for_object(&project, AlertKind::TaskCrashed, ("task", task, task), sentence)
+        AlertCondition::for_object(&project, AlertKind::TaskCrashed, ("task", task, task), message)
     };
     let crashed = app.task_results.all().into_iter().filter(|(_, result)| is_alarming(result, now));
     alerts::settle(

@@ -1,4 +1,4 @@
-//! Lists a backup that a storage has and Mainstay's records lack.
+//! Adopts a backup: creates its record when a storage has it and Mainstay's database does not.
 
 use crate::{
     plan::backups::{histories::lineage_of, suspicious},
@@ -29,7 +29,7 @@ pub enum Adoption {
 pub(crate) async fn adopt(
     tx: &mut Tx,
     cluster: &Cluster,
-    row: &StorageRow,
+    storage: &StorageRow,
     kind: BackupKind,
     discovered: &DiscoveredBackup,
     now: Time,
@@ -38,11 +38,12 @@ pub(crate) async fn adopt(
         let why = "it belongs to another history, such as that of a trial recovery";
         return Ok(Adoption::Declined(why.into()));
     }
-    let fresh = backups::adopted(discovered.created_at, cluster, kind, discovered, row);
+    let from_storage =
+        backups::adopted_backup_record(discovered.created_at, cluster, kind, discovered, storage);
     let (mut backup, is_recorded) =
         match store::backups::get(tx, &discovered.backup).await.optional()? {
             Some(recorded) => (recorded, true),
-            None => (fresh.clone(), false),
+            None => (from_storage.clone(), false),
         };
     if backup.cluster != cluster.id {
         return Ok(Adoption::Declined("a backup of another cluster has its ID".into()));
@@ -50,27 +51,28 @@ pub(crate) async fn adopt(
     // A backup is not new if a copy in another storage has already made it restorable.
     let is_new = !backup.is_restorable() || !is_recorded;
     let was_good = is_recorded && backup.is_good();
-    backup.copies.retain(|c: &StoredCopy| c.storage != row.id);
-    backup.copies.extend(fresh.copies);
+    backup.copies.retain(|c: &StoredCopy| c.storage != storage.id);
+    backup.copies.extend(from_storage.copies);
     if !was_good {
-        backup.data_bytes = fresh.data_bytes;
-        backup.metadata = fresh.metadata;
-        backup.engine_version = fresh.engine_version;
+        backup.data_bytes = from_storage.data_bytes;
+        backup.metadata = from_storage.metadata;
+        backup.engine_version = from_storage.engine_version;
         backup.finished_at = Some(now);
         let why = "found in its storage, although Mainstay had no record of it there; it had been verified when it was made";
         backup.checks.retain(Check::failed);
         if backup.checks.is_empty() {
-            let doubt = doubt(tx, cluster, &backup, discovered.tested.as_ref()).await?;
-            backup.checks.extend(doubt);
+            let failed_check =
+                failed_plausibility_check(tx, cluster, &backup, discovered.tested.as_ref()).await?;
+            backup.checks.extend(failed_check);
         }
         backup.verification = if backup.checks.is_empty() {
             Verification::Verified
         } else {
             Verification::Suspicious
         };
-        backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
+        backup.checks.insert(0, Check::new(backups::ADOPTED_CHECK, true, why));
     }
-    backups::settle(&mut backup);
+    backups::update_status_from_copies(&mut backup);
     if is_recorded {
         store::backups::update(tx, &backup).await?
     } else {
@@ -81,7 +83,7 @@ pub(crate) async fn adopt(
 
 /// Returns a failed check if the backup is suspicious. A test result in its storage decides that.
 /// Without one, the backup is compared with the previous one, as when it was made.
-async fn doubt(
+async fn failed_plausibility_check(
     tx: &mut Tx,
     cluster: &Cluster,
     backup: &Backup,
@@ -102,11 +104,12 @@ async fn doubt(
         .await?
         .into_iter()
         .filter(|b| b.created_at < backup.created_at);
-    let baseline = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
-    let facts = backup.metadata.clone().unwrap_or_default();
-    let doubt =
-        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, baseline.as_ref());
-    Ok(doubt.map(check))
+    let baseline =
+        backups::comparison_baseline(tx, older.into_iter().find(was_good), &restores).await?;
+    let metadata = backup.metadata.clone().unwrap_or_default();
+    let suspicion =
+        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &metadata, baseline.as_ref());
+    Ok(suspicion.map(check))
 }
 
 /// Whether the backup was good before its copies were lost.

@@ -24,22 +24,23 @@ pub fn select<'a>(cluster: &Cluster, project_storages: &'a [StorageRow]) -> Vec<
 }
 
 fn is_local(row: &StorageRow) -> bool {
-    row.name.as_str() == storages::DEFAULT
+    row.name.as_str() == storages::LOCAL_STORAGE_NAME
 }
 
-pub(crate) async fn rows(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
+/// Returns the cluster's storages.
+pub(crate) async fn load_rows(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
     let all = store::storages::list(conn, &cluster.project).await?;
     Ok(select(cluster, &all).into_iter().cloned().collect())
 }
 
-pub(crate) async fn ids(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageId>> {
-    Ok(rows(conn, cluster).await?.into_iter().map(|row| row.id).collect())
+pub(crate) async fn load_ids(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageId>> {
+    Ok(load_rows(conn, cluster).await?.into_iter().map(|row| row.id).collect())
 }
 
 /// The off-site storages in the list. If one of them fails, its copy is retried, and the operation
 /// that needs the backup goes on.
-pub(crate) async fn offsite(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageId>> {
-    Ok(rows(conn, cluster)
+pub(crate) async fn load_offsite_ids(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageId>> {
+    Ok(load_rows(conn, cluster)
         .await?
         .into_iter()
         .filter(location::is_offsite)
@@ -49,7 +50,7 @@ pub(crate) async fn offsite(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<Stor
 
 /// The list of a new cluster: `local`, and the project's oldest off-site storage. If its schedule
 /// names storages, the off-site ones among them take the place of the project's.
-pub(crate) async fn for_new(
+pub(crate) async fn defaults_for_new_cluster(
     conn: &mut Tx,
     project: &ProjectId,
     schedule_storages: Option<&[String]>,
@@ -107,7 +108,7 @@ pub(crate) async fn resolve(
         if &storage.project != project {
             return Err(Error::not_found("storage", name).with_field("storages"));
         }
-        storages::takes_backups(&storage).map_err(|e| e.with_field("storages"))?;
+        storages::require_writable(&storage).map_err(|e| e.with_field("storages"))?;
         if ids.contains(&storage.id) {
             return Err(Error::invalid(
                 "storages",
@@ -125,18 +126,18 @@ pub(crate) async fn replace(
     cluster: &mut Cluster,
     list: Vec<StorageId>,
 ) -> Result<()> {
-    let old = ids(tx, cluster).await?;
-    let follows = |storages: &[StorageId]| {
+    let old = load_ids(tx, cluster).await?;
+    let matches_old_list = |storages: &[StorageId]| {
         storages.len() == old.len() && storages.iter().all(|id| old.contains(id))
     };
     for schedule in store::schedules::of_cluster(tx, &cluster.id)
         .await?
         .into_iter()
-        .filter(|schedule| follows(&schedule.storages))
+        .filter(|schedule| matches_old_list(&schedule.storages))
     {
-        store_in(tx, schedule, list.clone()).await?;
+        set_schedule_storages(tx, schedule, list.clone()).await?;
     }
-    if let Some(pitr) = cluster.pitr.as_mut().filter(|pitr| follows(&pitr.storages)) {
+    if let Some(pitr) = cluster.pitr.as_mut().filter(|pitr| matches_old_list(&pitr.storages)) {
         pitr.storages.clone_from(&list);
     }
     cluster.setup.storages = list;
@@ -145,7 +146,7 @@ pub(crate) async fn replace(
 
 /// Sets the storages of a schedule and saves it. One of them must keep its copies as long as the
 /// backup.
-pub(crate) async fn store_in(
+pub(crate) async fn set_schedule_storages(
     tx: &mut Tx,
     mut schedule: Schedule,
     storages: Vec<StorageId>,
@@ -164,14 +165,18 @@ pub(crate) async fn substitute(tx: &mut Tx, old: &StorageId, new: &StorageId) ->
     let clusters =
         [store::clusters::all_alive(tx).await?, store::clusters::in_bin(tx).await?].concat();
     for mut cluster in clusters.into_iter().filter(|cluster| cluster.setup.storages.contains(old)) {
-        cluster.setup.storages = substituted(&cluster.setup.storages, old, new);
+        cluster.setup.storages = with_substitution(&cluster.setup.storages, old, new);
         store::clusters::update(tx, &cluster).await?;
     }
     Ok(())
 }
 
 /// The list with `new` in the place of `old`, and no storage twice.
-pub(crate) fn substituted(list: &[StorageId], old: &StorageId, new: &StorageId) -> Vec<StorageId> {
+pub(crate) fn with_substitution(
+    list: &[StorageId],
+    old: &StorageId,
+    new: &StorageId,
+) -> Vec<StorageId> {
     let mut result: Vec<StorageId> = vec![];
     for id in list.iter().map(|id| if id == old { new } else { id }) {
         if !result.contains(id) {
@@ -182,7 +187,7 @@ pub(crate) fn substituted(list: &[StorageId], old: &StorageId, new: &StorageId) 
 }
 
 /// The members of a group that still exist.
-pub(crate) async fn members(
+pub(crate) async fn existing_group_members(
     conn: &mut Tx,
     group: &mainstay_model::group::Group,
 ) -> Result<Vec<Cluster>> {

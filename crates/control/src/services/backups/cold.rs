@@ -26,7 +26,7 @@ const START_SECONDS: u64 = 10;
 const COPIED_BYTES_PER_SECOND: u64 = 100 << 20;
 
 /// Why a group refuses the option `stop_nodes`.
-pub const NOT_IN_GROUPS: &str =
+pub const GROUP_REFUSAL: &str =
     "the backups of a group cannot stop nodes; back up that cluster by itself";
 
 /// How a backup reads stopped nodes.
@@ -64,9 +64,13 @@ pub(crate) async fn require_support(app: &App, cluster: &Cluster) -> Result<()> 
     Err(Error::invalid("stop_nodes", sentence))
 }
 
-/// An error unless every node can be read, and with `is_copied` has space for its copy. Returns the
-/// most bytes that the nodes of one host have.
-pub(crate) async fn check(app: &App, topology: &Topology, is_copied: bool) -> Result<u64> {
+/// Fails unless every node can be read and, if `is_copied`, has space for a local copy of its data.
+/// Returns the data size of the fullest host in bytes.
+pub(crate) async fn validate_and_measure(
+    app: &App,
+    topology: &Topology,
+    is_copied: bool,
+) -> Result<u64> {
     let mut by_host: HashMap<Option<HostId>, u64> = HashMap::new();
     for node in &topology.nodes {
         if node.phase.is_some() {
@@ -89,7 +93,8 @@ pub(crate) async fn check(app: &App, topology: &Topology, is_copied: bool) -> Re
 /// Estimates the stop. An error if the backup could not be made now.
 pub async fn expected_stop(app: &App, cluster: &ClusterId) -> Result<ExpectedStop> {
     let topology = topology::load(app, cluster).await?;
-    let bytes = check(app, &topology, true).await?;
+    let is_copied = true;
+    let bytes = validate_and_measure(app, &topology, is_copied).await?;
     let stopping = STOP_SECONDS * topology.nodes.len() as u64;
     let seconds = stopping + bytes.div_ceil(COPIED_BYTES_PER_SECOND) + START_SECONDS;
     let sentence = format!(
@@ -104,7 +109,7 @@ pub async fn expected_stop(app: &App, cluster: &ClusterId) -> Result<ExpectedSto
 /// Fails if the host that gets the data is too old for a cold backup. It would find no checksums
 /// where it expects them, and report the backup as damaged.
 pub(crate) fn require_host_for(app: &App, topology: &Topology, backup: &Backup) -> Result<()> {
-    if !backup.metadata.as_ref().is_some_and(|facts| facts.has_node_directories) {
+    if !backup.metadata.as_ref().is_some_and(|metadata| metadata.has_node_directories) {
         return Ok(());
     }
     let host = topology.primary()?.host.as_ref();
@@ -117,15 +122,15 @@ pub(crate) fn require_host_for(app: &App, topology: &Topology, backup: &Backup) 
     app.agent.require_protocol(host, min_protocol(CheckColdBackup::NAME))
 }
 
-/// A sentence about the tables or queues that are empty after a restore of the backup.
-pub(crate) async fn emptied_by_restore(app: &App, backup: &Backup) -> Result<Option<String>> {
-    let inventory = offsite::inventory(&mut *app.store.read().await?, &backup.cluster).await?;
+/// Returns a warning about the tables or queues that are empty after a restore of the backup.
+pub(crate) async fn data_loss_warning(app: &App, backup: &Backup) -> Result<Option<String>> {
+    let inventory = offsite::load_inventory(&mut *app.store.read().await?, &backup.cluster).await?;
     let tables = backup.metadata.as_ref().and_then(damage::emptied_by_restore);
     Ok(tables.or_else(|| inventory.older_with_messages(backup)))
 }
 
 /// The nodes for the agent to read.
-pub(crate) fn sources(topology: &Topology, cold: ColdCapture) -> Result<ColdSources> {
+pub(crate) fn build_sources(topology: &Topology, cold: ColdCapture) -> Result<ColdSources> {
     let source = |(node, number): (&Node, u32)| {
         Ok(ShardSource { number, plan: topology.plan(node)?, host: node.host.clone() })
     };

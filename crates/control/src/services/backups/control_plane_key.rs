@@ -4,6 +4,9 @@
 //! These keys are not stored with the keys of clusters. A recovery adds those to any repository
 //! that has the cluster's ID, and the owner of a project could offer it a repository whose master
 //! key is known.
+//!
+//! Two keys open these backups: an internal one that Mainstay uses, and the *control-plane key*,
+//! which an administrator saves in a file (the *kit*) for disaster recovery.
 
 use crate::{App, app};
 use mainstay_drivers::storage::RepositoryKeys;
@@ -11,12 +14,15 @@ use mainstay_model::{ClusterId, Error, Result, Secret, Time, control_plane_key};
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store};
 
-const OWNER: &str = "installation";
-const OWN_KEY: &str = "control_plane_repository_key";
-const KEY: &str = "control_plane_key";
-const RECOVERED_WITH: &str = "control_plane_key_of_recovery";
-const REPOSITORY: &str = "control_plane_key_repository";
-const SAVED_AT: &str = "control_plane_key_saved_at";
+// The owner and the names of the encrypted secrets.
+const SECRET_OWNER: &str = "installation";
+const INTERNAL_KEY_SECRET: &str = "control_plane_repository_key";
+const CONTROL_PLANE_KEY_SECRET: &str = "control_plane_key";
+const RECOVERED_WITH_SECRET: &str = "control_plane_key_of_recovery";
+
+// Keys of the store's key-value table.
+const REPOSITORY_ID_ENTRY: &str = "control_plane_key_repository";
+const SAVED_AT_ENTRY: &str = "control_plane_key_saved_at";
 
 /// The object of the alert about a key that is not saved.
 pub(crate) const ALERT_OBJECT: &str = "control_plane_key";
@@ -26,6 +32,7 @@ pub(crate) struct Keys {
     pub(crate) repository: ClusterId,
     /// Mainstay's own key for the repositories. It never leaves Mainstay.
     own: Secret,
+    /// The control-plane key.
     pub(crate) key: Secret,
 }
 
@@ -36,18 +43,18 @@ impl Keys {
 }
 
 /// Returns the keys, and generates them when they are first needed.
-pub(crate) async fn keys(app: &App) -> Result<Keys> {
-    let stored = read(app, &mut *app.store.read().await?).await?;
+pub(crate) async fn load_or_generate(app: &App) -> Result<Keys> {
+    let stored = load_keys(app, &mut *app.store.read().await?).await?;
     if let Some(keys) = stored {
         return Ok(keys);
     }
     let mut tx = app.store.begin_write().await?;
-    let keys = keys_in(app, &mut tx).await?;
+    let keys = load_or_generate_in(app, &mut tx).await?;
     store::commit(tx).await.map(|()| keys)
 }
 
-pub(crate) async fn keys_in(app: &App, tx: &mut Tx) -> Result<Keys> {
-    if let Some(keys) = read(app, tx).await? {
+pub(crate) async fn load_or_generate_in(app: &App, tx: &mut Tx) -> Result<Keys> {
+    if let Some(keys) = load_keys(app, tx).await? {
         return Ok(keys);
     }
     let keys = Keys {
@@ -55,16 +62,20 @@ pub(crate) async fn keys_in(app: &App, tx: &mut Tx) -> Result<Keys> {
         own: app::new_password(),
         key: new_key(),
     };
-    store::kv::put(tx, REPOSITORY, keys.repository.as_str()).await?;
-    store::secrets::put(tx, app.store.sealer(), OWNER, OWN_KEY, &keys.own).await?;
-    store::secrets::put(tx, app.store.sealer(), OWNER, KEY, &keys.key).await?;
+    store::kv::put(tx, REPOSITORY_ID_ENTRY, keys.repository.as_str()).await?;
+    store::secrets::put(tx, app.store.sealer(), SECRET_OWNER, INTERNAL_KEY_SECRET, &keys.own)
+        .await?;
+    store::secrets::put(tx, app.store.sealer(), SECRET_OWNER, CONTROL_PLANE_KEY_SECRET, &keys.key)
+        .await?;
     Ok(keys)
 }
 
-async fn read(app: &App, conn: &mut sqlx::AnyConnection) -> Result<Option<Keys>> {
-    let Some(id) = store::kv::get(conn, REPOSITORY).await? else { return Ok(None) };
-    let own = store::secrets::get(conn, app.store.sealer(), OWNER, OWN_KEY).await?;
-    let key = store::secrets::get(conn, app.store.sealer(), OWNER, KEY).await?;
+async fn load_keys(app: &App, conn: &mut sqlx::AnyConnection) -> Result<Option<Keys>> {
+    let Some(id) = store::kv::get(conn, REPOSITORY_ID_ENTRY).await? else { return Ok(None) };
+    let own =
+        store::secrets::get(conn, app.store.sealer(), SECRET_OWNER, INTERNAL_KEY_SECRET).await?;
+    let key = store::secrets::get(conn, app.store.sealer(), SECRET_OWNER, CONTROL_PLANE_KEY_SECRET)
+        .await?;
     match (ClusterId::parse(&id), own, key) {
         (Some(repository), Some(own), Some(key)) => Ok(Some(Keys { repository, own, key })),
         _ => Err(Error::internal("the keys of Mainstay's own backups are incomplete")),
@@ -77,18 +88,19 @@ fn new_key() -> Secret {
 
 /// Generates a new control-plane key. The repositories do not have it yet, and nobody has saved it.
 pub(crate) async fn replace(app: &App, tx: &mut Tx) -> Result<()> {
-    keys_in(app, tx).await?;
-    store::secrets::put(tx, app.store.sealer(), OWNER, KEY, &new_key()).await?;
-    store::kv::delete(tx, SAVED_AT).await
+    load_or_generate_in(app, tx).await?;
+    store::secrets::put(tx, app.store.sealer(), SECRET_OWNER, CONTROL_PLANE_KEY_SECRET, &new_key())
+        .await?;
+    store::kv::delete(tx, SAVED_AT_ENTRY).await
 }
 
 pub async fn saved_at(app: &App) -> Result<Option<Time>> {
-    let stored = app.stored_value(SAVED_AT).await?;
+    let stored = app.stored_value(SAVED_AT_ENTRY).await?;
     Ok(stored.as_deref().and_then(Time::parse))
 }
 
 pub(crate) async fn note_saved(tx: &mut Tx, now: Time) -> Result<()> {
-    store::kv::put(tx, SAVED_AT, &now.to_string()).await
+    store::kv::put(tx, SAVED_AT_ENTRY, &now.to_string()).await
 }
 
 /// The key that opened the backup of Mainstay's database.
@@ -102,7 +114,7 @@ pub struct UsedKey<'a> {
 
 /// Makes the key that opened the backup the current one, as the administrator has it, unless it was
 /// replaced since. Returns a warning if it was.
-pub async fn keep_after_recovery(
+pub async fn reconcile_after_recovery(
     recovered: &Store,
     used: &UsedKey<'_>,
     backup_at: Time,
@@ -113,20 +125,24 @@ pub async fn keep_after_recovery(
     }
     let mut tx = recovered.begin_write().await?;
     let sealer = recovered.sealer();
-    store::secrets::put(&mut tx, sealer, OWNER, RECOVERED_WITH, used.key).await?;
-    let is_another =
-        store::secrets::get(&mut tx, sealer, OWNER, KEY).await?.is_some_and(|key| key != *used.key);
-    let warning = if is_another && used.kit_made_at.is_some_and(|at| at < backup_at) {
+    store::secrets::put(&mut tx, sealer, SECRET_OWNER, RECOVERED_WITH_SECRET, used.key).await?;
+    let differs_from_stored =
+        store::secrets::get(&mut tx, sealer, SECRET_OWNER, CONTROL_PLANE_KEY_SECRET)
+            .await?
+            .is_some_and(|key| key != *used.key);
+    let warning = if differs_from_stored && used.kit_made_at.is_some_and(|at| at < backup_at) {
         Some("the control-plane key was replaced after this kit was made; the newer key stays in force, so keep its kit".into())
     } else if used.is_refused_elsewhere {
-        store::secrets::put(&mut tx, sealer, OWNER, KEY, &new_key()).await?;
-        store::kv::delete(&mut tx, SAVED_AT).await?;
+        store::secrets::put(&mut tx, sealer, SECRET_OWNER, CONTROL_PLANE_KEY_SECRET, &new_key())
+            .await?;
+        store::kv::delete(&mut tx, SAVED_AT_ENTRY).await?;
         let warning = "the key of this kit was replaced: another storage has backups of Mainstay that it does not open, and they may be \
                        newer. Use the newest kit if you have it. Otherwise Mainstay gets a new key; save it with `mainstay backup \
                        control-plane --save-kit FILE`";
         Some(warning.into())
     } else {
-        store::secrets::put(&mut tx, sealer, OWNER, KEY, used.key).await?;
+        store::secrets::put(&mut tx, sealer, SECRET_OWNER, CONTROL_PLANE_KEY_SECRET, used.key)
+            .await?;
         note_saved(&mut tx, used.kit_made_at.unwrap_or(now)).await?;
         None
     };
@@ -137,12 +153,21 @@ pub async fn keep_after_recovery(
 /// current one.
 pub async fn was_recovered_with(opened: &Store, key: &Secret) -> Result<bool> {
     let mut conn = opened.read().await?;
-    let used = store::secrets::get(&mut conn, opened.sealer(), OWNER, RECOVERED_WITH).await?;
-    let current = store::secrets::get(&mut conn, opened.sealer(), OWNER, KEY).await?;
+    let used = store::secrets::get(&mut conn, opened.sealer(), SECRET_OWNER, RECOVERED_WITH_SECRET)
+        .await?;
+    let current =
+        store::secrets::get(&mut conn, opened.sealer(), SECRET_OWNER, CONTROL_PLANE_KEY_SECRET)
+            .await?;
     Ok(used.is_some_and(|used| used == *key || current.as_ref() == Some(key)))
 }
 
 /// The key with which the Mainstay of this database opens its own backups.
 pub async fn own_key(recovered: &Store) -> Result<Option<Secret>> {
-    store::secrets::get(&mut *recovered.read().await?, recovered.sealer(), OWNER, OWN_KEY).await
+    store::secrets::get(
+        &mut *recovered.read().await?,
+        recovered.sealer(),
+        SECRET_OWNER,
+        INTERNAL_KEY_SECRET,
+    )
+    .await
 }

@@ -22,7 +22,7 @@ use mainstay_store::storages::StorageRow;
 use std::collections::BTreeMap;
 
 /// The named storages, or else those of the cluster.
-pub(crate) async fn named_or_usual(
+pub(crate) async fn named_or_default_storages(
     app: &App,
     cluster: &Cluster,
     named: &[String],
@@ -30,7 +30,7 @@ pub(crate) async fn named_or_usual(
     if !named.is_empty() {
         return Ok(named.to_vec());
     }
-    Ok(cluster_storages::ids(&mut *app.store.read().await?, cluster)
+    Ok(cluster_storages::load_ids(&mut *app.store.read().await?, cluster)
         .await?
         .iter()
         .map(ToString::to_string)
@@ -38,7 +38,7 @@ pub(crate) async fn named_or_usual(
 }
 
 /// The named storages, which must be in two regions. Without names, two such storages are chosen.
-pub async fn in_two_regions(
+pub async fn storages_in_two_regions(
     app: &App,
     project: &ProjectId,
     named: &[String],
@@ -91,7 +91,7 @@ async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageR
     if cluster.setup.storages.is_empty() {
         return Ok(rows);
     }
-    for row in cluster_storages::rows(conn, cluster)
+    for row in cluster_storages::load_rows(conn, cluster)
         .await?
         .into_iter()
         .filter(|row| row.kind != REFLINK_KIND)
@@ -109,7 +109,8 @@ pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;
     let mut rows = usual_storages(&mut conn, &cluster).await?;
-    let local = store::storages::by_name(&mut conn, &cluster.project, storages::DEFAULT).await?;
+    let local =
+        store::storages::by_name(&mut conn, &cluster.project, storages::LOCAL_STORAGE_NAME).await?;
     if rows.iter().all(|row| row.id != local.id) {
         rows.push(local);
     }
@@ -128,7 +129,7 @@ pub(crate) async fn usual_storage_ids(app: &App, cluster: &ClusterId) -> Result<
 
 /// The upper limit in days for a retention per storage; `None` if the backup's retention is not
 /// only in days.
-pub(crate) fn at_most(retention: &Retention) -> Option<i64> {
+pub(crate) fn max_retention_days(retention: &Retention) -> Option<i64> {
     (*retention == Retention { days: retention.days, ..Retention::default() })
         .then_some(retention.days)
         .flatten()
@@ -142,7 +143,7 @@ pub(crate) fn shorter_retentions(
     retention: Option<&Retention>,
 ) -> Result<BTreeMap<StorageId, i64>> {
     let refuse = |why: String| Err(Error::invalid("copy_retention", why));
-    let max_days = retention.and_then(at_most);
+    let max_days = retention.and_then(max_retention_days);
     let mut days_by_storage: BTreeMap<StorageId, i64> = BTreeMap::new();
     for (name, days) in named {
         let Some(row) =
@@ -193,15 +194,15 @@ pub async fn resolve_target(app: &App, backup: &Backup, storage: &str) -> Result
     let row = storages::resolve(app, &backup.project, storage)
         .await
         .map_err(|e| e.with_field("storage"))?;
-    may_add(backup, &row)?;
+    require_can_copy_to(backup, &row)?;
     Ok(row)
 }
 
-/// An error unless the backup has a good copy, and none in this storage.
-pub(crate) fn may_add(backup: &Backup, row: &StorageRow) -> Result<()> {
-    storages::takes_backups(row)?;
+/// Fails unless the backup can be copied to this storage: it must have a good copy, and none there.
+pub(crate) fn require_can_copy_to(backup: &Backup, row: &StorageRow) -> Result<()> {
+    storages::require_writable(row)?;
     if !backup.is_restorable() {
-        return Err(backups::not_restorable(backup));
+        return Err(backups::not_restorable_error(backup));
     }
     match backup.copies.iter().find(|c| c.storage == row.id) {
         Some(c) if c.is_good() => Err(Error::conflict(

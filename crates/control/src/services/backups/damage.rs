@@ -2,6 +2,9 @@
 //!
 //! All of a cluster's snapshots in one storage share data. If some of it is damaged, all that use
 //! it are damaged; if it is stored again, all of them are good again.
+//!
+//! A *scrub* reads a repository to find damage. Its result also appears as one line of the
+//! storage's health check.
 
 use crate::{
     App,
@@ -20,8 +23,8 @@ use mainstay_rpc::verbs::ScrubRepository;
 use mainstay_store::{self as store, Paging, storages::StorageRow};
 use serde::{Deserialize, Serialize};
 
-/// The name of the row in a storage's check that reports damage.
-pub const ROW: &str = "data";
+/// The name of the line in a storage's health check that reports damage.
+pub const DAMAGE_CHECK: &str = "data";
 
 /// The state of a backup's copy, or of a part of an archive.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,7 +48,7 @@ pub enum SnapshotFilter {
     All,
 }
 
-/// A check that is ready to run.
+/// A scrub that is ready to run. The caller sends `verb` to the agent.
 pub struct Scrub {
     pub verb: ScrubRepository,
     /// The recorded state of the snapshots before the check.
@@ -53,7 +56,7 @@ pub struct Scrub {
 }
 
 /// The cluster's copies and parts in a storage.
-pub async fn in_storage(
+pub async fn snapshots_in_storage(
     app: &App,
     cluster: &ClusterId,
     storage: &StorageId,
@@ -108,7 +111,7 @@ impl Scrub {
     ) -> Result<Scrub> {
         debug_assert!(depth != ScrubDepth::Structure || filter == SnapshotFilter::Good);
         let row = app.cluster(cluster).await?;
-        let before = in_storage(app, cluster, storage, filter).await?;
+        let before = snapshots_in_storage(app, cluster, storage, filter).await?;
         let snapshots = before.iter().map(|health| health.snapshot.clone()).collect();
         Ok(Scrub {
             verb: ScrubRepository {
@@ -203,7 +206,7 @@ async fn record_copy(tx: &mut Tx, result: &SnapshotHealth) -> Result<()> {
     copy.error = result.damage.clone();
     backup.checks.retain(|c| c.name != "verify" || c.storage_name() != Some(&name));
     backup.checks.push(Check::new("verify", result.damage.is_none(), detail).with_storage(&name));
-    backups::settle(&mut backup);
+    backups::update_status_from_copies(&mut backup);
     if result.damage.is_none() {
         restore_verification(&mut backup);
     } else if backup.copies.iter().any(StoredCopy::is_good) {
@@ -235,7 +238,7 @@ pub async fn clear_failed_test(
             .all(|test| read_damaged_copy(test) && !test.checks.iter().any(Check::failed))
     {
         backup.restore_test = None;
-        backups::settle(backup);
+        backups::update_status_from_copies(backup);
         restore_verification(backup);
     }
     Ok(())
@@ -254,8 +257,8 @@ fn restore_verification(backup: &mut Backup) {
     }
 }
 
-/// The row for a storage's check; `None` if no damage is known.
-pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
+/// Builds the line about damage for a storage's health check. Returns `None` if no damage is known.
+pub async fn damage_check(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
     let failed = store::backups::with_failed_copy(conn, &storage.id).await?;
     let backups = failed
         .iter()
@@ -281,15 +284,15 @@ pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
     let detail =
         format!("damaged or missing data affects {affected}; check the storage, then run {repair}");
     let detail = Message::new(detail, [repair]);
-    Ok((!affected.is_empty()).then(|| Check::new(ROW, false, detail)))
+    Ok((!affected.is_empty()).then(|| Check::new(DAMAGE_CHECK, false, detail)))
 }
 
-/// Updates the row about damage in the storage's last check.
+/// Updates the line about damage in the storage's last health check.
 pub async fn update_health(tx: &mut Tx, storage: &StorageId) -> Result<()> {
     let Some(before) = store::storages::get(tx, storage).await.optional()? else { return Ok(()) };
     let Some(mut check) = before.last_check.clone() else { return Ok(()) };
-    check.rows.retain(|row| row.name != ROW);
-    check.rows.extend(row(tx, &before).await?);
+    check.rows.retain(|row| row.name != DAMAGE_CHECK);
+    check.rows.extend(damage_check(tx, &before).await?);
     check.ok = !check.rows.iter().any(Check::failed);
     if before.last_check.as_ref() == Some(&check) {
         return Ok(());

@@ -1,4 +1,6 @@
 //! Rows of group backups. Their status follows from the members' backups.
+//!
+//! A group backup (`whole`) consists of one backup of each member cluster (its `parts`).
 
 use crate::App;
 use mainstay_model::{
@@ -39,7 +41,11 @@ impl GroupBackupView {
     }
 }
 
-pub(crate) fn row(app: &App, group: &Group, description: String) -> GroupBackup {
+pub(crate) fn new_group_backup_record(
+    app: &App,
+    group: &Group,
+    description: String,
+) -> GroupBackup {
     GroupBackup {
         id: GroupBackupId::new(),
         project: group.project.clone(),
@@ -85,7 +91,7 @@ pub(crate) async fn find_backup(
 
 /// Updates the group backup after the backup of a member changed: for example, a partial one is
 /// complete after a failed copy was retried.
-pub(crate) async fn part_changed(tx: &mut Tx, part: &Backup) -> Result<()> {
+pub(crate) async fn update_after_member_change(tx: &mut Tx, part: &Backup) -> Result<()> {
     let Some(id) = &part.part_of else { return Ok(()) };
     let Some(before) = store::groups::backup(tx, id).await.optional()? else { return Ok(()) };
     let after = with_status(tx, before.clone()).await?.whole;

@@ -20,10 +20,10 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 
 /// The longest time that writes are stopped for a group backup. Normally it takes milliseconds.
-pub(crate) const HOLD_MS: u64 = 10_000;
+pub(crate) const MAX_WRITE_PAUSE_MS: u64 = 10_000;
 
 /// The backup row of each member.
-pub(crate) async fn rows(
+pub(crate) async fn build_member_backups(
     app: &App,
     group: &Group,
     group_backup: &GroupBackup,
@@ -37,7 +37,7 @@ pub(crate) async fn rows(
     if group_backup.schedule.is_none() {
         new.copy_retention.clone_from(&group_backup.copy_retention);
     }
-    let members = members(&mut *app.store.read().await?, group).await?;
+    let members = load_running_members(&mut *app.store.read().await?, group).await?;
     let mut rows = vec![];
     for cluster in members {
         new.storages = match group_backup.storages.is_empty() {
@@ -63,15 +63,16 @@ async fn default_storages(app: &App, group: &Group, member: &Cluster) -> Result<
 }
 
 /// Returns the group's members. Fails unless all of them run.
-pub(crate) async fn members(conn: &mut Tx, group: &Group) -> Result<Vec<Cluster>> {
+pub(crate) async fn load_running_members(conn: &mut Tx, group: &Group) -> Result<Vec<Cluster>> {
     let mut members = vec![];
     for id in &group.members {
         let cluster = store::clusters::get(conn, id).await?;
-        clusters::running(&cluster).map_err(|e| e.context(format!("group {}", group.name)))?;
+        clusters::require_running(&cluster)
+            .map_err(|e| e.context(format!("group {}", group.name)))?;
         members.push(cluster);
     }
     Ok(members)
 }
 
 /// How many group backups the alerts look back to find one that can be restored.
-pub(crate) const LOOKS_BACK: u32 = 50;
+pub(crate) const GROUP_BACKUPS_SEARCHED: u32 = 50;

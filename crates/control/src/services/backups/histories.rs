@@ -13,11 +13,13 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, restores::RestoreFilter};
 use serde::{Deserialize, Serialize};
 
+/// The prefix of the keys of [`FirstBackup`] in the store's key-value table.
 const FIRST_BACKUP_PREFIX: &str = "first_backup_due/";
-const INFERRED: &str = "histories_inferred";
+/// This key is set once [`infer_once`] has run.
+const INFERRED_FLAG_KEY: &str = "histories_inferred";
 
 #[derive(Default, Serialize, Deserialize)]
-struct Record {
+struct StoredLineage {
     lineage: Lineage,
     /// Whether Mainstay's own database was recovered since the live history began.
     may_be_lost: bool,
@@ -27,12 +29,12 @@ fn key(cluster: &ClusterId) -> String {
     format!("lineage/{cluster}")
 }
 
-async fn read(conn: &mut Tx, cluster: &ClusterId) -> Result<Record> {
+async fn load_stored_lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<StoredLineage> {
     Ok(store::kv::get_json(conn, &key(cluster)).await?.unwrap_or_default())
 }
 
 pub(crate) async fn lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<Lineage> {
-    Ok(read(conn, cluster).await?.lineage)
+    Ok(load_stored_lineage(conn, cluster).await?.lineage)
 }
 
 /// Returns the provenance that a backup of the cluster records if it is made now.
@@ -47,7 +49,7 @@ pub(crate) async fn set_recovered(
     cluster: &ClusterId,
     lineage: Lineage,
 ) -> Result<()> {
-    store::kv::put_json(tx, &key(cluster), &Record { lineage, may_be_lost: true }).await
+    store::kv::put_json(tx, &key(cluster), &StoredLineage { lineage, may_be_lost: true }).await
 }
 
 pub(crate) async fn forget(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
@@ -80,7 +82,7 @@ pub(crate) async fn begin(
     replacement: Replacement<'_>,
     now: Time,
 ) -> Result<()> {
-    let Record { mut lineage, may_be_lost } = read(tx, cluster).await?;
+    let StoredLineage { mut lineage, may_be_lost } = load_stored_lineage(tx, cluster).await?;
     let (cause, origin) = match replacement {
         Replacement::Restore { backup, until, was_serving } => {
             let is_recovery = may_be_lost && !was_serving;
@@ -94,7 +96,8 @@ pub(crate) async fn begin(
         Replacement::Unrelated => (HistoryCause::Other, None),
     };
     if lineage.begin(operation.as_str(), cause, now, origin) {
-        store::kv::put_json(tx, &key(cluster), &Record { lineage, may_be_lost: false }).await?;
+        store::kv::put_json(tx, &key(cluster), &StoredLineage { lineage, may_be_lost: false })
+            .await?;
         FirstBackup::default().save(tx, cluster).await?;
         own_history::note_urgent_change(tx, now).await?;
     }
@@ -116,17 +119,17 @@ async fn restored_point(
 
 /// Earlier releases recorded restores and upgrades, but no histories. This derives them, once.
 pub(crate) async fn infer_once(tx: &mut Tx) -> Result<()> {
-    if store::kv::get(tx, INFERRED).await?.is_some() {
+    if store::kv::get(tx, INFERRED_FLAG_KEY).await?.is_some() {
         return Ok(());
     }
     for cluster in store::clusters::all_alive(tx).await? {
         let lineage = infer(tx, &cluster).await?;
         if lineage.live().is_some() {
-            let record = Record { lineage, may_be_lost: false };
+            let record = StoredLineage { lineage, may_be_lost: false };
             store::kv::put_json(tx, &key(&cluster.id), &record).await?;
         }
     }
-    store::kv::put(tx, INFERRED, "yes").await
+    store::kv::put(tx, INFERRED_FLAG_KEY, "yes").await
 }
 
 enum Event<'a> {
@@ -210,6 +213,7 @@ impl FirstBackup {
         store::kv::delete(tx, &Self::key(cluster)).await
     }
 
+    /// Returns whether the operation is the latest attempt at the first backup of any cluster.
     pub async fn is_made_by(conn: &mut Tx, operation: &OperationId) -> Result<bool> {
         for cluster in Self::clusters(conn).await? {
             let last = Self::load(conn, &cluster).await?.and_then(|due| due.last);

@@ -1,4 +1,6 @@
 //! Records where the writes of a stopped cluster end, and finds out whether they are off-site.
+//!
+//! The *spool* is the directory in which the primary's host collects WAL for upload.
 
 use crate::{
     plan::{
@@ -60,11 +62,14 @@ impl LastWrites {
 
 /// The off-site storages of the cluster, its schedules and its WAL archive. A copy has none, as its
 /// data comes from another cluster.
-pub(crate) async fn destinations(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageId>> {
+pub(crate) async fn offsite_destinations(
+    conn: &mut Tx,
+    cluster: &Cluster,
+) -> Result<Vec<StorageId>> {
     if cluster.setup.copy.is_some() {
         return Ok(vec![]);
     }
-    let mut used = cluster_storages::ids(conn, cluster).await?;
+    let mut used = cluster_storages::load_ids(conn, cluster).await?;
     for schedule in store::schedules::of_cluster(conn, &cluster.id).await? {
         if schedule.enabled {
             used.extend(schedule.storages);
@@ -79,12 +84,15 @@ pub(crate) async fn destinations(conn: &mut Tx, cluster: &Cluster) -> Result<Vec
 }
 
 /// The stop of a stopped cluster whose last writes should be off-site, and are not.
-pub(crate) async fn unsaved(conn: &mut Tx, cluster: &Cluster) -> Result<Option<UnsavedStop>> {
+pub(crate) async fn find_unsaved_stop(
+    conn: &mut Tx,
+    cluster: &Cluster,
+) -> Result<Option<UnsavedStop>> {
     if cluster.desired_state != DesiredState::Stopped {
         return Ok(None);
     }
     let Some(last) = LastWrites::load(conn, &cluster.id).await? else { return Ok(None) };
-    let mut archives = destinations(conn, cluster).await?;
+    let mut archives = offsite_destinations(conn, cluster).await?;
     if archives.is_empty() {
         return Ok(None);
     }

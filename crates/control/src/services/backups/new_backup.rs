@@ -37,7 +37,7 @@ pub struct NewBackup {
 }
 
 impl NewBackup {
-    fn check(&self) -> Result<()> {
+    fn validate(&self) -> Result<()> {
         if self.description.chars().count() > 500 || self.description.chars().any(char::is_control)
         {
             return Err(Error::invalid(
@@ -57,25 +57,25 @@ impl NewBackup {
 
 /// Validates the request, and returns the row of the backup with a copy for each storage.
 pub(crate) async fn build_row(app: &App, cluster: &Cluster, request: &NewBackup) -> Result<Backup> {
-    request.check()?;
+    request.validate()?;
     let mut copies = Vec::new();
     let mut rows = Vec::new();
     let names = match request.dual_region {
-        true => copies::in_two_regions(app, &cluster.project, &request.storages).await?,
-        false => copies::named_or_usual(app, cluster, &request.storages).await?,
+        true => copies::storages_in_two_regions(app, &cluster.project, &request.storages).await?,
+        false => copies::named_or_default_storages(app, cluster, &request.storages).await?,
     };
     for name in &names {
         let row = storages::resolve(app, &cluster.project, name)
             .await
             .map_err(|e| e.with_field("storage"))?;
-        storages::takes_backups(&row)?;
+        storages::require_writable(&row)?;
         if copies.iter().any(|c: &StoredCopy| c.storage == row.id) {
             return Err(Error::invalid("storage", format!("storage {} is listed twice", row.name)));
         }
-        copies.push(backups::copy(&row));
+        copies.push(backups::new_copy_record(&row));
         rows.push(row);
     }
-    let mut backup = backups::row(
+    let mut backup = backups::new_backup_record(
         app,
         cluster,
         BackupKind::Manual,
@@ -95,7 +95,11 @@ pub(crate) async fn build_row(app: &App, cluster: &Cluster, request: &NewBackup)
 }
 
 /// An error if the cluster's policy allows no second manual backup within an hour.
-pub(crate) async fn within_limit(app: &App, tx: &mut Tx, cluster: &Cluster) -> Result<()> {
+pub(crate) async fn require_within_manual_limit(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+) -> Result<()> {
     const HOUR_SECONDS: i64 = 3600;
     if !store::retention::policy(tx, &cluster.id).await?.manual_limit {
         return Ok(());

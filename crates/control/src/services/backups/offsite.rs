@@ -1,5 +1,10 @@
 //! Reads the inputs of the off-site restore points: completed copies and archived WAL, in storages
 //! that a saved kit can access.
+//!
+//! A *kit* is a file with the keys and storage logins that a user saves for disaster recovery. The
+//! control-plane kit opens the backups of Mainstay's own database (*own backups*), and a project's
+//! kit opens those of the project's clusters. A restore point counts only if a recovery with the
+//! kit would find it.
 
 use crate::{
     App,
@@ -14,8 +19,8 @@ use crate::{
     },
     services::{
         backups::{
-            cluster_storages, control_plane_key, groups::LOOKS_BACK, histories, last_writes,
-            own_history::OwnHistory, self_backup,
+            cluster_storages, control_plane_key, groups::GROUP_BACKUPS_SEARCHED, histories,
+            last_writes, own_history::OwnHistory, self_backup,
         },
         restores::{kits, recovery_keys},
     },
@@ -68,16 +73,16 @@ impl RecoveryScope {
                 groups: vec![],
             });
         }
-        let kit = kit(app).await?;
+        let kit = find_usable_kit(app).await?;
         let mut conn = app.store.read().await?;
-        let known_at = match kit {
+        let kit_knows_until = match kit {
             Kit::ControlPlane { own_backup_at, .. } => own_backup_at,
             Kit::Project => recovery_keys::kit_exported_at(&mut conn, project).await?,
         };
         let mut reachable = vec![];
         let mut unreachable = vec![];
         for row in &offsite {
-            if Some(kits::changed_at(&mut conn, row, &offsite).await?) <= known_at {
+            if Some(kits::changed_at(&mut conn, row, &offsite).await?) <= kit_knows_until {
                 let list = if is_unreachable(row) { &mut unreachable } else { &mut reachable };
                 list.push(row.id.clone());
             }
@@ -104,9 +109,11 @@ impl RecoveryScope {
         }
         let conn = &mut *app.store.read().await?;
         let lineage = histories::lineage(conn, &cluster.id).await?;
-        let own = newest_restore_point(conn, cluster, last_good, &self.reachable).await?;
-        let own = own.filter(|point| self.finds_history(&lineage, point));
-        if let Some(own) = own.filter(|_| self.recovery_knows_of(cluster.created_at)) {
+        let cluster_point = newest_restore_point(conn, cluster, last_good, &self.reachable).await?;
+        let cluster_point = cluster_point.filter(|point| self.finds_history(&lineage, point));
+        if let Some(cluster_point) =
+            cluster_point.filter(|_| self.recovery_knows_of(cluster.created_at))
+        {
             let group = self.groups.iter().find(|group| group.members.contains(&cluster.id));
             if let Some(group) = group.filter(|group| {
                 matches!(self.kit, Kit::ControlPlane { .. })
@@ -115,7 +122,7 @@ impl RecoveryScope {
             {
                 return Ok(Ok(self.to_offsite_point(point, Some(group))));
             }
-            return Ok(Ok(self.to_offsite_point(own, None)));
+            return Ok(Ok(self.to_offsite_point(cluster_point, None)));
         }
         let is_own_backup_unreachable =
             matches!(self.kit, Kit::ControlPlane { is_unreachable: true, .. });
@@ -164,14 +171,16 @@ impl RecoveryScope {
         cluster: &ClusterId,
     ) -> Result<Option<RestorePoint>> {
         let mut members = BTreeMap::new();
-        for member in cluster_storages::members(conn, group).await? {
+        for member in cluster_storages::existing_group_members(conn, group).await? {
             members.insert(
                 member.id.clone(),
-                inventory(conn, &member.id).await?.within(&self.reachable),
+                load_inventory(conn, &member.id).await?.within(&self.reachable),
             );
         }
         let mut backups = group_backups(conn, group).await?;
-        backups.retain(|whole| whole.finished_at.is_some_and(|at| self.recovery_knows_of(at)));
+        backups.retain(|group_backup| {
+            group_backup.finished_at.is_some_and(|at| self.recovery_knows_of(at))
+        });
         let points = restore_points::consistent(&members, &backups, None)
             .and_then(|mut all| all.remove(cluster));
         Ok(points.and_then(|points| points.into_iter().next()))
@@ -195,7 +204,7 @@ impl RecoveryScope {
 
 /// Returns the control-plane kit if it is saved and reaches an off-site storage, and otherwise the
 /// project's kit.
-async fn kit(app: &App) -> Result<Kit> {
+async fn find_usable_kit(app: &App) -> Result<Kit> {
     let saved_at = control_plane_key::saved_at(app).await?;
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::is_offsite);
@@ -226,16 +235,16 @@ fn is_unreachable(row: &StorageRow) -> bool {
 
 /// Whether a control-plane kit was saved that reaches an off-site storage as it is now.
 pub(crate) async fn is_kit_current(app: &App) -> Result<bool> {
-    kit(app).await.map(|kit| matches!(kit, Kit::ControlPlane { .. }))
+    find_usable_kit(app).await.map(|kit| matches!(kit, Kit::ControlPlane { .. }))
 }
 
-/// How often the WAL of an idle cluster is stored again, if [`needs_stored_time`].
-pub(crate) const STORED_TIME_SECONDS: f64 = 30.0;
+/// How often the WAL of an idle cluster is stored again, if [`needs_idle_uploads`].
+pub(crate) const IDLE_UPLOAD_SECONDS: f64 = 30.0;
 
 /// Whether the storage itself must know that the cluster had no writes lately. Otherwise only
 /// Mainstay's database knows it, and after the loss of that, a group would come back at the last
 /// write of its most idle member.
-pub(crate) async fn needs_stored_time(
+pub(crate) async fn needs_idle_uploads(
     app: &App,
     cluster: &Cluster,
     storage: &StorageId,
@@ -248,7 +257,7 @@ pub(crate) async fn needs_stored_time(
     Ok(is_member && location::is_offsite(&store::storages::get(&mut conn, storage).await?))
 }
 
-pub(crate) async fn inventory(conn: &mut Tx, cluster: &ClusterId) -> Result<Inventory> {
+pub(crate) async fn load_inventory(conn: &mut Tx, cluster: &ClusterId) -> Result<Inventory> {
     Ok(Inventory {
         backups: store::backups::of_cluster(conn, cluster).await?,
         parts: store::wal::parts(conn, cluster).await?,
@@ -257,7 +266,7 @@ pub(crate) async fn inventory(conn: &mut Tx, cluster: &ClusterId) -> Result<Inve
 }
 
 pub(crate) async fn group_backups(conn: &mut Tx, group: &Group) -> Result<Vec<GroupBackup>> {
-    let first_page = Paging { limit: LOOKS_BACK, ..Paging::default() };
+    let first_page = Paging { limit: GROUP_BACKUPS_SEARCHED, ..Paging::default() };
     Ok(store::groups::backups(conn, &group.project, Some(&group.id), &first_page).await?.items)
 }
 
@@ -287,7 +296,7 @@ async fn newest_restore_point(
             return Ok(Inventory { backups, parts: vec![], lineage }.within(storages).newest());
         }
     }
-    Ok(inventory(conn, &cluster.id).await?.within(storages).newest())
+    Ok(load_inventory(conn, &cluster.id).await?.within(storages).newest())
 }
 
 /// Assesses the clusters whose project has an off-site storage. Copies are left out, as their data
@@ -321,7 +330,8 @@ pub(crate) async fn assess(
                 .find(|row| cluster.setup.storages.contains(&row.id))
                 .unwrap_or(first);
             let timings = timings.get(&cluster.id).map_or(&[][..], Vec::as_slice);
-            let unsaved_stop = last_writes::unsaved(&mut *app.store.read().await?, cluster).await?;
+            let unsaved_stop =
+                last_writes::find_unsaved_stop(&mut *app.store.read().await?, cluster).await?;
             let assessment = Assessment {
                 unsaved_stop,
                 offsite: scope.restore_point(app, cluster, None).await?,

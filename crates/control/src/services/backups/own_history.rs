@@ -1,5 +1,9 @@
-//! Stores the lineage of Mainstay's own database, and which other control planes a user has decided
-//! against.
+//! Stores the lineage of Mainstay's own database, so that a recovery can tell which of its backups
+//! (*own backups*) to use.
+//!
+//! Each recovery begins a new *history*, and the *lineage* is the list of histories. A *claim* is
+//! the number with which a control plane leads the installation. A claim is *overruled* if a user
+//! has decided against the data of that control plane, by a recovery or a take-over.
 
 use crate::{App, plan::storages::location, services::hosts::claims};
 use mainstay_drivers::storage::DiscoveredBackup;
@@ -18,7 +22,9 @@ const KEY: &str = "own_history";
 #[serde(default)]
 pub(crate) struct OwnHistory {
     pub lineage: Lineage,
+    /// The ranges of overruled claims, oldest first.
     overruled: Vec<RangeInclusive<i64>>,
+    /// Whether the database was recovered, but no user has started Mainstay with it yet.
     is_attempt: bool,
     /// The last start after a recovery, take-over, or change of an off-site storage. An own backup
     /// from before would lead a recovery to other data than the records promise.

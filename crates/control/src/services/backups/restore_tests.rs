@@ -15,7 +15,7 @@ use mainstay_rpc::verbs::WalReplay;
 use mainstay_store as store;
 
 /// Creates the record of a restore test of this backup.
-pub(crate) fn record(
+pub(crate) fn new_test_record(
     app: &App,
     backup: &Backup,
     result: RestoreTestOutcome,
@@ -52,7 +52,7 @@ pub(crate) async fn allowed_wal(
 }
 
 /// Returns the WAL that a test replays to reach `until`, if that is set.
-pub(crate) async fn replay(
+pub(crate) async fn plan_wal_replay(
     app: &App,
     backup: &Backup,
     storage: Option<&StorageId>,

@@ -1,4 +1,5 @@
-//! Where the backups of Mainstay's own database are stored.
+//! Finds the storages, repositories and status of the backups of Mainstay's own database. The task
+//! `self_backup` makes these backups, and calls each a *copy*.
 
 use crate::{
     App,
@@ -21,10 +22,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How many copies each storage keeps.
-pub(crate) const KEEP: u64 = 14;
-pub(crate) const EARLIER_REPOSITORY: &str = "control_plane_repository";
+pub(crate) const COPIES_KEPT: u64 = 14;
+/// The key under which earlier versions stored the ID of their repository.
+pub(crate) const LEGACY_REPOSITORY_KEY: &str = "control_plane_repository";
 const SUCCESSORS_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The copies in one storage.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -33,8 +35,8 @@ pub(crate) struct SelfBackupStatus {
     pub(crate) tried_at: Option<Time>,
     pub(crate) error: Option<String>,
     /// Why the storage refused to delete older copies.
-    #[serde(default)]
-    pub(crate) stays: Option<String>,
+    #[serde(default, rename = "stays")]
+    pub(crate) deletion_refusal: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -42,7 +44,7 @@ pub struct LastSelfBackup {
     pub at: Time,
     pub snapshot: String,
     pub data_bytes: u64,
-    /// Identifies the state that the copy contains.
+    /// The fingerprint of the database state that the copy contains.
     pub(crate) covers: String,
     /// `None` if an earlier version made the copy, for the recovery keys of the project `default`.
     #[serde(default)]
@@ -58,8 +60,8 @@ pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
     Ok(rows)
 }
 
-/// Returns the off-site storages for Mainstay's own backups. A storage with several editions is
-/// listed once.
+/// Returns the off-site storages for Mainstay's own backups. A storage whose encryption key was
+/// changed is listed once, without its predecessors.
 pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
     let mut specs = vec![];
     for row in all_storages(app)
@@ -67,7 +69,10 @@ pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
         .iter()
         .filter(|row| location::is_offsite(row) && location::takes_backups(row))
     {
-        specs.push(StorageSpec { holds_backups: false, ..storages::spec(&app.store, row).await? });
+        specs.push(StorageSpec {
+            holds_backups: false,
+            ..storages::spec_with_credentials(&app.store, row).await?
+        });
     }
     Ok(specs)
 }
@@ -85,7 +90,7 @@ pub(crate) async fn load_status(app: &App, row: &StorageRow) -> Result<SelfBacku
 /// Call it before a storage is forgotten. A kit that names only this storage finds the later ones
 /// through the last copy there, so that copy must know them. If the attempt fails, the storage is
 /// forgotten all the same.
-pub(crate) async fn record_successors(app: &App, row: &StorageRow) -> Result<()> {
+pub(crate) async fn wait_for_copy_naming_successors(app: &App, row: &StorageRow) -> Result<()> {
     if app.options.self_backup_dir.is_none() || store::dry_run::is_active() {
         return Ok(());
     }
@@ -104,44 +109,44 @@ pub(crate) async fn record_successors(app: &App, row: &StorageRow) -> Result<()>
     }
     let deadline = Instant::now() + SUCCESSORS_TIMEOUT;
     while is_outdated(load_status(app, row).await?) && Instant::now() < deadline {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Why the storage refused to delete older copies.
 pub(crate) async fn deletion_refusal(app: &App, row: &StorageRow) -> Result<Option<String>> {
-    Ok(load_status(app, row).await?.stays)
+    Ok(load_status(app, row).await?.deletion_refusal)
 }
 
 /// Returns the repository for new copies. No key of a project opens it.
 pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<RepositoryRef> {
-    let keys = control_plane_key::keys(app).await?;
-    reference(app, row, keys.repository.clone(), keys.of_repository()).await
+    let keys = control_plane_key::load_or_generate(app).await?;
+    build_repository_ref(app, row, keys.repository.clone(), keys.of_repository()).await
 }
 
 /// Where earlier versions stored their copies. Nothing is written there, because owners of the
 /// project may know its master key.
-pub(crate) async fn earlier_repository(
+pub(crate) async fn legacy_repository(
     app: &App,
     row: &StorageRow,
 ) -> Result<Option<RepositoryRef>> {
-    let stored = app.stored_value(EARLIER_REPOSITORY).await?;
+    let stored = app.stored_value(LEGACY_REPOSITORY_KEY).await?;
     let Some(cluster) = stored.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &cluster).await?,
         recovery: recovery_keys::recovery_keys(app, &row.project).await?,
     };
-    reference(app, row, cluster, keys).await.map(Some)
+    build_repository_ref(app, row, cluster, keys).await.map(Some)
 }
 
-async fn reference(
+async fn build_repository_ref(
     app: &App,
     row: &StorageRow,
     cluster: ClusterId,
     keys: RepositoryKeys,
 ) -> Result<RepositoryRef> {
-    let storage = storages::spec(&app.store, row).await?;
+    let storage = storages::spec_with_credentials(&app.store, row).await?;
     Ok(RepositoryRef {
         storage,
         project: row.project.clone(),
@@ -158,7 +163,7 @@ pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<R
     for row in all_storages(app).await?.iter().filter(|row| &row.project == project) {
         if load_status(app, row).await?.last.is_some() {
             all.push(repository(app, row).await?);
-            all.extend(earlier_repository(app, row).await?);
+            all.extend(legacy_repository(app, row).await?);
         }
     }
     Ok(all)

@@ -1,4 +1,5 @@
-//! Keeps a spool within `--log-spool` while a storage fails.
+//! Keeps a *spool*, the directory in which a host collects WAL for upload, within `--log-spool`
+//! while a storage fails.
 //!
 //! The limit applies only after an upload has failed. WAL that piled up for another reason, for
 //! example while Mainstay was stopped, is deleted only if the disk is almost full.
@@ -46,7 +47,11 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
         others: vec![],
         chain: chain.id.clone(),
         trim_before: needed_from.unwrap_or(0),
-        limit_bytes: if needed_from.is_some() { u64::MAX } else { app.options.wal_spool_bytes },
+        limit_bytes: if needed_from.is_some() {
+            wal_archiver::NO_SPOOL_LIMIT
+        } else {
+            app.options.wal_spool_bytes
+        },
     };
     app.agent.call(&verb).await.map(drop)
 }

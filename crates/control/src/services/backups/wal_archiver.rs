@@ -31,17 +31,21 @@ const MAX_SEGMENTS: u64 = 32;
 const MAX_AGE_SECONDS: i64 = 3600;
 const MULTI_SEGMENT_MAX_BYTES: u64 = 64 << 20;
 const MULTI_SEGMENT_MAX_AGE_SECONDS: i64 = 600;
+/// The `limit_bytes` with which the agent deletes no WAL because of the size of the spool.
+pub(crate) const NO_SPOOL_LIMIT: u64 = u64::MAX;
 /// A host that has just failed must not delay the archive.
-const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+const RETAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// Starts or continues archiving the WAL of the cluster's primary.
 pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain, SpoolStatus)> {
     let _lock = app.archive_locks.acquire(&cluster.id).await;
     let topology = topology::load(app, &cluster.id).await?;
-    follow_primary(app, &topology).await?;
+    move_spool_to_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
-    let (spool, ()) =
-        tokio::join!(ensure_receiver(app, cluster, &topology), hold_on_replicas(app, &topology));
+    let (spool, ()) = tokio::join!(
+        ensure_receiver(app, cluster, &topology),
+        retain_wal_on_replicas(app, &topology)
+    );
     let (chain, spool) = spool?;
     let primary = &topology.primary()?.id;
     let previous_primary = load_state(app, &cluster.id).await?.node;
@@ -79,11 +83,11 @@ async fn update_state(
 
 /// Makes replicas on other hosts retain the WAL that is not archived yet. Failing storages are
 /// ignored, as waiting for them could fill the replicas' disks.
-async fn hold_on_replicas(app: &App, topology: &Topology) {
+async fn retain_wal_on_replicas(app: &App, topology: &Topology) {
     let cluster = &topology.cluster;
-    let hold = async {
+    let retain = async {
         let primary = topology.primary()?;
-        let remote_replicas = hosts::by_host(
+        let remote_replicas = hosts::group_by_host(
             topology.replicas().filter(|node| node.host != primary.host && node.phase.is_none()),
         );
         if remote_replicas.is_empty() {
@@ -122,7 +126,7 @@ async fn hold_on_replicas(app: &App, topology: &Topology) {
         }
         futures::future::join_all(calls).await.into_iter().collect::<Result<()>>()
     };
-    if let Ok(Err(e)) = tokio::time::timeout(HOLD_TIMEOUT, hold).await {
+    if let Ok(Err(e)) = tokio::time::timeout(RETAIN_TIMEOUT, retain).await {
         tracing::debug!(
             inside = e.internal_detail,
             "a replica of {} does not hold WAL for the archive: {e}",
@@ -148,7 +152,7 @@ async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
     };
     let refusal = resume(app, topology, &chain).await?;
     let primary = topology.primary()?.id.clone();
-    let note = |archive: &mut WalArchiveState| {
+    let record_resumption = |archive: &mut WalArchiveState| {
         archive.node = Some(primary);
         archive.resuming = None;
         // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked
@@ -162,7 +166,7 @@ async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
             close_chain(archive, app.now(), &format!("{cause}, and {why}"));
         }
     };
-    update_state(app, &topology.cluster.id, note).await
+    update_state(app, &topology.cluster.id, record_resumption).await
 }
 
 /// Refills the spool with the new primary's WAL after the last archived part. Returns the reason if
@@ -202,6 +206,7 @@ async fn ensure_receiver(
     let primary = topology.primary()?.id.clone();
     let others = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
     let chain = ensure_chain(app, &cluster.id).await?;
+    // The spool keeps the WAL from the lowest position that any storage still needs.
     let mut trim_before = u64::MAX;
     let parts = app.wal_parts(&cluster.id).await?;
     for storage in cluster.pitr.iter().flat_map(|k| &k.storages) {
@@ -214,14 +219,14 @@ async fn ensure_receiver(
         chain: chain.id.clone(),
         trim_before,
         // The limit applies only while a storage fails; see `spool_limit`.
-        limit_bytes: u64::MAX,
+        limit_bytes: NO_SPOOL_LIMIT,
     };
     Ok((chain, app.agent.call(&verb).await?))
 }
 
 /// Brings the spool to the host of the primary. If the host that has it does not answer, the new
 /// primary supplies what was not stored.
-async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
+async fn move_spool_to_primary(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster.id;
     let to = &topology.primary()?.host;
     let before = load_state(app, cluster).await?;
@@ -321,7 +326,7 @@ async fn ensure_chain(app: &App, cluster: &ClusterId) -> Result<WalChain> {
     Ok(chain)
 }
 
-/// Where the next part begins, and which existing part it replaces.
+/// Returns the WAL position at which the next part begins, and the existing part that it replaces.
 pub(crate) fn next_part<'a>(
     parts: &'a [WalPart],
     storage: &StorageId,

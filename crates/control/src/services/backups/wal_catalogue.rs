@@ -1,6 +1,7 @@
-//! Rows of WAL archives.
+//! Reads and updates the records of WAL archives, and chooses the WAL for a point-in-time restore.
 //!
-//! An archive consists of chains: each is an uninterrupted sequence of parts.
+//! A *part* is one upload of WAL to a storage, and a *chain* is an uninterrupted sequence of parts.
+//! A *base* is a backup from which a chain can be replayed.
 
 use crate::{
     App,
@@ -174,7 +175,7 @@ async fn nearest_first(app: &App, parts: &[WalPart]) -> Result<Vec<StorageId>> {
 
 /// Fails unless the storage still has all chosen parts.
 pub(crate) async fn require_parts(app: &App, chosen: &Chosen) -> Result<()> {
-    let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
+    let repository = repositories::repository_of_backup(app, &chosen.base, &chosen.storage).await?;
     let name = repository.storage.name.clone();
     let listed = app
         .agent
@@ -224,7 +225,7 @@ pub(crate) fn accept_unverified(base: &mut Backup) {
 
 pub(crate) async fn build_replay(app: &App, chosen: &Chosen, until: Time) -> Result<WalReplay> {
     let base = &chosen.base;
-    let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
+    let repository = repositories::repository_of_backup(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
     let chain = app.wal_archive_state(&base.cluster).await?.and_then(|archive| archive.chain);
     let is_end = chosen.parts.last().is_some_and(|last| {

@@ -18,7 +18,7 @@ pub(crate) async fn install(app: &App, cluster: &Cluster, nodes: &[Node]) -> Res
         .await?
         .engine_properties
         .get(&cluster.engine)
-        .is_some_and(|facts| facts.has_node_certificates)
+        .is_some_and(|properties| properties.has_node_certificates)
     {
         let nodes: Vec<&Node> = nodes.iter().collect();
         install_on(app, cluster, &nodes, &hosts::all(app).await?).await;

@@ -37,7 +37,7 @@ pub async fn connections(
 
 /// An error if a host could not require TLS, or would then let nobody in. A host that does not
 /// answer is told when it is back.
-pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()> {
+pub async fn require_tls_support(app: &App, cluster: &ClusterId) -> Result<()> {
     for (host, reply) in call_all_hosts(app, &ListConnections { cluster: cluster.clone() }).await? {
         let problem = match reply {
             Ok(report) if report.has_certificate => continue,
@@ -55,7 +55,7 @@ pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()>
 
 /// A sentence for each host that does not confirm that it refuses plain text. A host without the
 /// cluster's endpoints lets nobody in.
-pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
+pub async fn tls_warnings(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
     if !cluster.setup.require_tls || cluster.deleted_at.is_some() {
         return Ok(vec![]);
     }
@@ -93,10 +93,10 @@ pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> 
                 if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) =>
             {
                 let show = ActionKind::ShowHost.target(&host);
-                let sentence = format!(
+                let message = format!(
                     "host {host} runs an older version that cannot require TLS; see {show}"
                 );
-                return Err(Error::conflict(ErrorCode::OldGateway, sentence).with_action(show));
+                return Err(Error::conflict(ErrorCode::OldGateway, message).with_action(show));
             }
             Err(e) if e.code != ErrorCode::AgentUnreachable => return Err(e),
             _ => {}
@@ -115,16 +115,16 @@ pub async fn confirm_listening(app: &App, cluster: &ClusterId, port: u16) -> Res
             Err(e) => return Err(e),
         };
         if let Some(problem) = status.problem {
-            let sentence = format!("clients cannot reach this cluster on host {host}: {problem}");
-            return Err(Error::conflict(ErrorCode::EndpointUnavailable, sentence));
+            let message = format!("clients cannot reach this cluster on host {host}: {problem}");
+            return Err(Error::conflict(ErrorCode::EndpointUnavailable, message));
         }
         if status.listens.iter().all(|listen| listen.port != port) {
             let show = ActionKind::ShowHost.target(&host);
-            let sentence = format!(
+            let message = format!(
                 "host {host} or its gateway is of an older version, which has no extra \
                  endpoints; see {show}"
             );
-            return Err(Error::conflict(ErrorCode::OldGateway, sentence).with_action(show));
+            return Err(Error::conflict(ErrorCode::OldGateway, message).with_action(show));
         }
     }
     Ok(())

@@ -1,4 +1,7 @@
 //! Decides whose data a masked copy takes, and which hosts can mask it.
+//!
+//! A *masked copy* is a cluster with the data of another one, in which a script has replaced
+//! sensitive values.
 
 use crate::{App, services::clusters::topology::Topology};
 use mainstay_model::{
@@ -21,10 +24,12 @@ pub(crate) async fn is_masked_alike(
         return Ok(false);
     };
     let other = app.cluster(from).await.optional()?;
-    Ok(other.and_then(|other| other.setup.copy).is_some_and(|other| hides_as_much(&other, own)))
+    Ok(other
+        .and_then(|other| other.setup.copy)
+        .is_some_and(|other| masks_at_least_as_much(&other, own)))
 }
 
-fn hides_as_much(other: &CopyConfig, own: &CopyConfig) -> bool {
+fn masks_at_least_as_much(other: &CopyConfig, own: &CopyConfig) -> bool {
     other.source == own.source
         && other.script == own.script
         && other.keep_databases.iter().all(|name| own.keep_databases.contains(name))
@@ -33,7 +38,7 @@ fn hides_as_much(other: &CopyConfig, own: &CopyConfig) -> bool {
 
 /// Refuses data that no script masks: that of another cluster if the cluster is a masked copy, and
 /// also an import if a limited token can read it. `from` is the cluster that had the data.
-pub(crate) async fn accepts_unmasked(
+pub(crate) async fn require_unmasked_data_allowed(
     app: &App,
     cluster: &Cluster,
     from: Option<&ClusterId>,
@@ -59,15 +64,19 @@ pub(crate) async fn accepts_unmasked(
 }
 
 /// Fails if the host is too old to mask data.
-pub(crate) fn require_host(app: &App, host: Option<&HostId>) -> Result<()> {
+pub(crate) fn require_masking_support(app: &App, host: Option<&HostId>) -> Result<()> {
     app.agent.require_protocol(host, min_protocol(MaskStagedData::NAME))
 }
 
 /// Fails if the data of the cluster `from` would have to be masked on a host that is too old. That
 /// host must not get the data at all, as it would serve it after a skipped step.
-pub(crate) fn require_host_for(app: &App, topology: &Topology, from: &ClusterId) -> Result<()> {
+pub(crate) fn require_masking_support_for(
+    app: &App,
+    topology: &Topology,
+    from: &ClusterId,
+) -> Result<()> {
     if !topology.cluster.is_masked() || *from == topology.cluster.id {
         return Ok(());
     }
-    require_host(app, topology.primary()?.host.as_ref())
+    require_masking_support(app, topology.primary()?.host.as_ref())
 }

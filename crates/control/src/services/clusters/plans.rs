@@ -9,7 +9,7 @@ use mainstay_store as store;
 use std::io::ErrorKind;
 
 /// The key under which the last valid plans are stored.
-const IN_USE: &str = "plans";
+const LAST_VALID_PLANS_KEY: &str = "plans";
 
 pub struct OfferedPlans {
     /// The whole machine first, then those of the operator or the defaults.
@@ -22,8 +22,8 @@ pub struct OfferedPlans {
 /// once.
 pub async fn offered(app: &App) -> Result<OfferedPlans> {
     let host = app.first_host_description().await?.host;
-    let last = app.stored_value(IN_USE).await?;
-    let (plans, warning) = match read(app).await {
+    let last = app.stored_value(LAST_VALID_PLANS_KEY).await?;
+    let (plans, warning) = match read_plans_file(app).await {
         Ok(plans) => {
             save_if_changed(app, last, &plans).await?;
             (plans, None)
@@ -69,7 +69,7 @@ pub async fn choose(app: &App, name: Option<&str>) -> Result<Option<SizePlan>> {
     Ok(Some(chosen).filter(|plan| !plan.shared))
 }
 
-async fn read(app: &App) -> Result<Vec<SizePlan>, String> {
+async fn read_plans_file(app: &App) -> Result<Vec<SizePlan>, String> {
     let Some(file) = &app.options.plans_file else { return Ok(sizes::defaults()) };
     match tokio::fs::read(file).await {
         Ok(bytes) => {
@@ -87,6 +87,6 @@ async fn save_if_changed(app: &App, last: Option<String>, plans: &[SizePlan]) ->
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, IN_USE, &text).await?;
+    store::kv::put(&mut tx, LAST_VALID_PLANS_KEY, &text).await?;
     store::commit(tx).await
 }

@@ -22,7 +22,12 @@ pub(crate) async fn ensure_running(app: &App, topology: &Topology) -> Result<()>
     let hosts = app.agent.reachable_hosts();
     let verb = &verb;
     let ensure_on = |host: Option<HostId>| async move {
-        app.agent.on(host.as_ref()).call(verb).await.map(drop).map_err(|e| on_host(app, &host, e))
+        app.agent
+            .on(host.as_ref())
+            .call(verb)
+            .await
+            .map(drop)
+            .map_err(|e| with_host_context(app, &host, e))
     };
     let result: Result<()> = join_all(hosts.into_iter().map(ensure_on)).await.into_iter().collect();
     app.pooler_problems.set(cluster.id.clone(), result.clone().err().map(|e| e.message));
@@ -30,7 +35,7 @@ pub(crate) async fn ensure_running(app: &App, topology: &Topology) -> Result<()>
 }
 
 /// Adds the host's name to the error, if there are several hosts.
-pub(crate) fn on_host(app: &App, host: &Option<HostId>, e: Error) -> Error {
+pub(crate) fn with_host_context(app: &App, host: &Option<HostId>, e: Error) -> Error {
     match host.as_ref().and_then(|host| app.agent.joined_host(host)) {
         Some(known) => e.context(format!("host {}", known.host.name)),
         None if app.agent.is_single_host() => e,

@@ -13,13 +13,13 @@ use mainstay_model::{
 /// of fenced ones.
 pub async fn require_all_hosts(app: &App, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(app, cluster).await?;
-    refuse_interrupted(&topology.cluster)?;
+    require_not_interrupted(&topology.cluster)?;
     require_hosts(app, topology.primary_first()).await
 }
 
 /// An error unless the hosts of these nodes answer now.
 pub async fn require_hosts<'a>(app: &App, nodes: impl IntoIterator<Item = &'a Node>) -> Result<()> {
-    let ids: Vec<_> = hosts::by_host(nodes).into_keys().flatten().collect();
+    let ids: Vec<_> = hosts::group_by_host(nodes).into_keys().flatten().collect();
     let require = || ids.iter().try_for_each(|id| app.agent.client(Some(id)).map(drop));
     require()?;
     let known: Vec<_> = ids.iter().filter_map(|id| app.agent.joined_host(id)).collect();
@@ -28,18 +28,18 @@ pub async fn require_hosts<'a>(app: &App, nodes: impl IntoIterator<Item = &'a No
 }
 
 /// An error unless the records say which node has the cluster's data.
-pub fn refuse_interrupted(cluster: &Cluster) -> Result<()> {
+pub fn require_not_interrupted(cluster: &Cluster) -> Result<()> {
     match &cluster.setup.interrupted_by {
         Some(kind) => Err(Error::conflict(
             ErrorCode::Interrupted,
-            format!("cluster {} is closed, as {}", cluster.name, interruption(kind)),
+            format!("cluster {} is closed, as {}", cluster.name, interruption_reason(kind)),
         )),
         None => Ok(()),
     }
 }
 
 /// Why a cluster is closed after an operation of this kind was abandoned.
-pub fn interruption(kind: &str) -> String {
+pub fn interruption_reason(kind: &str) -> String {
     match kind {
         "migrate" => "a migration was abandoned halfway; the data may be incomplete, and the source may still be read-only if the migration stopped its writes".into(),
         _ => format!("the operation \"{}\" was abandoned halfway, so it is unknown which node has the right data", abandoned_name(kind)),

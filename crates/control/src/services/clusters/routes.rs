@@ -1,4 +1,7 @@
 //! Sets the gateway's routes from a cluster's endpoints to its nodes.
+//!
+//! The *gateway* is the proxy on each host that forwards clients. A cluster has the endpoints
+//! `read_write` and, optionally, `read_only`.
 
 pub use crate::plan::clusters::topology::{address_on, listen_on};
 use crate::{
@@ -6,7 +9,10 @@ use crate::{
     app::{call_agent, call_agent_on},
     services::{
         clusters::topology::{self, Topology},
-        nodes::{leaders, replication},
+        nodes::{
+            leaders,
+            replication::{self, ClientAccess},
+        },
     },
 };
 use mainstay_model::{
@@ -41,7 +47,7 @@ pub enum RoutingMode {
 }
 
 /// Builds the cluster's route for the gateways.
-pub fn route(
+pub fn build_route(
     topology: &Topology,
     routing_mode: &RoutingMode,
     generation: i64,
@@ -53,14 +59,14 @@ pub fn route(
     let replicas = |without: &[NodeId]| -> Vec<SocketAddress> {
         topology
             .replicas()
-            .filter(|n| serves(n) && n.is_verified() && !without.contains(&n.id))
+            .filter(|n| is_in_service(n) && n.is_verified() && !without.contains(&n.id))
             .map(|n| n.address.clone())
             .collect()
     };
     let serving_nodes = |nodes: &mut dyn Iterator<Item = &Node>, without: &[NodeId]| {
         to_or_hold(
             nodes
-                .filter(|n| serves(n) && !without.contains(&n.id))
+                .filter(|n| is_in_service(n) && !without.contains(&n.id))
                 .map(|n| n.address.clone())
                 .collect(),
         )
@@ -106,16 +112,18 @@ pub fn route(
     }
 }
 
-fn serves(node: &Node) -> bool {
+/// A node has a phase while it is being created or rebuilt, or is fenced.
+fn is_in_service(node: &Node) -> bool {
     node.phase.is_none()
 }
 
+/// Routes to these addresses. If there are none, clients wait.
 fn to_or_hold(targets: Vec<SocketAddress>) -> RouteTarget {
     if targets.is_empty() { RouteTarget::HoldAndCut } else { RouteTarget::To(targets) }
 }
 
 /// Adapts the route's listen addresses to this host.
-pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
+pub(crate) fn adapt_to_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     std::iter::once(&mut route.read_write)
         .chain(&mut route.read_only)
         .chain(&mut route.nodes)
@@ -140,23 +148,25 @@ pub(crate) async fn set_mode(
     let routing_mode = if is_closed { &RoutingMode::Closed } else { routing_mode };
     let excludes_serving_node = match routing_mode {
         RoutingMode::ByRole { without } => {
-            without.iter().any(|node| topology.node(node).is_ok_and(serves))
+            without.iter().any(|node| topology.node(node).is_ok_and(is_in_service))
         }
         _ => true,
     };
     if excludes_serving_node {
-        leaders::pause(&cx.app, topology, false).await?;
+        leaders::pause_failover_via_primary(&cx.app, topology).await?;
     }
     if matches!(routing_mode, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly) {
-        replication::apply(&cx.app, topology, true).await.or_else(ignore_unreachable)?;
+        replication::send_mode(&cx.app, topology, ClientAccess::Open)
+            .await
+            .or_else(ignore_unreachable)?;
     }
-    let route = route(topology, routing_mode, cx.generation, cx.app.options.hold_ms);
+    let route = build_route(topology, routing_mode, cx.generation, cx.app.options.hold_ms);
     let engine = &topology.cluster.engine;
     let others = cx.app.agent.joined_hosts();
     let verb_for = |host: &Host| {
         (
             host.id_unless_first(),
-            SetRoute { route: on_host(route.clone(), host), engine: engine.clone() },
+            SetRoute { route: adapt_to_host(route.clone(), host), engine: engine.clone() },
         )
     };
     let mut calls = vec![];
@@ -171,7 +181,9 @@ pub(crate) async fn set_mode(
     cx.app.failover.invalidate_route(&topology.cluster.id);
     on_first_host.and(on_other_hosts)?;
     if matches!(routing_mode, RoutingMode::HoldAndCut | RoutingMode::Closed) {
-        replication::apply(&cx.app, topology, false).await.or_else(ignore_unreachable)?;
+        replication::send_mode(&cx.app, topology, ClientAccess::Closed)
+            .await
+            .or_else(ignore_unreachable)?;
     }
     Ok(())
 }
@@ -201,7 +213,7 @@ pub(crate) async fn route_as_desired(cx: &StepContext<App>, topology: &Topology)
 
 /// An error if another process has the address of an endpoint: clients reach that process, not this
 /// cluster.
-pub(crate) async fn check_address(
+pub(crate) async fn require_endpoint_listening(
     cx: &StepContext<App>,
     cluster: &mainstay_model::ClusterId,
 ) -> Result<()> {
@@ -220,8 +232,9 @@ pub(crate) async fn close(
     cx: &StepContext<App>,
     cluster: &mainstay_model::ClusterId,
 ) -> Result<()> {
-    if leaders::stored(&cx.app).await?.agent_managed.contains(cluster) {
-        leaders::pause(&cx.app, &topology::load(&cx.app, cluster).await?, false).await?;
+    if leaders::load_state(&cx.app).await?.agent_managed.contains(cluster) {
+        leaders::pause_failover_via_primary(&cx.app, &topology::load(&cx.app, cluster).await?)
+            .await?;
     }
     for entry in cx.app.agent.joined_hosts() {
         call_agent_on(cx, Some(&entry.host.id), RemoveRoute { cluster: cluster.clone() })

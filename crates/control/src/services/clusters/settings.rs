@@ -24,7 +24,7 @@ pub async fn data_warnings(
 }
 
 /// Says which settings the cluster's servers refused to start with, and why.
-pub fn refusal(cluster: &Cluster, refused: &RefusedSettings) -> String {
+pub fn refusal_message(cluster: &Cluster, refused: &RefusedSettings) -> String {
     let changes = refused.refused.describe_changes_from(&refused.runs_with);
     format!(
         "cluster {} did not start with {changes} and runs with its previous settings: {}",

@@ -1,4 +1,7 @@
-//! Replication slots of consumers, and whether they follow a promotion.
+//! Finds the replication slots that users have created for change data capture, and warns about
+//! actions that would lose them.
+//!
+//! A slot survives a promotion only if the promoted replica has a complete *copy* of it.
 
 use crate::{
     App,
@@ -16,27 +19,27 @@ use tokio::time::{Instant, sleep, timeout};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The slots of each cluster are stored, because a primary that is lost cannot name them.
-const SEEN: &str = "slots/";
+const SEEN_KEY_PREFIX: &str = "slots/";
 
 /// A copy is complete only after the consumer has confirmed a later position, which many do every
 /// 10 s.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Returns whether the cluster can have slots. Only a replication user can create one.
-pub(crate) async fn may_have(app: &App, topology: &Topology) -> Result<bool> {
+pub(crate) async fn can_have_slots(app: &App, topology: &Topology) -> Result<bool> {
     Ok(topology.accounts.has_replication_user()
         && app.engine_supports(&topology.cluster.engine, "slots").await?)
 }
 
 pub(crate) async fn last_seen(app: &App, cluster: &ClusterId) -> Result<Option<SeenSlots>> {
-    let stored = app.stored_value(&format!("{SEEN}{cluster}")).await?;
+    let stored = app.stored_value(&format!("{SEEN_KEY_PREFIX}{cluster}")).await?;
     stored.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
 }
 
-pub(crate) async fn remember(app: &App, cluster: &ClusterId, seen: &SeenSlots) -> Result<()> {
+pub(crate) async fn save_seen(app: &App, cluster: &ClusterId, seen: &SeenSlots) -> Result<()> {
     let text = serde_json::to_string(seen).map_err(Error::internal)?;
     let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, &format!("{SEEN}{cluster}"), &text).await?;
+    store::kv::put(&mut tx, &format!("{SEEN_KEY_PREFIX}{cluster}"), &text).await?;
     store::commit(tx).await
 }
 
@@ -45,14 +48,16 @@ pub(crate) async fn remember(app: &App, cluster: &ClusterId, seen: &SeenSlots) -
 pub(crate) async fn forget(app: &App, cluster: &ClusterId, name: &str) -> Result<()> {
     let Some(mut seen) = last_seen(app, cluster).await? else { return Ok(()) };
     seen.names.retain(|other| other != name);
-    remember(app, cluster, &seen).await
+    save_seen(app, cluster, &seen).await
 }
 
 /// Deletes what is stored about the slots of all other clusters.
-pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<()> {
-    let mut keys = store::kv::keys(&mut *app.store.read().await?, SEEN).await?;
+pub(crate) async fn forget_other_clusters(app: &App, clusters: &[&Topology]) -> Result<()> {
+    let mut keys = store::kv::keys(&mut *app.store.read().await?, SEEN_KEY_PREFIX).await?;
     keys.retain(|key| {
-        clusters.iter().all(|topology| key.strip_prefix(SEEN) != Some(topology.cluster.id.as_str()))
+        clusters
+            .iter()
+            .all(|topology| key.strip_prefix(SEEN_KEY_PREFIX) != Some(topology.cluster.id.as_str()))
     });
     if keys.is_empty() {
         return Ok(());
@@ -66,19 +71,19 @@ pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<(
 
 /// The usable slots of a node; on a replica, the complete copies. `None` if the node does not
 /// answer.
-async fn names_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
+async fn usable_slots_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
     let verb = ListReplicationSlots { plan: topology.plan_of(node).ok()? };
     let slots = timeout(LIST_TIMEOUT, app.agent.call(&verb)).await.ok()?.ok()?;
     Some(usable(&slots))
 }
 
 /// The slots of the primary, or those that it had when it last answered.
-async fn names(app: &App, topology: &Topology) -> Result<Vec<String>> {
-    if !may_have(app, topology).await? {
+async fn primary_slot_names(app: &App, topology: &Topology) -> Result<Vec<String>> {
+    if !can_have_slots(app, topology).await? {
         return Ok(vec![]);
     }
     if let Some(primary) = &topology.cluster.primary
-        && let Some(names) = names_on(app, topology, primary).await
+        && let Some(names) = usable_slots_on(app, topology, primary).await
     {
         return Ok(names);
     }
@@ -94,7 +99,8 @@ pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<Replicati
         return Ok(slots);
     }
     let replicas: Vec<&NodeId> = topology.replicas().map(|replica| &replica.id).collect();
-    let copies = join_all(replicas.iter().map(|replica| names_on(app, topology, replica))).await;
+    let copies =
+        join_all(replicas.iter().map(|replica| usable_slots_on(app, topology, replica))).await;
     for slot in &mut slots {
         let is_copied = !copies.is_empty()
             && copies
@@ -105,20 +111,20 @@ pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<Replicati
     Ok(slots)
 }
 
-/// A sentence about the slots that are lost when the data of the cluster is replaced.
-pub async fn lost_with_data(app: &App, cluster: &ClusterId) -> Result<Option<String>> {
+/// Returns a warning about the slots that are lost when the data of the cluster is replaced.
+pub async fn data_replacement_warning(app: &App, cluster: &ClusterId) -> Result<Option<String>> {
     let topology = topology::load(app, cluster).await?;
-    Ok(will_be_lost(&names(app, &topology).await?))
+    Ok(will_be_lost(&primary_slot_names(app, &topology).await?))
 }
 
-/// A sentence about the slots that are deleted together with this database.
-pub async fn lost_with_database(
+/// Returns a warning about the slots that are deleted together with this database.
+pub async fn database_deletion_warning(
     app: &App,
     cluster: &ClusterId,
     database: &str,
 ) -> Result<Option<String>> {
     let topology = topology::load(app, cluster).await?;
-    if !may_have(app, &topology).await? {
+    if !can_have_slots(app, &topology).await? {
         return Ok(None);
     }
     let mut slots =
@@ -127,25 +133,25 @@ pub async fn lost_with_database(
     Ok(will_be_lost(&usable(&slots)))
 }
 
-/// A sentence about the slots of which this replica has no complete copy. A forced promotion does
+/// Returns a warning about the slots of which this replica has no complete copy. A forced promotion does
 /// not wait for one.
-pub async fn lost_by_forced_promotion(
+pub async fn forced_promotion_warning(
     app: &App,
     topology: &Topology,
     replica: &NodeId,
 ) -> Result<Option<String>> {
-    let mut lost = names(app, topology).await?;
+    let mut lost = primary_slot_names(app, topology).await?;
     if !lost.is_empty() {
-        let copies = names_on(app, topology, replica).await.unwrap_or_default();
+        let copies = usable_slots_on(app, topology, replica).await.unwrap_or_default();
         lost.retain(|name| !copies.contains(name));
     }
     Ok(will_be_lost(&lost))
 }
 
-/// A sentence about the slots that no replica has.
-pub async fn lost_by_promotion(app: &App, topology: &Topology) -> Option<String> {
+/// Returns a warning about the slots that no replica has.
+pub async fn promotion_warning(app: &App, topology: &Topology) -> Option<String> {
     let listed = async {
-        match may_have(app, topology).await? {
+        match can_have_slots(app, topology).await? {
             true => app.agent.call(&ListReplicationSlots { plan: topology.primary_plan()? }).await,
             false => Ok(vec![]),
         }
@@ -164,12 +170,12 @@ pub async fn lost_by_promotion(app: &App, topology: &Topology) -> Option<String>
         .map(|slot| slot.name)
         .collect::<Vec<_>>()
         .join(", ");
-    let sentence = || {
+    let message = || {
         format!(
             "these replication slots do not follow a promotion in this version, so their consumers must start again: {names}"
         )
     };
-    (!names.is_empty()).then(sentence)
+    (!names.is_empty()).then(message)
 }
 
 /// Returns when the replica has a copy of each slot that can be copied.
@@ -178,7 +184,7 @@ pub(crate) async fn wait_for_copies(
     topology: &Topology,
     replica: &NodeId,
 ) -> Result<()> {
-    if !may_have(app, topology).await? {
+    if !can_have_slots(app, topology).await? {
         return Ok(());
     }
     let deadline = Instant::now() + SYNC_TIMEOUT;
@@ -195,12 +201,12 @@ pub(crate) async fn wait_for_copies(
             let cluster = &topology.cluster.name;
             let slot = &missing.name;
             let delete = ActionKind::DeleteSlot.on(cluster).target(slot);
-            let sentence = format!(
+            let message = format!(
                 "{node} has no copy of the replication slot {slot} yet, so its consumer would \
                  miss changes; let the consumer read and try again, or delete the slot with \
                  {delete}"
             );
-            return Err(Error::conflict(ErrorCode::SlotNotSynced, sentence).with_action(delete));
+            return Err(Error::conflict(ErrorCode::SlotNotSynced, message).with_action(delete));
         }
         sleep(Duration::from_millis(500)).await;
     }

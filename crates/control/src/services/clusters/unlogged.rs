@@ -10,13 +10,13 @@ use mainstay_rpc::verbs::ListUnloggedTables;
 use std::time::Duration;
 
 /// How long to wait for the primary. A server that hangs accepts a login and then does not answer.
-pub const ANSWERS: Duration = Duration::from_secs(5);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The unlogged tables with rows on the primary.
 pub async fn find(app: &App, topology: &Topology) -> Result<Vec<UnloggedTable>> {
     let verb = ListUnloggedTables { plan: topology.primary_plan()? };
     let timed_out = |_| Err(Error::timed_out("the primary does not answer"));
-    tokio::time::timeout(ANSWERS, app.agent.call(&verb)).await.unwrap_or_else(timed_out)
+    tokio::time::timeout(REPLY_TIMEOUT, app.agent.call(&verb)).await.unwrap_or_else(timed_out)
 }
 
 /// A sentence about the tables that are empty after a promotion, or may be.
@@ -24,9 +24,9 @@ pub async fn warning(app: &App, topology: &Topology) -> Result<Option<String>> {
     match find(app, topology).await {
         Ok(tables) => Ok(damage::emptied(&tables)),
         Err(e) => {
-            let volatile = engines::facts(app, &topology.cluster.engine)
+            let volatile = engines::properties(app, &topology.cluster.engine)
                 .await?
-                .and_then(|facts| facts.volatile_tables);
+                .and_then(|properties| properties.volatile_tables);
             Ok(volatile.map(|tables| format!("if the primary has {tables}, they are empty afterwards; that could not be checked: {e}")))
         }
     }

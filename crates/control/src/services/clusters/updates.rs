@@ -22,7 +22,7 @@ pub fn pending<'a>(
 ) -> AwaitingUpdates {
     let engine = description.engines.iter().find(|engine| engine.name == cluster.engine);
     let is_managed = !cluster.setup.attached && cluster.desired_state != DesiredState::Deleted;
-    let Some((engine, facts)) =
+    let Some((engine, properties)) =
         engine.zip(description.engine_properties.get(&cluster.engine)).filter(|_| is_managed)
     else {
         return AwaitingUpdates::default();
@@ -38,5 +38,5 @@ pub fn pending<'a>(
     for needed in known.iter().filter(is_needed) {
         builds.extend(known.iter().filter(|build| build.name == needed.name).cloned());
     }
-    updates::pending(cluster, &nodes, engine, facts, &builds)
+    updates::pending(cluster, &nodes, engine, properties, &builds)
 }

@@ -1,4 +1,7 @@
 //! The builds of engines that hosts have, and the offer to install those that they lack.
+//!
+//! A *build* is a release of an engine that Mainstay downloads and installs itself. A *pinned*
+//! version names its builds by their IDs.
 
 use crate::{App, plan, services::hosts};
 use mainstay_model::{
@@ -11,21 +14,25 @@ use mainstay_rpc::verbs::ListBuilds;
 use mainstay_store as store;
 
 /// Returns the builds that the first host knows.
-pub async fn known(app: &App) -> Result<Vec<EngineBuild>> {
+pub async fn list_known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.call(&ListBuilds {}).await
 }
 
 /// The pinned version that the cluster gets by a patch, if a newer build is known.
 /// `cluster upgrade` takes it as `--to`.
-pub async fn newest(app: &App, cluster: &Cluster) -> Result<Option<String>> {
+pub async fn newest_patch_version(app: &App, cluster: &Cluster) -> Result<Option<String>> {
     if !build::is_pinned(&cluster.version) {
         return Ok(None);
     }
-    Ok(plan::hosts::build_updates::newest(&known(app).await?, &cluster.engine, &cluster.version))
+    Ok(plan::hosts::build_updates::newest(
+        &list_known(app).await?,
+        &cluster.engine,
+        &cluster.version,
+    ))
 }
 
 /// The clusters, upgrades and backups that need the build, as an error names them.
-pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
+pub async fn describe_dependents(app: &App, id: &str) -> Result<Vec<String>> {
     let mut conn = app.store.read().await?;
     let uses = |version: &String| build::build_ids(version).contains(&id);
     let describe_use = |Cluster { name, version, setup, .. }: &Cluster| match () {
@@ -59,7 +66,7 @@ pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
 }
 
 /// Adds to the refusal an offer to install these builds on these hosts.
-pub fn offer(refusal: Error, builds: Vec<EngineBuild>, hosts: Vec<String>) -> Error {
+pub fn with_install_offer(refusal: Error, builds: Vec<EngineBuild>, hosts: Vec<String>) -> Error {
     let offer = InstallOffer { builds, hosts };
     let download = Some(offer.download_bytes())
         .filter(|bytes| *bytes > 0)
@@ -70,19 +77,24 @@ pub fn offer(refusal: Error, builds: Vec<EngineBuild>, hosts: Vec<String>) -> Er
 }
 
 /// An error unless the first host and these hosts have the builds of the version.
-pub async fn require(app: &App, version: &str, on: &[Option<HostId>]) -> Result<()> {
+pub async fn require_installed(
+    app: &App,
+    version: &str,
+    node_hosts: &[Option<HostId>],
+) -> Result<()> {
     let ids = build::build_ids(version);
     if ids.is_empty() {
         return Ok(());
     }
-    let needed: Vec<EngineBuild> =
-        known(app).await?.into_iter().filter(|build| ids.contains(&build.id.as_str())).collect();
-    let mut lacking = vec![];
-    for host in hosts::all(app)
+    let needed: Vec<EngineBuild> = list_known(app)
         .await?
         .into_iter()
-        .filter(|host| host.id_unless_first().is_some() && on.contains(&host.id_unless_first()))
-    {
+        .filter(|build| ids.contains(&build.id.as_str()))
+        .collect();
+    let mut lacking = vec![];
+    for host in hosts::all(app).await?.into_iter().filter(|host| {
+        host.id_unless_first().is_some() && node_hosts.contains(&host.id_unless_first())
+    }) {
         let on_host = app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await?;
         if !needed
             .iter()
@@ -100,7 +112,7 @@ pub async fn require(app: &App, version: &str, on: &[Option<HostId>]) -> Result<
                 ErrorCode::EngineNotInstalled,
                 format!("{} is not installed{location}", build.label()),
             );
-            Err(offer(refusal, needed, lacking))
+            Err(with_install_offer(refusal, needed, lacking))
         }
     }
 }

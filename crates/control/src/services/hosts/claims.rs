@@ -1,5 +1,8 @@
 //! Reads and stores this control plane's claim to lead, and fetches the claims that hosts and
 //! storages have.
+//!
+//! A *claim* is a fencing token: hosts and storages remember the highest one that they have seen,
+//! and refuse a control plane with a lower one.
 
 use crate::{App, app::agents::HostEntry, services::storages};
 use futures::{FutureExt, future::join_all};
@@ -16,7 +19,7 @@ use sqlx::AnyConnection;
 use std::{net::IpAddr, time::Duration};
 use tokio::time::timeout;
 
-const RECORD: &str = "claim";
+const CLAIM_KEY: &str = "claim";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,14 +34,14 @@ pub(crate) struct Record {
 
 /// Reads the stored claim. It is `None` in a database that only earlier versions have used.
 pub(crate) async fn read(conn: &mut AnyConnection) -> Result<Option<Record>> {
-    store::kv::get(conn, RECORD)
+    store::kv::get(conn, CLAIM_KEY)
         .await?
         .map(|text| serde_json::from_str(&text).map_err(Error::internal))
         .transpose()
 }
 
 pub(crate) async fn write(conn: &mut AnyConnection, record: &Record) -> Result<()> {
-    store::kv::put(conn, RECORD, &serde_json::to_string(record).map_err(Error::internal)?).await
+    store::kv::put(conn, CLAIM_KEY, &serde_json::to_string(record).map_err(Error::internal)?).await
 }
 
 /// Makes all later calls of hosts and uses of storages carry this claim.
@@ -61,14 +64,14 @@ async fn all_storages(app: &App) -> Result<Vec<StorageSpec>> {
     let rows = app.all_storages().await?;
     let mut specs = vec![];
     for row in &rows {
-        specs.extend(storages::spec(&app.store, row).await.ok());
+        specs.extend(storages::spec_with_credentials(&app.store, row).await.ok());
     }
     Ok(specs)
 }
 
 /// Returns the host's claim and the host's name for messages. `None` if the host does not answer,
 /// or is too old to know claims.
-pub(crate) async fn ask_host(entry: &HostEntry) -> Option<(LeadershipClaim, String)> {
+pub(crate) async fn fetch_host_claim(entry: &HostEntry) -> Option<(LeadershipClaim, String)> {
     Some((entry.agent.call(&ShowClaim {}).await.ok()?, format!("host {}", entry.host.name)))
 }
 
@@ -79,7 +82,7 @@ pub(crate) async fn find_highest(
 ) -> Result<Option<(LeadershipClaim, String)>> {
     let hosts = app.agent.joined_hosts();
     let specs = all_storages(app).await?;
-    let mut calls: Vec<_> = hosts.iter().map(|entry| ask_host(entry).boxed()).collect();
+    let mut calls: Vec<_> = hosts.iter().map(|entry| fetch_host_claim(entry).boxed()).collect();
     for spec in &specs {
         let call = async move {
             Some((

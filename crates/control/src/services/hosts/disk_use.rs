@@ -11,7 +11,7 @@ const MAX_OPERATIONS: usize = 1000;
 
 /// Returns who still needs the log of each node of these clusters on this host. Nodes that are
 /// being created or replaced are left out.
-pub(crate) async fn readers(
+pub(crate) async fn wal_consumers_on_host(
     app: &App,
     clusters: &[&Topology],
     host: Option<&HostId>,
@@ -29,9 +29,12 @@ pub(crate) async fn readers(
             .filter(|node| node.host.as_ref() == host && node.phase.is_none())
             .collect();
         if !nodes_on_host.is_empty() {
-            let readers =
-                of_cluster(app, topology, busy_clusters.contains(topology.cluster.id.as_str()))
-                    .await?;
+            let readers = readers_of_cluster(
+                app,
+                topology,
+                busy_clusters.contains(topology.cluster.id.as_str()),
+            )
+            .await?;
             consumers.extend(nodes_on_host.into_iter().map(|node| NodeWalConsumers {
                 node: node.id.clone(),
                 readers: readers.of_node(&node.id),
@@ -41,7 +44,11 @@ pub(crate) async fn readers(
     Ok(consumers)
 }
 
-async fn of_cluster(app: &App, topology: &Topology, has_operation: bool) -> Result<ClusterReaders> {
+async fn readers_of_cluster(
+    app: &App,
+    topology: &Topology,
+    has_operation: bool,
+) -> Result<ClusterReaders> {
     let mut archive = None;
     if topology.cluster.pitr.is_some() {
         let known = app.wal_archive_state(&topology.cluster.id).await?;

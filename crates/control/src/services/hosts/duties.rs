@@ -15,7 +15,7 @@ use std::{net::IpAddr, time::Duration};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether a machine stays for its member of etcd.
+/// Whether a host has to stay because failover needs its member of etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Votes {
     /// The user has not seen which hosts go, so failover of other clusters must not end.
@@ -25,7 +25,7 @@ pub enum Votes {
 }
 
 /// Returns the duties that the host would still have once the nodes in `leaving` are gone.
-pub(crate) async fn duties(
+pub(crate) async fn remaining_duties(
     app: &App,
     host: &Host,
     leaving: &[NodeId],
@@ -36,7 +36,7 @@ pub(crate) async fn duties(
     nodes.retain(|node| {
         !leaving.contains(&node.id) && clusters.iter().any(|cluster| cluster.id == node.cluster)
     });
-    let is_member = leaders::stored(app).await?.coordination.etcd.contains(&host.id);
+    let is_member = leaders::load_state(app).await?.coordination.etcd.contains(&host.id);
     let needs_etcd = |cluster: &Cluster| {
         !cluster.has_own_failover()
             && spans_hosts(nodes.iter().filter(|node| node.cluster == cluster.id))
@@ -45,7 +45,7 @@ pub(crate) async fn duties(
     let other_nodes = nodes.iter().filter(|node| node.host == host.id_unless_first()).count();
     // A standby may have been the first host, and have storages in its directories.
     let is_standby = host.standby;
-    let storages = storages_at(app, &[host.address, host.listen_address]).await?;
+    let storages = storage_duties_at(app, &[host.address, host.listen_address]).await?;
     Ok(Duties {
         is_first_host: host.member.is_none(),
         is_standby,
@@ -57,7 +57,7 @@ pub(crate) async fn duties(
 
 /// Looks for a storage of any project that is reached at one of these addresses. Storages in
 /// directories are on the first host.
-pub(crate) async fn storages_at(app: &App, addresses: &[Option<IpAddr>]) -> Result<Duties> {
+pub(crate) async fn storage_duties_at(app: &App, addresses: &[Option<IpAddr>]) -> Result<Duties> {
     let mut duties = Duties::default();
     let storages = app.all_storages().await?;
     for storage in storages {

@@ -44,34 +44,35 @@ pub async fn choose(
     mode: ClusterMode,
     install: bool,
 ) -> Result<(EngineEntry, String)> {
-    let entry = with_mode(app, name, mode).await?;
+    let entry = get_supporting_mode(app, name, mode).await?;
     let wanted = VersionRequirement::parse(version.unwrap_or_default());
     let choice = plan::hosts::builds::for_new(&entry, &wanted);
     if choice.is_none()
-        && let Some(oldest) = facts(app, &entry.name).await?.and_then(|facts| facts.oldest_version)
+        && let Some(oldest) =
+            properties(app, &entry.name).await?.and_then(|properties| properties.oldest_version)
         && !wanted.matches_version(&oldest)
         && compare_versions(&wanted.version, &oldest).is_lt()
     {
-        let sentence = format!(
+        let message = format!(
             "{} {} is not supported; choose version {oldest} or later",
             entry.title,
             sanitize(&wanted.version)
         );
-        return Err(Error::invalid("version", sentence));
+        return Err(Error::invalid("version", message));
     }
     let version = match choice {
         Some(choice) if install => choice.version(),
-        choice => installed(&entry, version, choice)?,
+        choice => require_installed_version(&entry, version, choice)?,
     };
     Ok((entry, version))
 }
 
-/// Like [`choose`], for a new cluster that gets data of the version `made_by`. The cluster needs
+/// Like [`choose`], for a new cluster that gets data of the version `data_version`. The cluster needs
 /// the same builds if they are available, unless the user asks to `use_installed` ones.
 pub async fn choose_for_data(
     app: &App,
     name: &str,
-    made_by: &str,
+    data_version: &str,
     mode: ClusterMode,
     use_installed: bool,
 ) -> Result<(EngineEntry, String)> {
@@ -83,36 +84,52 @@ pub async fn choose_for_data(
         );
         return Err(Error::conflict(ErrorCode::Attached, why));
     }
-    let entry = with_mode(app, name, mode).await?;
+    let entry = get_supporting_mode(app, name, mode).await?;
     if !use_installed {
-        builds::require(app, made_by, &[]).await?;
+        builds::require_installed(app, data_version, &[]).await?;
     }
-    let is_pinned = facts(app, name).await?.is_some_and(|facts| facts.needs_exact_version);
-    let shown =
-        if is_pinned { Some(build::plain_version(made_by)) } else { made_by.split('.').next() };
-    let version =
-        installed(&entry, shown, plan::hosts::builds::for_data(&entry, made_by, is_pinned))?;
+    let is_pinned =
+        properties(app, name).await?.is_some_and(|properties| properties.needs_exact_version);
+    let required_version = if is_pinned {
+        Some(build::plain_version(data_version))
+    } else {
+        data_version.split('.').next()
+    };
+    let version = require_installed_version(
+        &entry,
+        required_version,
+        plan::hosts::builds::for_data(&entry, data_version, is_pinned),
+    )?;
     if let lost @ [_, ..] =
-        plan::hosts::builds::lost_extensions(&entry, made_by, &version).as_slice()
+        plan::hosts::builds::lost_extensions(&entry, data_version, &version).as_slice()
     {
-        let sentence = format!(
+        let message = format!(
             "the backup may need {}, which the installed build lacks; let Mainstay install the backup's build",
             lost.join(", ")
         );
-        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, message));
     }
     Ok((entry, version))
 }
 
 /// Finds the engine, and checks that it supports this mode.
-pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Result<EngineEntry> {
+pub(crate) async fn get_supporting_mode(
+    app: &App,
+    name: &str,
+    mode: ClusterMode,
+) -> Result<EngineEntry> {
     let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e))?;
     let supports = |wanted: &str| entry.capabilities.iter().any(|capability| capability == wanted);
     if mode == ClusterMode::Sharded && !supports("shards") {
         return Err(Error::invalid("shards", format!("{} has no shards in Mainstay", entry.title)));
     }
     if mode != ClusterMode::Sharded && !entry.modes.contains(&mode.into()) {
-        let modes: Vec<&str> = entry.modes.iter().filter_map(|mode| mode.known()).map(|m| m.label(supports("quorum"))).collect();
+        let modes: Vec<&str> = entry
+            .modes
+            .iter()
+            .filter_map(|mode| mode.known())
+            .map(|m| m.label(supports("quorum")))
+            .collect();
         let shards = if supports("shards") { "; for its cluster mode, use --shards" } else { "" };
         return Err(Error::invalid(
             "mode",
@@ -124,7 +141,7 @@ pub(crate) async fn with_mode(app: &App, name: &str, mode: ClusterMode) -> Resul
 
 /// Returns the chosen version if it is installed. Otherwise the error says how to get the `wanted`
 /// one.
-fn installed(
+fn require_installed_version(
     entry: &EngineEntry,
     wanted: Option<&str>,
     choice: Option<VersionChoice>,
@@ -145,7 +162,9 @@ fn installed(
     };
     match choice {
         Some(VersionChoice::Installed(version)) => Ok(version),
-        Some(VersionChoice::Missing(build)) => Err(builds::offer(refusal, vec![build], vec![])),
+        Some(VersionChoice::Missing(build)) => {
+            Err(builds::with_install_offer(refusal, vec![build], vec![]))
+        }
         None if !entry.builds.is_empty() => {
             let wanted = sanitize(wanted.unwrap_or_default());
             Err(refusal.with_hint(format!(
@@ -166,37 +185,39 @@ pub async fn needs_quorum(app: &App, engine: &str) -> Result<bool> {
         .await?
         .engine_properties
         .get(engine)
-        .is_some_and(|facts| facts.needs_quorum))
+        .is_some_and(|properties| properties.needs_quorum))
 }
 
-pub async fn facts(app: &App, engine: &str) -> Result<Option<EngineProperties>> {
+pub async fn properties(app: &App, engine: &str) -> Result<Option<EngineProperties>> {
     Ok(app.first_host_description().await?.engine_properties.remove(engine))
 }
 
 /// The name of the setting that holds the engine's public URL, if it has one.
 pub async fn public_url_setting(app: &App, engine: &str) -> Result<Option<String>> {
-    Ok(facts(app, engine).await?.and_then(|facts| facts.public_url_setting))
+    Ok(properties(app, engine).await?.and_then(|properties| properties.public_url_setting))
 }
 
-pub async fn clients(app: &App, engine: &str) -> Result<ClientRouting> {
-    Ok(facts(app, engine).await?.map(|facts| facts.clients).unwrap_or_default())
+pub async fn client_routing(app: &App, engine: &str) -> Result<ClientRouting> {
+    Ok(properties(app, engine).await?.map(|properties| properties.clients).unwrap_or_default())
 }
 
 /// Whether the cluster's nodes, if it has several, need more of each other than their port for
 /// clients.
-pub fn has_peers(cluster: &Cluster, facts: &EngineProperties) -> bool {
-    cluster.has_own_failover() || facts.needs_quorum || facts.clients != ClientRouting::ByRole
+pub fn has_peers(cluster: &Cluster, properties: &EngineProperties) -> bool {
+    cluster.has_own_failover()
+        || properties.needs_quorum
+        || properties.clients != ClientRouting::ByRole
 }
 
 /// Whether all nodes of the cluster have to be on one host.
-pub async fn stays_together(app: &App, cluster: &Cluster) -> Result<bool> {
-    Ok(facts(app, &cluster.engine)
+pub async fn needs_single_host(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(properties(app, &cluster.engine)
         .await?
-        .is_some_and(|facts| has_peers(cluster, &facts) && !facts.has_peer_ports))
+        .is_some_and(|properties| has_peers(cluster, &properties) && !properties.has_peer_ports))
 }
 
 /// An error for the backup of an attached cluster, which Mainstay cannot start.
-pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
+pub async fn require_managed_engine(app: &App, backup: &Backup) -> Result<()> {
     match app
         .first_host_description()
         .await?
@@ -234,15 +255,15 @@ pub(crate) async fn choose_build(
     version: Option<&str>,
     mode: ClusterMode,
 ) -> Result<String> {
-    let mut entry = with_mode(app, name, mode).await?;
+    let mut entry = get_supporting_mode(app, name, mode).await?;
     entry.versions.retain(|version| build::is_pinned(version));
-    let has = if entry.builds.is_empty() {
+    let available_builds = if entry.builds.is_empty() {
         "has none".into()
     } else {
         format!("has {}", build::describe_builds(&entry.builds))
     };
     let why = format!(
-        "new machines need a build of {} that Mainstay installs, and it {has}",
+        "new machines need a build of {} that Mainstay installs, and it {available_builds}",
         entry.title
     );
     let choice = plan::hosts::builds::for_new(

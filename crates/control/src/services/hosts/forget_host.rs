@@ -10,8 +10,8 @@ use mainstay_store as store;
 /// No certificate of a host lasts longer.
 const CERTIFICATE_DAYS: i64 = 91;
 
-/// Removes the host's row. Its nodes become nodes without data on `replacement`, or else on the
-/// first host.
+/// Removes the host's row. Fails if the host has nodes, unless `may_have_nodes`. Those become nodes
+/// without data on `replacement`, or else on the first host.
 pub(crate) async fn forget(
     app: &App,
     host: &Host,
@@ -54,7 +54,7 @@ pub(crate) async fn forget(
         )
         .await?;
     }
-    let note = |stored: &mut leaders::StoredFailover| {
+    let record_removal = |stored: &mut leaders::StoredFailover| {
         stored.hostless_nodes.extend(hostless);
         stored.removed.retain(|_, until| *until > app.now());
         stored.removed.extend(
@@ -63,7 +63,7 @@ pub(crate) async fn forget(
                 .map(|member| (member.public_key.clone(), app.now().plus_days(CERTIFICATE_DAYS))),
         );
     };
-    leaders::change_in(&mut tx, note).await?;
+    leaders::change_in(&mut tx, record_removal).await?;
     store::hosts::delete(&mut tx, &host.id).await?;
     store::commit(tx).await?;
     app.agent.remove_host(&host.id);

@@ -1,6 +1,9 @@
 //! Builds that no catalogue has: those that a search found in the channel, and those that came with
 //! a backup. They are kept in the store, which a standby and Mainstay's own backups have too, and
 //! the first host's agent has a copy.
+//!
+//! A *build* is an installable release of an engine, and the *channel* is the package repository
+//! that it comes from.
 
 use crate::{App, services::hosts::builds};
 use mainstay_model::{Error, Result, backup::BackupMetadata, build::Build};
@@ -37,7 +40,7 @@ pub(crate) async fn change(tx: &mut Tx, added: Vec<Build>, removed: &[String]) -
 pub(crate) async fn share(app: &App) -> Result<()> {
     let _lock = app.share_builds_lock.lock().await;
     let from_backups = app.agent.call(&ShareBuilds { found: all(app).await? }).await?;
-    let known = builds::known(app).await?;
+    let known = builds::list_known(app).await?;
     *app.known_builds.lock() = known;
     if from_backups.is_empty() {
         return Ok(());
@@ -49,15 +52,15 @@ pub(crate) async fn share(app: &App) -> Result<()> {
 
 /// Looks the backup's unknown builds up in the channel, so that they can be offered for install.
 /// Nothing is stored.
-pub async fn learn_from_backup(app: &App, facts: &BackupMetadata) -> Result<()> {
-    if facts.packages.is_empty() {
+pub async fn learn_from_backup(app: &App, metadata: &BackupMetadata) -> Result<()> {
+    if metadata.packages.is_empty() {
         return Ok(());
     }
-    let known = builds::known(app).await?;
+    let known = builds::list_known(app).await?;
     let is_unknown =
-        |id: &String| facts.builds.contains(id) && known.iter().all(|build| build.id != *id);
+        |id: &String| metadata.builds.contains(id) && known.iter().all(|build| build.id != *id);
     for (id, packages) in
-        facts.packages.iter().filter(|(id, _)| is_unknown(id)).take(MAX_PER_BACKUP)
+        metadata.packages.iter().filter(|(id, _)| is_unknown(id)).take(MAX_PER_BACKUP)
     {
         let resolved =
             app.agent.call(&ResolveBuild { id: id.clone(), packages: packages.clone() }).await;

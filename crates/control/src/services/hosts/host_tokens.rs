@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, net::IpAddr};
 
-const TOKENS: &str = "host_tokens";
-const TOKEN_SECONDS: i64 = 15 * 60;
+const TOKENS_KEY: &str = "host_tokens";
+const TOKEN_LIFETIME_SECONDS: i64 = 15 * 60;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredHostToken {
@@ -57,9 +57,9 @@ pub(crate) async fn issue(
         fingerprint: app.agent.network()?.ca_fingerprint()?,
         secret: app::new_password(),
     };
-    let until = app.now().plus_seconds(TOKEN_SECONDS);
+    let until = app.now().plus_seconds(TOKEN_LIFETIME_SECONDS);
     let mut tx = app.store.begin_write().await?;
-    let mut all = tokens(&mut tx, app.now()).await?;
+    let mut all = load_unexpired(&mut tx, app.now()).await?;
     all.push(StoredHostToken {
         hash: hash(&token.secret),
         until,
@@ -69,7 +69,7 @@ pub(crate) async fn issue(
         used_by: None,
         host,
     });
-    keep(&mut tx, &all).await?;
+    save_all(&mut tx, &all).await?;
     store::commit(tx).await.map(|()| Invitation { token, address, until })
 }
 
@@ -78,8 +78,8 @@ pub(crate) fn hash(secret: &Secret) -> String {
 }
 
 /// Returns the stored tokens that have not expired.
-pub(crate) async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<StoredHostToken>> {
-    let text = store::kv::get(tx, TOKENS).await?;
+pub(crate) async fn load_unexpired(tx: &mut Tx, now: Time) -> Result<Vec<StoredHostToken>> {
+    let text = store::kv::get(tx, TOKENS_KEY).await?;
     let all: Vec<StoredHostToken> = text
         .map(|text| serde_json::from_str(&text))
         .transpose()
@@ -88,6 +88,6 @@ pub(crate) async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<StoredHostToken
     Ok(all.into_iter().filter(|token| now < token.until).collect())
 }
 
-pub(crate) async fn keep(tx: &mut Tx, all: &[StoredHostToken]) -> Result<()> {
-    store::kv::put(tx, TOKENS, &serde_json::to_string(all).map_err(Error::internal)?).await
+pub(crate) async fn save_all(tx: &mut Tx, all: &[StoredHostToken]) -> Result<()> {
+    store::kv::put(tx, TOKENS_KEY, &serde_json::to_string(all).map_err(Error::internal)?).await
 }

@@ -1,4 +1,7 @@
 //! Finds out which hosts can take a cluster's new nodes, for [`crate::plan::hosts::placement`].
+//!
+//! A host of `None` is the first (control-plane) host. A candidate's `unfit` is the reason why it
+//! can take no node, and a *hostless* node is one whose host was removed.
 
 use crate::{
     App,
@@ -22,11 +25,13 @@ use mainstay_rpc::verbs::{CheckEngine, MeasureNodes};
 use mainstay_store as store;
 use std::collections::BTreeSet;
 
+/// The capacity of a host whose memory is not checked.
+const UNLIMITED_NODES: usize = usize::MAX;
 /// Hosts of an earlier protocol carry only a node's port for clients.
-const KNOWS_PEER_PORTS: u32 = 2;
+const PEER_PORTS_PROTOCOL: u32 = 2;
 /// Hosts of an earlier protocol ignore the limits, old passwords and second logins of database
 /// users.
-pub(crate) const KNOWS_USER_OPTIONS: u32 = 4;
+pub(crate) const USER_OPTIONS_PROTOCOL: u32 = 4;
 
 /// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is
 /// not chosen.
@@ -38,17 +43,17 @@ pub(crate) async fn choose(
     leaving: Option<&Node>,
 ) -> Result<Placement> {
     let shard = leaving.and_then(|node| cluster.shard_of(&node.id));
-    choose_without(app, cluster, (count, shard), named, leaving, &BTreeSet::new()).await
+    choose_ignoring_hostless(app, cluster, (count, shard), named, leaving, &BTreeSet::new()).await
 }
 
 /// A host for one more node of the shard.
-pub(crate) async fn choose_in(
+pub(crate) async fn choose_for_shard(
     app: &App,
     cluster: &Cluster,
     shard: Option<&Shard>,
     named: &[String],
 ) -> Result<Placement> {
-    choose_without(app, cluster, (1, shard), named, None, &BTreeSet::new()).await
+    choose_ignoring_hostless(app, cluster, (1, shard), named, None, &BTreeSet::new()).await
 }
 
 /// Hosts for new shards with so many nodes each.
@@ -84,19 +89,20 @@ pub(crate) async fn name_if_free(
 }
 
 /// An error unless the host can take a node of the cluster.
-pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
+pub(crate) async fn require_suitable_host(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
     let refusal = |why| {
         Error::conflict(
             ErrorCode::NoHost,
             format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name),
         )
     };
-    count_fitting_nodes(app, host, cluster, 0).await.map(drop).map_err(refusal)
+    let planned_bytes = 0;
+    count_fitting_nodes(app, host, cluster, planned_bytes).await.map(drop).map_err(refusal)
 }
 
 /// Fails if the only host is too small for this plan. With a single host no placement runs, so
 /// nothing else checks that.
-pub(crate) async fn refuse_too_large(app: &App, size: &SizePlan) -> Result<()> {
+pub(crate) async fn validate_plan_size(app: &App, size: &SizePlan) -> Result<()> {
     match sizes::lacks(size, &app.first_host_description().await?.host)
         .filter(|_| app.agent.is_single_host())
     {
@@ -112,7 +118,7 @@ pub(crate) async fn place_hostless(
     topology: &Topology,
     wanted: impl Fn(&Node) -> bool,
 ) -> Result<()> {
-    let mut hostless = leaders::stored(app).await?.hostless_nodes.clone();
+    let mut hostless = leaders::load_state(app).await?.hostless_nodes.clone();
     let fenced = topology.nodes.iter().filter(|node| node.is_fenced());
     let nodes: Vec<&Node> = topology
         .primary_first()
@@ -125,7 +131,7 @@ pub(crate) async fn place_hostless(
     for node in &nodes {
         // A node that already has data on its recorded host stays there.
         let host = match app.observed(&node.id).missing {
-            true => choose_without(
+            true => choose_ignoring_hostless(
                 app,
                 &topology.cluster,
                 (1, topology.cluster.shard_of(&node.id)),
@@ -151,7 +157,7 @@ pub(crate) async fn place_hostless(
 
 /// Chooses hosts for `count` nodes, ignoring the nodes in `hostless`. With a shard, only that
 /// shard's nodes are spread over different hosts.
-async fn choose_without(
+async fn choose_ignoring_hostless(
     app: &App,
     cluster: &Cluster,
     (count, shard): (usize, Option<&Shard>),
@@ -172,7 +178,7 @@ async fn choose_without(
     };
     let beside: Vec<Option<HostId>> =
         cluster_nodes.into_iter().filter(stays).map(|n| n.host).collect();
-    let together = engines::stays_together(app, cluster).await?;
+    let together = engines::needs_single_host(app, cluster).await?;
     placement::place(&candidates, &PlacementRequest { count, beside: &beside, named, together })
 }
 
@@ -212,17 +218,16 @@ async fn load_candidates(
     }
     let mut candidates = join_all(assessments).await;
     nodes.retain(|node| node.cluster == cluster.id);
-    if engines::facts(app, &cluster.engine)
-        .await?
-        .is_some_and(|facts| facts.has_peer_ports && engines::has_peers(cluster, &facts))
-    {
+    if engines::properties(app, &cluster.engine).await?.is_some_and(|properties| {
+        properties.has_peer_ports && engines::has_peers(cluster, &properties)
+    }) {
         nodes.iter().try_for_each(|node| {
-            app.agent.require_protocol(node.host.as_ref(), KNOWS_PEER_PORTS)
+            app.agent.require_protocol(node.host.as_ref(), PEER_PORTS_PROTOCOL)
         })?;
         for candidate in &mut candidates {
             candidate.unfit = candidate.unfit.take().or(app
                 .agent
-                .require_protocol(candidate.key.as_ref(), KNOWS_PEER_PORTS)
+                .require_protocol(candidate.key.as_ref(), PEER_PORTS_PROTOCOL)
                 .err()
                 .map(|e| e.message));
         }
@@ -234,7 +239,7 @@ async fn load_candidates(
         for candidate in &mut candidates {
             candidate.unfit = candidate.unfit.take().or(app
                 .agent
-                .require_protocol(candidate.key.as_ref(), KNOWS_USER_OPTIONS)
+                .require_protocol(candidate.key.as_ref(), USER_OPTIONS_PROTOCOL)
                 .err()
                 .map(|e| e.message));
         }
@@ -242,7 +247,7 @@ async fn load_candidates(
     // Only the first node of a masked copy runs the script.
     if cluster.is_masked() && nodes.is_empty() {
         for candidate in &mut candidates {
-            let outdated = masking::require_host(app, candidate.key.as_ref()).err();
+            let outdated = masking::require_masking_support(app, candidate.key.as_ref()).err();
             candidate.unfit = candidate.unfit.take().or(outdated.map(|e| e.message));
         }
     }
@@ -259,7 +264,7 @@ async fn assess_host(
 ) -> PlacementHost {
     // With a single host, the request has already made these checks.
     let fit = if app.agent.is_single_host() {
-        Ok(usize::MAX)
+        Ok(UNLIMITED_NODES)
     } else {
         count_fitting_nodes(app, host, cluster, planned_bytes).await
     };
@@ -300,17 +305,17 @@ async fn count_fitting_nodes(
         .call(&CheckEngine { engine: cluster.engine.clone(), version: cluster.version.clone() })
         .await
         .map_err(|e| e.message)?;
-    let Some(plan) = &cluster.setup.plan else { return Ok(usize::MAX) };
-    let facts = agent
+    let Some(plan) = &cluster.setup.plan else { return Ok(UNLIMITED_NODES) };
+    let resources = agent
         .call(&MeasureNodes { nodes: vec![], with_traffic: false })
         .await
         .map_err(|e| e.message)?
         .host
         .ok_or("its memory is unknown")?;
-    match sizes::lacks(plan, &facts) {
+    match sizes::lacks(plan, &resources) {
         Some(why) => Err(format!("the plan {} {why}", plan.name)),
         None => {
-            Ok((facts.memory_bytes.saturating_sub(planned_bytes) / plan.memory_bytes.max(1))
+            Ok((resources.memory_bytes.saturating_sub(planned_bytes) / plan.memory_bytes.max(1))
                 as usize)
         }
     }

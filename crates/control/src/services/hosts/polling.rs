@@ -28,7 +28,7 @@ pub(crate) async fn routes(app: &App, host: Option<HostId>) -> Result<Arc<Polled
 }
 
 /// Updates the cached leader records with those that the host has seen.
-pub(crate) async fn update_keys(app: &App, host: &Host) -> Result<()> {
+pub(crate) async fn update_leader_records(app: &App, host: &Host) -> Result<()> {
     let key = host.id_unless_first();
     let agent = app.agent.on(key.as_ref());
     let changed = match agent.call(&PollLeaders { digest: app.failover.digest(&host.id) }).await {

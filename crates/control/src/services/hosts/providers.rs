@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The value of the label on everything that this installation creates. It is stored with the first
 /// provider.
-pub(crate) const INSTALLATION: &str = "installation_label";
+pub(crate) const INSTALLATION_LABEL_KEY: &str = "installation_label";
 
 pub async fn all(app: &App) -> Result<Vec<ProviderAccount>> {
     store::providers::all(&mut *app.store.read().await?).await
@@ -49,7 +49,7 @@ pub(crate) async fn open_with(
     account: ProviderAccount,
     secret: Secret,
 ) -> Result<Arc<dyn Provider>> {
-    let installation = app.stored_value(INSTALLATION).await?.unwrap_or_else(new_label);
+    let installation = app.stored_value(INSTALLATION_LABEL_KEY).await?.unwrap_or_else(new_label);
     let is_saved = all(app).await?.iter().any(|saved| saved.id == account.id);
     app.providers.open(&ProviderSpec {
         account,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// Records that the host is shutting down. That holds for `seconds`, and then for as long as the
 /// host does not answer.
-pub(crate) fn note(app: &App, host: Option<HostId>, seconds: i64) {
+pub(crate) fn record_announcement(app: &App, host: Option<HostId>, seconds: i64) {
     let since = app.now();
     app.shutdowns
         .0
@@ -35,7 +35,7 @@ pub(crate) fn is_under_way(app: &App, host: &Option<HostId>) -> bool {
 }
 
 /// The cluster's nodes on hosts that are shutting down.
-pub(crate) fn leaving(app: &App, topology: &Topology) -> BTreeSet<NodeId> {
+pub(crate) fn nodes_shutting_down(app: &App, topology: &Topology) -> BTreeSet<NodeId> {
     topology
         .nodes
         .iter()
@@ -44,13 +44,13 @@ pub(crate) fn leaving(app: &App, topology: &Topology) -> BTreeSet<NodeId> {
         .collect()
 }
 
-pub(crate) fn refuse_promotion(app: &App, node: &Node) -> Result<()> {
+pub(crate) fn require_host_not_shutting_down(app: &App, node: &Node) -> Result<()> {
     if !is_under_way(app, &node.host) {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "{} cannot be promoted: its host is shutting down; wait until the host is back",
         node.name
     );
-    Err(Error::conflict(ErrorCode::CandidateUnhealthy, sentence))
+    Err(Error::conflict(ErrorCode::CandidateUnhealthy, message))
 }

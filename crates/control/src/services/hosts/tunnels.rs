@@ -1,4 +1,8 @@
 //! Tells the gateways how to reach the nodes of other hosts.
+//!
+//! The *gateway* is the proxy on each host. Its *table* lists the tunnels that it opens and
+//! accepts. A cluster has *peers* if its nodes need more ports of each other than the one for
+//! clients.
 
 use crate::{
     App,
@@ -55,10 +59,12 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     let mut with_peers = BTreeMap::new();
     let mut with_extra_endpoint = BTreeSet::new();
     if all_hosts.len() > 1 {
-        let facts = app.first_host_description().await?.engine_properties;
+        let properties = app.first_host_description().await?.engine_properties;
         let cache = cached_clusters(app).await?;
         let clusters = cache.clusters().filter(|cluster| {
-            facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts))
+            properties
+                .get(&cluster.engine)
+                .is_some_and(|properties| engines::has_peers(cluster, properties))
         });
         with_peers.extend(clusters.map(|cluster| (cluster.id.clone(), cluster.engine.clone())));
         for cluster in cache.clusters().filter(|cluster| cluster.setup.extra_port.is_some()) {
@@ -67,8 +73,8 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
         }
         for (row, node) in unknown_nodes::list(app, &nodes).await? {
             if node.has_own_failover
-                || facts.get(&node.engine).is_some_and(|facts| {
-                    facts.needs_quorum || facts.clients != ClientRouting::ByRole
+                || properties.get(&node.engine).is_some_and(|properties| {
+                    properties.needs_quorum || properties.clients != ClientRouting::ByRole
                 })
             {
                 with_peers.insert(node.cluster, node.engine);

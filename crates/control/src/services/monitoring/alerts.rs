@@ -1,4 +1,8 @@
 //! Raises and clears alerts.
+//!
+//! A *condition* describes a problem that exists now, and its `sentence` is the text for users.
+//! Tasks compute all current conditions and *settle* them: new ones raise an alert, and alerts
+//! without a condition are cleared.
 
 use crate::{App, plan::monitoring::notices::Draft, services::monitoring::notices};
 use mainstay_model::{
@@ -129,7 +133,7 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -
     };
     notices::post(
         tx,
-        &notices::notice(&condition.project, draft, now),
+        &notices::build_notification(&condition.project, draft, now),
         NotifierId::parse(&condition.object).as_ref(),
     )
     .await
@@ -172,10 +176,10 @@ pub async fn settle(app: &App, kinds: &[AlertKind], current: &[AlertCondition]) 
     settle_where(app, |condition| kinds.contains(&condition.kind), current).await
 }
 
-/// Like [`settle`], for the alerts that `is_decided` selects.
+/// Like [`settle`], for the alerts that `is_in_scope` selects.
 pub async fn settle_where(
     app: &App,
-    is_decided: impl Fn(&AlertCondition) -> bool + Send + Sync,
+    is_in_scope: impl Fn(&AlertCondition) -> bool + Send + Sync,
     current: &[AlertCondition],
 ) -> Result<()> {
     let open = app.active_alerts().await?;
@@ -184,7 +188,7 @@ pub async fn settle_where(
     let current_keys: HashSet<_> = current.iter().map(key).collect();
     let is_unchanged = |c: &AlertCondition| active.get(&key(c)) == Some(&c);
     let has_ended =
-        |a: &&Alert| is_decided(&a.condition) && !current_keys.contains(&key(&a.condition));
+        |a: &&Alert| is_in_scope(&a.condition) && !current_keys.contains(&key(&a.condition));
     let to_raise: Vec<_> = current.iter().filter(|c| !is_unchanged(c)).collect();
     let to_clear: Vec<_> = open.iter().filter(has_ended).collect();
     if to_raise.is_empty() && to_clear.is_empty() {

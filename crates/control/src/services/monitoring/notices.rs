@@ -8,7 +8,7 @@ use mainstay_model::{
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, notifiers::NotifierRow};
 
-pub(crate) fn notice(project: &ProjectId, draft: Draft, at: Time) -> Notification {
+pub(crate) fn build_notification(project: &ProjectId, draft: Draft, at: Time) -> Notification {
     Notification {
         link: None,
         manual_link: None,

@@ -32,7 +32,7 @@ async fn ask_in_turn(app: &App, topology: &Topology, filter: &str) -> Result<Clu
         }
     }
     Err(failure.unwrap_or_else(|| {
-        let sentence = format!("no node of cluster {} is ready; try again", topology.cluster.name);
-        Error::unavailable(ErrorCode::NoServer, sentence)
+        let message = format!("no node of cluster {} is ready; try again", topology.cluster.name);
+        Error::unavailable(ErrorCode::NoServer, message)
     }))
 }

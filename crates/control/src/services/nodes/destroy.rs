@@ -1,6 +1,9 @@
 //! The only module that tells agents to delete or overwrite data, which a test enforces. Data that
 //! clients wrote is deleted only if [`safe_to_destroy`] finds that it exists elsewhere, or if a
 //! request has accepted its loss. Otherwise it is moved aside and kept.
+//!
+//! A node's [`Coverage`] says whether other nodes have all of its data. A `label` or an `aside`
+//! names a directory with inactive data next to the node's data directory.
 
 pub use crate::plan::nodes::safe_to_destroy::Coverage;
 use crate::{
@@ -39,28 +42,32 @@ const SOLE_COPIES_TIMEOUT: Duration = Duration::from_secs(10);
 /// Probes the cluster, and returns whether the node's data also exists on other nodes.
 pub async fn coverage(app: &App, topology: &Topology, node: &Node) -> Result<Coverage> {
     probe::probe_cluster(app, topology).await?;
-    coverage_as_seen(app, topology, node).await
+    coverage_from_last_probes(app, topology, node).await
 }
 
 /// Like [`coverage`], but uses the latest probes.
-pub async fn coverage_as_seen(app: &App, topology: &Topology, node: &Node) -> Result<Coverage> {
+pub async fn coverage_from_last_probes(
+    app: &App,
+    topology: &Topology,
+    node: &Node,
+) -> Result<Coverage> {
     let cluster = &topology.cluster;
     let seen = &app.observed(&node.id);
     if cluster.is_multi_primary() {
         let staying = topology
             .nodes
             .iter()
-            .find(|other| other.id != node.id && multi_primary::serves(app, other));
-        let votes = multi_primary::needs_quorum(app, cluster).await?;
+            .find(|other| other.id != node.id && multi_primary::is_serving(app, other));
+        let needs_quorum = multi_primary::needs_quorum(app, cluster).await?;
         let sole_copies = match staying {
             // A voter that serves hands its data over before it is stopped.
-            Some(_) if seen.is_serving() && votes => Some(Ok(None)),
+            Some(_) if seen.is_serving() && needs_quorum => Some(Ok(None)),
             Some(_) if seen.is_serving() => {
                 let own = find_sole_copies(app, topology.plan(node)?, topology.peer(node)?).await;
                 Some(own.or_else(|e| if is_unsupported_verb(&e) { Ok(None) } else { Err(e) }))
             }
             // Only nodes that vote wait for one that has lost its data.
-            Some(_) if seen.needs_data() && !votes => Some(Ok(None)),
+            Some(_) if seen.needs_data() && !needs_quorum => Some(Ok(None)),
             Some(staying) => {
                 Some(find_sole_copies(app, topology.plan(staying)?, topology.peer(node)?).await)
             }
@@ -96,7 +103,7 @@ async fn find_sole_copies(
 // ---- data that clients wrote ----
 
 /// An error unless the node can be deleted. A node without a row is gone already.
-pub async fn allow_removal(
+pub async fn require_removable(
     app: &App,
     topology: &Topology,
     node: &NodeId,
@@ -123,7 +130,7 @@ pub(crate) async fn remove_node(
     accepts_loss: bool,
     leave: impl Future<Output = Result<()>>,
 ) -> Result<()> {
-    allow_removal(&cx.app, topology, node, accepts_loss).await?;
+    require_removable(&cx.app, topology, node, accepts_loss).await?;
     leave.await?;
     call_agent(cx, RemoveNode { node: node.clone() }).await.map(drop)
 }
@@ -178,7 +185,7 @@ pub(crate) async fn remove_cluster_nodes(
 }
 
 /// Deletes the old data of a rebuilt node if it is covered. Otherwise it stays for some days.
-pub(crate) async fn dispose(
+pub(crate) async fn delete_or_keep_old_data(
     cx: &StepContext<App>,
     node: &Node,
     label: String,
@@ -188,12 +195,12 @@ pub(crate) async fn dispose(
         return call_agent(cx, RemoveInactiveData { node: node.id.clone(), label }).await.map(drop);
     }
     let mut tx = cx.app.store.begin_write().await?;
-    keep_aside(&cx.app, &mut tx, node, label, coverage).await?;
+    record_replaced_data(&cx.app, &mut tx, node, label, coverage).await?;
     store::commit(tx).await
 }
 
 /// Records a directory next to the node's data, so that it expires. It need not exist.
-pub(crate) async fn keep_aside(
+pub(crate) async fn record_replaced_data(
     app: &App,
     tx: &mut Tx,
     node: &Node,
@@ -220,7 +227,7 @@ pub(crate) async fn keep_aside(
 }
 
 /// Deletes replaced data whose time is over. `operation` is the one that does it, if any.
-pub(crate) async fn drop_expired(
+pub(crate) async fn delete_expired_data(
     app: &App,
     operation: Option<&StepContext<App>>,
     node: &NodeId,
@@ -317,13 +324,17 @@ pub(crate) async fn remove_own_node_on(
 }
 
 /// Deletes a directory that this operation has filled, or has left empty.
-pub(crate) async fn drop_own(cx: &StepContext<App>, node: &NodeId, label: String) -> Result<()> {
+pub(crate) async fn delete_own_directory(
+    cx: &StepContext<App>,
+    node: &NodeId,
+    label: String,
+) -> Result<()> {
     call_agent(cx, RemoveInactiveData { node: node.clone(), label }).await.map(drop)
 }
 
 /// Deletes the copy that this operation has given the node, and puts the data in `aside` back. It
 /// does nothing without `aside`.
-pub(crate) async fn drop_own_copy(
+pub(crate) async fn delete_own_copy(
     cx: &StepContext<App>,
     plan: NodePlan,
     aside: String,

@@ -1,9 +1,9 @@
-//! Switches control of a cluster's roles between the agents, which use its leader record (its
-//! *key*) in etcd, and the control plane, which decides while the key is paused.
+//! Switches control of a cluster's roles between the agents, which use its *leader record* in etcd,
+//! and the control plane, which decides while that record is paused.
 //!
-//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a
-//! node, so no failover can happen during its steps. [`crate::tasks::nodes::failover_state`]
-//! returns control to the agents after the operation has ended.
+//! The agents decide whenever they can. An operation pauses the record before it keeps clients from
+//! a node, so no failover can happen during its steps. [`crate::tasks::nodes::leaders`] returns
+//! control to the agents after the operation has ended.
 
 pub use crate::app::failover_state::{ReplacedNodeData, StoredFailover};
 use crate::{
@@ -23,12 +23,12 @@ use mainstay_rpc::verbs::{NoteLeaderRecord, PauseFailover};
 use mainstay_store as store;
 use std::{sync::Arc, time::Duration};
 
-const STATE: &str = "coordination";
+const STATE_KEY: &str = "coordination";
 /// The key of a value that changes whenever the state does. The state names every cluster and is
 /// needed often, so it is read only after a change.
-const VERSION: &str = "coordination/version";
+const STATE_VERSION_KEY: &str = "coordination/version";
 /// A former primary is left alone for so long, in case its host fails again.
-const SETTLE_SECONDS: i64 = 15;
+const REJOIN_DELAY_SECONDS: i64 = 15;
 
 fn parse_state(text: Option<String>) -> Result<StoredFailover> {
     text.map_or(Ok(StoredFailover::default()), |text| {
@@ -37,24 +37,24 @@ fn parse_state(text: Option<String>) -> Result<StoredFailover> {
 }
 
 /// Returns the stored failover state, from the cache if it has not changed.
-pub async fn stored(app: &App) -> Result<Arc<StoredFailover>> {
+pub async fn load_state(app: &App) -> Result<Arc<StoredFailover>> {
     let mut conn = app.store.read().await?;
-    let version = store::kv::get(&mut conn, VERSION).await?;
+    let version = store::kv::get(&mut conn, STATE_VERSION_KEY).await?;
     if let Some((_, known)) =
         app.failover.stored.lock().as_ref().filter(|(read_at, _)| *read_at == version)
     {
         return Ok(known.clone());
     }
-    let stored = Arc::new(parse_state(store::kv::get(&mut conn, STATE).await?)?);
+    let stored = Arc::new(parse_state(store::kv::get(&mut conn, STATE_KEY).await?)?);
     *app.failover.stored.lock() = Some((version, stored.clone()));
     Ok(stored)
 }
 
 pub(crate) async fn change_in(tx: &mut Tx, change: impl FnOnce(&mut StoredFailover)) -> Result<()> {
-    let mut stored = parse_state(store::kv::get(tx, STATE).await?)?;
+    let mut stored = parse_state(store::kv::get(tx, STATE_KEY).await?)?;
     change(&mut stored);
-    store::kv::put(tx, VERSION, &rand::random::<u64>().to_string()).await?;
-    store::kv::put(tx, STATE, &serde_json::to_string(&stored).map_err(Error::internal)?).await
+    store::kv::put(tx, STATE_VERSION_KEY, &rand::random::<u64>().to_string()).await?;
+    store::kv::put(tx, STATE_KEY, &serde_json::to_string(&stored).map_err(Error::internal)?).await
 }
 
 pub async fn change(app: &App, change: impl FnOnce(&mut StoredFailover)) -> Result<()> {
@@ -63,12 +63,12 @@ pub async fn change(app: &App, change: impl FnOnce(&mut StoredFailover)) -> Resu
     store::commit(tx).await
 }
 
-pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<ReplicationMode> {
+pub(crate) async fn replication_mode(app: &App, cluster: &Cluster) -> Result<ReplicationMode> {
     Ok(leader::replication(cluster, app.engine_supports(&cluster.engine, "synchronous").await?))
 }
 
 /// Predicts what happens if the cluster's primary fails. `None` if there is only one host.
-pub(crate) async fn outlook(
+pub(crate) async fn forecast_failover(
     app: &App,
     stored: &StoredFailover,
     cluster: &Cluster,
@@ -80,16 +80,16 @@ pub(crate) async fn outlook(
     if cluster.has_own_failover() {
         let observations: Vec<_> =
             nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
-        let partitions_data = crate::services::hosts::engines::facts(app, &cluster.engine)
+        let partitions_data = crate::services::hosts::engines::properties(app, &cluster.engine)
             .await?
-            .is_some_and(|facts| facts.partitions_data);
+            .is_some_and(|properties| properties.partitions_data);
         return Ok(Some(crate::plan::nodes::survival::outlook(
             cluster,
             &observations,
             partitions_data,
         )));
     }
-    let key = app.failover.leader_record(&cluster.id);
+    let leader_record = app.failover.leader_record(&cluster.id);
     let members = stored.coordination.etcd_members();
     let is_primary_ready = cluster
         .primary
@@ -120,12 +120,12 @@ pub(crate) async fn outlook(
         disconnected: &disconnected,
         broken: &broken,
         last: stored.takeovers.get(&cluster.id),
-        replication: replication(app, cluster).await?,
+        replication: replication_mode(app, cluster).await?,
         waits: cluster
             .primary
             .as_ref()
             .and_then(|id| app.with_observed(id, |seen| seen.waits_for_replica)),
-        key: key.as_ref().map(|value| &value.record),
+        key: leader_record.as_ref().map(|value| &value.record),
         etcd_answers: (!members.is_empty()).then(|| {
             members.iter().any(|member| app.failover.is_member_reachable(member) == Some(true))
         }),
@@ -135,10 +135,14 @@ pub(crate) async fn outlook(
 /// Pauses automatic failover, so that only the control plane changes roles. Fails if the primary is
 /// not the one that the caller has read. With `may_be_lost`, a primary whose host does not answer
 /// is shut out, and this returns when its lease has ended.
-pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> Result<()> {
+pub(crate) async fn pause_failover(
+    app: &App,
+    topology: &Topology,
+    may_be_lost: bool,
+) -> Result<()> {
     let id = &topology.cluster.id;
     let _lock = app.failover.locks.acquire(id).await;
-    let stored = stored(app).await?;
+    let stored = load_state(app).await?;
     let holder = if stored.failed_over_during.is_empty() {
         None
     } else {
@@ -177,7 +181,7 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     let value = value.ok_or_else(|| Error::internal("a key that was paused is absent"))?;
     app.failover.cache_record(id, value.clone());
     if !value.record.paused {
-        record(app, id, &value.record).await?;
+        record_failovers(app, id, &value.record).await?;
         return Err(failed_over_error(&topology.cluster));
     }
     for host in app.agent.reachable_hosts() {
@@ -192,6 +196,12 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     change(app, |stored| _ = stored.agent_managed.remove(id)).await
 }
 
+/// Like [`pause_failover`], but fails if the primary's host does not answer.
+pub(crate) async fn pause_failover_via_primary(app: &App, topology: &Topology) -> Result<()> {
+    let may_be_lost = false;
+    pause_failover(app, topology, may_be_lost).await
+}
+
 fn failed_over_error(cluster: &Cluster) -> Error {
     Error::conflict(
         ErrorCode::FailedOver,
@@ -204,24 +214,30 @@ fn failed_over_error(cluster: &Cluster) -> Error {
 
 /// Records the failovers that an unpaused leader record reports. The caller holds the cluster's
 /// failover lock.
-pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
+pub(crate) async fn record_failovers(
+    app: &App,
+    id: &ClusterId,
+    leader_record: &LeaderRecord,
+) -> Result<()> {
     let before = app.cluster(id).await?;
-    if before.primary.as_ref() == Some(&key.last_primary) {
-        return complete_timeline(app, id, key).await;
+    if before.primary.as_ref() == Some(&leader_record.last_primary) {
+        return complete_timeline(app, id, leader_record).await;
     }
     let unit = app
         .first_host_description()
         .await?
         .engine_properties
         .get(&before.engine)
-        .map(|facts| facts.position_unit)
+        .map(|properties| properties.position_unit)
         .unwrap_or_default();
     let holder = app.runner.blocker(id.as_str(), LockMode::ExclusiveWithShared).await?;
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
-    let new = store::nodes::get(&mut tx, &key.last_primary).await?;
+    let new = store::nodes::get(&mut tx, &leader_record.last_primary).await?;
     let mut takeover = None;
-    for replaced in key.replaced.iter().filter(|replaced| replaced.node != key.last_primary) {
+    for replaced in
+        leader_record.replaced.iter().filter(|replaced| replaced.node != leader_record.last_primary)
+    {
         let old = store::nodes::get(&mut tx, &replaced.node).await?;
         if old.is_fenced() {
             continue;
@@ -229,18 +245,18 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Res
         let lost = leader::lost(replaced, unit);
         let outcome = leader::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
-        store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;
+        store::audit::append(&mut tx, &failover_audit_entry(app.now(), &cluster, detail)).await?;
         let from = old.name.clone();
         let to = Some(new.name.clone());
         let lost = Some(lost);
         takeover = Some((
             id.clone(),
             Takeover {
-                epoch: key.epoch,
+                epoch: leader_record.epoch,
                 at: Some(app.now()),
                 from,
                 to,
-                timeline: key.timings,
+                timeline: leader_record.timings,
                 lost,
             },
         ));
@@ -250,46 +266,59 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &LeaderRecord) -> Res
     }
     // Mainstay's own database may be from before a promotion.
     store::nodes::update(&mut tx, &Node { phase: None, ..new }).await?;
-    cluster.primary = Some(key.last_primary.clone());
+    cluster.primary = Some(leader_record.last_primary.clone());
     store::clusters::update(&mut tx, &cluster).await?;
-    let note = |stored: &mut StoredFailover| {
+    let update_state = |stored: &mut StoredFailover| {
         stored.failed_over_during.retain(|(cluster, _)| cluster != id);
         stored.failed_over_during.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
         stored.to_back_up.insert(id.clone());
         stored.handed_over.remove(id);
         stored.takeovers.extend(takeover);
         stored.to_rejoin.extend(
-            key.replaced
+            leader_record
+                .replaced
                 .iter()
-                .map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))),
+                .map(|old| (old.node.clone(), app.now().plus_seconds(REJOIN_DELAY_SECONDS))),
         );
     };
-    change_in(&mut tx, note).await?;
+    change_in(&mut tx, update_state).await?;
     store::commit(tx).await
 }
 
 /// Makes the task `leaders` back up the cluster's new primary, outside of the promotion.
 pub(crate) async fn back_up_later(app: &App, id: &ClusterId) -> Result<()> {
-    let note = |stored: &mut StoredFailover| {
+    let update_state = |stored: &mut StoredFailover| {
         stored.to_back_up.insert(id.clone());
         stored.handed_over.insert(id.clone());
     };
-    change(app, note).await
+    change(app, update_state).await
 }
 
 /// Adds the timings to a failover that was recorded before its promotion had ended.
-async fn complete_timeline(app: &App, id: &ClusterId, key: &LeaderRecord) -> Result<()> {
-    let is_behind = |last: &Takeover| last.epoch == key.epoch && last.timeline != key.timings;
-    if key.timings.is_none() || !stored(app).await?.takeovers.get(id).is_some_and(is_behind) {
+async fn complete_timeline(app: &App, id: &ClusterId, leader_record: &LeaderRecord) -> Result<()> {
+    let is_behind = |last: &Takeover| {
+        last.epoch == leader_record.epoch && last.timeline != leader_record.timings
+    };
+    if leader_record.timings.is_none()
+        || !load_state(app).await?.takeovers.get(id).is_some_and(is_behind)
+    {
         return Ok(());
     }
     change(app, |stored| {
-        stored.takeovers.get_mut(id).into_iter().for_each(|last| last.timeline = key.timings)
+        stored
+            .takeovers
+            .get_mut(id)
+            .into_iter()
+            .for_each(|last| last.timeline = leader_record.timings)
     })
     .await
 }
 
 /// Creates the audit entry of a failover.
-pub(crate) fn entry(at: Time, cluster: &Cluster, detail: serde_json::Value) -> AuditEntry {
+pub(crate) fn failover_audit_entry(
+    at: Time,
+    cluster: &Cluster,
+    detail: serde_json::Value,
+) -> AuditEntry {
     AuditEntry::new(at, "failover", detail).with_cluster(cluster)
 }

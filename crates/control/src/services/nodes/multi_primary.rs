@@ -13,7 +13,7 @@ use mainstay_operations::Tx;
 use mainstay_rpc::verbs::CheckCanStop;
 use mainstay_store as store;
 
-pub fn serves(app: &App, node: &Node) -> bool {
+pub fn is_serving(app: &App, node: &Node) -> bool {
     node.phase.is_none() && app.observed(&node.id).is_serving()
 }
 
@@ -25,7 +25,7 @@ pub async fn needs_quorum(app: &App, cluster: &Cluster) -> Result<bool> {
 /// Another node that clients can be sent to: one that serves, if there is any.
 pub fn successor<'a>(app: &App, topology: &'a Topology, current: &NodeId) -> Option<&'a Node> {
     let others = || topology.nodes.iter().filter(|n| &n.id != current && !n.is_fenced());
-    others().find(|n| serves(app, n)).or_else(|| others().next())
+    others().find(|n| is_serving(app, n)).or_else(|| others().next())
 }
 
 /// Returns the node that clients must be sent to before this node is removed. `None` if they can
@@ -44,45 +44,46 @@ pub async fn rebuild_source<'a>(
     rebuilt: &[NodeId],
 ) -> Result<&'a NodeId> {
     probe::probe_cluster(app, topology).await?;
-    let source = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && serves(app, n));
-    let sentence = "the data is copied from a node that runs and is not rebuilt itself, and there is none; choose fewer nodes, or start \
+    let source = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && is_serving(app, n));
+    let message = "the data is copied from a node that runs and is not rebuilt itself, and there is none; choose fewer nodes, or start \
                     the others first";
-    source.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, sentence))
+    source.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, message))
 }
 
 /// Sends clients to this node from the next change of the route on. Call it only in an operation
 /// that holds the cluster's lock, as other operations treat this node's data as the cluster's data.
-pub async fn send_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+pub async fn direct_clients_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let row = Cluster { primary: Some(node.clone()), ..store::clusters::get(tx, cluster).await? };
     store::clusters::update(tx, &row).await
 }
 
 /// An error if a node did not answer the last time: the cluster may serve all the same.
-pub fn refuse_silent(app: &App, topology: &Topology) -> Result<()> {
+pub fn require_all_answering(app: &App, topology: &Topology) -> Result<()> {
     let observations: Vec<_> = topology.nodes.iter().map(|n| (n, app.observed(&n.id))).collect();
     multi_primary::refuse_silent(topology.cluster.name.as_str(), &observations)
 }
 
 /// An error if the others would have no majority without this node.
-pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()> {
+pub async fn require_can_leave(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     probe::probe_cluster(app, topology).await?;
-    let nodes: Vec<_> = topology.nodes.iter().map(|n| (n.name.as_str(), serves(app, n))).collect();
+    let nodes: Vec<_> =
+        topology.nodes.iter().map(|n| (n.name.as_str(), is_serving(app, n))).collect();
     if needs_quorum(app, &topology.cluster).await? && !nodes.iter().any(|(_, serves)| *serves) {
-        let sentence = format!("a majority of the nodes must run to remove {}", node.name);
-        return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
+        let message = format!("a majority of the nodes must run to remove {}", node.name);
+        return Err(Error::conflict(ErrorCode::MajorityLost, message));
     }
     multi_primary::may_leave(&node.name, &nodes)?;
-    check_can_stop(app, topology, node, StopReason::Removal).await
+    require_can_stop(app, topology, node, StopReason::Removal).await
 }
 
 /// An error if the node has data that a new node would not get.
-pub async fn may_move(app: &App, topology: &Topology, node: &Node) -> Result<()> {
-    check_can_stop(app, topology, node, StopReason::Move).await
+pub async fn require_can_move(app: &App, topology: &Topology, node: &Node) -> Result<()> {
+    require_can_stop(app, topology, node, StopReason::Move).await
 }
 
 /// Asks the engine whether the node can stop. The engine may copy data to answer. That would end a
 /// dry run before it has checked the lock and the guard, so a dry run does not ask.
-async fn check_can_stop(
+async fn require_can_stop(
     app: &App,
     topology: &Topology,
     node: &Node,
@@ -95,17 +96,17 @@ async fn check_can_stop(
 }
 
 /// Fails for a multi-primary cluster, and says what to do instead of a promotion.
-pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
+pub fn require_single_primary(cluster: &Cluster) -> Result<()> {
     if !cluster.is_multi_primary() {
         return Ok(());
     }
     let name = &cluster.name;
     let restart = ActionKind::RestartNode.on(name).with_args("NODE");
     let remove = ActionKind::RemoveNode.on(name).with_args("NODE");
-    let sentence = format!(
+    let message = format!(
         "all nodes of {name} accept writes, so none is promoted. If a node fails, clients are \
          sent to another one automatically; to take a node out of service, run {restart} or \
          {remove}"
     );
-    Err(Error::conflict(ErrorCode::MultiPrimary, sentence).with_actions([restart, remove]))
+    Err(Error::conflict(ErrorCode::MultiPrimary, message).with_actions([restart, remove]))
 }

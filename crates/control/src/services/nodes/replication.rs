@@ -19,14 +19,21 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::SetMembers;
 
-/// Returns the cluster's members and replication mode for its hosts. Unless the cluster `is_open`
+/// Whether clients can connect to the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientAccess {
+    Open,
+    Closed,
+}
+
+/// Returns the cluster's members and replication mode for its hosts. Unless the cluster is open
 /// to clients, the mode is asynchronous: replicas may be stopped, and Mainstay's own writes would
 /// never end.
-pub(crate) async fn members(
+pub(crate) async fn build_members(
     app: &App,
     topology: &Topology,
     all_hosts: &[Host],
-    is_open: bool,
+    access: ClientAccess,
 ) -> Result<ClusterMembers> {
     let member = |node: &Node| {
         let host = all_hosts.iter().find(|host| host.id_unless_first() == node.host)?;
@@ -43,8 +50,8 @@ pub(crate) async fn members(
     };
     let nodes =
         topology.nodes.iter().filter(|node| node.phase.is_none()).filter_map(member).collect();
-    let replication = match is_open && leader::spans_hosts(&topology.nodes) {
-        true => leaders::replication(app, &topology.cluster).await?,
+    let replication = match access == ClientAccess::Open && leader::spans_hosts(&topology.nodes) {
+        true => leaders::replication_mode(app, &topology.cluster).await?,
         false => ReplicationMode::Async,
     };
     let unverified = topology.nodes.iter().filter(|node| !node.is_verified());
@@ -52,7 +59,7 @@ pub(crate) async fn members(
         cluster: topology.cluster.id.clone(),
         nodes,
         replication,
-        leaving: shutdowns::leaving(app, topology),
+        leaving: shutdowns::nodes_shutting_down(app, topology),
         fenced: topology.nodes.iter().filter(|node| node.is_fenced()).filter_map(member).collect(),
         unverified: unverified.map(|node| node.id.clone()).collect(),
     })
@@ -60,11 +67,11 @@ pub(crate) async fn members(
 
 /// Sends the replication mode to the primary's host, and returns when a running primary has applied
 /// it. Operations call it before they let clients in, and after they have shut them out.
-pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Result<()> {
+pub(crate) async fn send_mode(app: &App, topology: &Topology, access: ClientAccess) -> Result<()> {
     let id = &topology.cluster.id;
     let Ok(primary) = topology.primary() else { return Ok(()) };
     if app.agent.is_single_host()
-        || leaders::replication(app, &topology.cluster).await? == ReplicationMode::Async
+        || leaders::replication_mode(app, &topology.cluster).await? == ReplicationMode::Async
     {
         return Ok(());
     }
@@ -72,7 +79,7 @@ pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Resu
     // older mode afterwards.
     let _lock = app.failover.locks.acquire(id).await;
     app.failover.last_sent.lock().values_mut().for_each(|sent| _ = sent.members.remove(id));
-    let members = members(app, topology, &hosts::all(app).await?, is_open).await?;
+    let members = build_members(app, topology, &hosts::all(app).await?, access).await?;
     app.agent
         .on(primary.host.as_ref())
         .call(&SetMembers { members, primary: Some(primary.id.clone()) })
@@ -81,7 +88,7 @@ pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Resu
 }
 
 /// An error unless the cluster can keep that mode.
-pub async fn allow(app: &App, cluster: &Cluster, wanted: ReplicationMode) -> Result<()> {
+pub async fn validate_mode(app: &App, cluster: &Cluster, wanted: ReplicationMode) -> Result<()> {
     let engine = engines::get(app, &cluster.engine).await?;
     if wanted != ReplicationMode::Async && !engine.capabilities.iter().any(|c| c == "synchronous") {
         return Err(Error::invalid(
@@ -93,27 +100,27 @@ pub async fn allow(app: &App, cluster: &Cluster, wanted: ReplicationMode) -> Res
         && !leader::spans_hosts(&topology::load(app, &cluster.id).await?.nodes)
     {
         let add = ActionKind::AddNode.on(&cluster.name).with_args("--host HOST");
-        return Err(needs_two_hosts(format!("add one with {add}")).with_action(add));
+        return Err(needs_two_hosts_error(format!("add one with {add}")).with_action(add));
     }
     Ok(())
 }
 
 /// An error if `strict` would end with the removal of `node`.
-pub(crate) fn allow_without(topology: &Topology, node: &Node) -> Result<()> {
+pub(crate) fn require_strict_mode_survives(topology: &Topology, node: &Node) -> Result<()> {
     let is_strict = topology.cluster.setup.replication == Some(ReplicationMode::Strict)
         && leader::spans_hosts(&topology.nodes);
     if is_strict && !leader::spans_hosts(topology.nodes.iter().filter(|other| other.id != node.id))
     {
         let sync = ActionKind::UseSyncReplication.on(&topology.cluster.name);
-        let way_out = format!("{} is the last one, so add another first, or run {sync}", node.name);
-        return Err(needs_two_hosts(way_out).with_action(sync));
+        let remedy = format!("{} is the last one, so add another first, or run {sync}", node.name);
+        return Err(needs_two_hosts_error(remedy).with_action(sync));
     }
     Ok(())
 }
 
-fn needs_two_hosts(way_out: String) -> Error {
+fn needs_two_hosts_error(remedy: String) -> Error {
     Error::conflict(
         ErrorCode::NoReplicaElsewhere,
-        format!("strict replication needs a replica on another host than the primary; {way_out}"),
+        format!("strict replication needs a replica on another host than the primary; {remedy}"),
     )
 }

@@ -18,7 +18,7 @@ use mainstay_store as store;
 use std::net::IpAddr;
 
 /// Returns the cluster with the primaries that the latest probes found.
-pub fn as_seen(app: &App, mut cluster: Cluster) -> Cluster {
+pub fn with_probed_primaries(app: &App, mut cluster: Cluster) -> Cluster {
     cluster.set_shards(shards::with_elected(&cluster.setup.shards, |node| app.observed(node)));
     cluster
 }
@@ -30,7 +30,7 @@ pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
     if topology.cluster.is_sharded() {
         probe::probe_cluster(app, &topology).await?;
     }
-    Ok(Topology { cluster: as_seen(app, topology.cluster), ..topology })
+    Ok(Topology { cluster: with_probed_primaries(app, topology.cluster), ..topology })
 }
 
 pub fn latest_probes<'a>(app: &App, nodes: &'a [Node]) -> Vec<(&'a Node, NodeObservation)> {
@@ -38,7 +38,10 @@ pub fn latest_probes<'a>(app: &App, nodes: &'a [Node]) -> Vec<(&'a Node, NodeObs
 }
 
 /// Returns the state of each shard at the latest probes. Fails unless every shard serves.
-pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<States> {
+pub fn serving_shard_states(
+    app: &App,
+    Topology { cluster, nodes, .. }: &Topology,
+) -> Result<States> {
     let observations = latest_probes(app, nodes);
     if let Some(why) = shards::down(cluster, &observations) {
         let list = ActionKind::ShowNodes.on(&cluster.name);
@@ -55,10 +58,10 @@ pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<S
 
 /// Stores the primaries of the latest probes. An operation that has set a phase decides them
 /// itself. Unless it `is_planned`, a change is stored as a failover.
-pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<()> {
+pub async fn record_primaries(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let stored = store::clusters::get(&mut tx, cluster).await?;
-    let mut seen = as_seen(app, stored.clone());
+    let mut seen = with_probed_primaries(app, stored.clone());
     let changed: Vec<_> = stored
         .setup
         .shards
@@ -88,7 +91,7 @@ pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<
 }
 
 /// Nodes tell clients of their endpoints, and take only a host name or an IPv4 address for that.
-pub fn check_endpoint_address(address: Option<IpAddr>) -> Result<()> {
+pub fn validate_endpoint_address(address: Option<IpAddr>) -> Result<()> {
     match address.filter(|address| address.is_unspecified() || address.is_ipv6()) {
         None => Ok(()),
         Some(address) => Err(Error::conflict(
@@ -101,11 +104,11 @@ pub fn check_endpoint_address(address: Option<IpAddr>) -> Result<()> {
 }
 
 /// Fails for a sharded cluster. Call it for actions that work on a single primary only.
-pub fn refuse(cluster: &Cluster, consequence: &str, way_out: &str) -> Result<()> {
+pub fn require_unsharded(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<()> {
     match cluster.is_sharded() {
         true => Err(Error::conflict(
             ErrorCode::Sharded,
-            format!("cluster {} is sharded, so {consequence}; {way_out}", cluster.name),
+            format!("cluster {} is sharded, so {consequence}; {remedy}", cluster.name),
         )),
         false => Ok(()),
     }

@@ -16,7 +16,10 @@ pub(crate) async fn mark(app: &App, id: &NodeId) -> Result<()> {
 }
 
 /// Why a copy of the node's data cannot be trusted. `None` for a verified node.
-pub(crate) async fn doubt(tx: &mut Tx, source: Option<&NodeId>) -> Result<Option<String>> {
+pub(crate) async fn distrust_reason(
+    tx: &mut Tx,
+    source: Option<&NodeId>,
+) -> Result<Option<String>> {
     let Some(id) = source else { return Ok(None) };
     let node = store::nodes::get(tx, id).await.optional()?;
     Ok(node.filter(|node| !node.is_verified()).map(|node| match node.damage() {

@@ -59,7 +59,7 @@ pub async fn discover(
 }
 
 /// Called before a password is accepted.
-pub async fn refuse_if_sso_required(app: &App) -> Result<()> {
+pub async fn require_passwords_allowed(app: &App) -> Result<()> {
     let settings = store::sso::settings(&mut *app.store.read().await?).await?;
     let Some(settings) = settings.filter(|settings| settings.required) else { return Ok(()) };
     let why = format!(
@@ -111,7 +111,7 @@ pub async fn allows_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<
     Ok(has_role && account.is_confirmed(now))
 }
 
-pub async fn check_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<()> {
+pub async fn require_token_allowed(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<()> {
     if allows_token(conn, token, now).await? {
         return Ok(());
     }

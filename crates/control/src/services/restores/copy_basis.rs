@@ -11,7 +11,7 @@ use mainstay_model::{NodeId, OptionalExtension, Result, backup::Backup, node::No
 
 /// The node on whose host a new copy of this backup needs the least space. There is none without
 /// reflinks.
-pub(crate) async fn for_new_copy(app: &App, backup: &Backup) -> Result<Option<Node>> {
+pub(crate) async fn find_for_new_copy(app: &App, backup: &Backup) -> Result<Option<Node>> {
     let Some(source) = topology::load(app, &backup.cluster).await.optional()? else {
         return Ok(None);
     };
@@ -26,7 +26,7 @@ pub(crate) async fn for_new_copy(app: &App, backup: &Backup) -> Result<Option<No
 
 /// A node of the source on the host of the copy. The result is `None` unless `target` is a copy of
 /// the backup's cluster.
-pub(crate) async fn beside(
+pub(crate) async fn find_on_same_host(
     app: &App,
     target: &Topology,
     backup: &Backup,
@@ -51,7 +51,7 @@ pub(crate) async fn beside(
 /// backup that has yet to be made will probably read the same node as the last one.
 async fn most_similar_first(app: &App, source: &Topology, backup: &Backup) -> Result<Vec<Node>> {
     let backed_up = match &backup.metadata {
-        Some(facts) => Some(facts.node.clone()),
+        Some(metadata) => Some(metadata.node.clone()),
         None => {
             app.last_good_backup(&backup.cluster).await?.and_then(|last| Some(last.metadata?.node))
         }

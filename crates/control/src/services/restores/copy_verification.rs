@@ -1,4 +1,7 @@
 //! Keeps the data of a copy out of backups and replicas until it is verified.
+//!
+//! A *copy* is a cluster that was made from another one. If it shares its source's disk blocks by
+//! reflinks, it serves at once, and the task `verify_copies` compares it with a backup later.
 
 use crate::{
     App,
@@ -39,7 +42,7 @@ pub(crate) async fn require_verified(cx: &StepContext<App>, id: &ClusterId) -> R
         let cluster = cx.app.cluster(id).await?;
         let Some(verification) = cluster.pending_verification() else { return Ok(()) };
         let name = &cluster.name;
-        let is_hopeless = match verification.state {
+        let must_give_up = match verification.state {
             VerificationState::Pending => seconds >= MAX_WAIT_SECONDS,
             VerificationState::Interrupted { .. } => {
                 interrupted_seconds += 1;
@@ -47,16 +50,16 @@ pub(crate) async fn require_verified(cx: &StepContext<App>, id: &ClusterId) -> R
             }
             VerificationState::Damaged { .. } => true,
         };
-        if is_hopeless {
+        if must_give_up {
             let refresh = ActionKind::RefreshCopy.on(name);
             let skip = ActionKind::OptionSkipFinalBackup.on(name);
-            let sentence = format!(
+            let message = format!(
                 "the copy {name} gets no backup and no replica, as {}; replace its data with \
                  {refresh}, or delete it with {}",
                 verification.state, skip.command
             );
             return Err(
-                Error::failed(ErrorCode::NotVerified, sentence).with_actions([refresh, skip])
+                Error::failed(ErrorCode::NotVerified, message).with_actions([refresh, skip])
             );
         }
         if slot.is_none() {
@@ -75,6 +78,6 @@ pub(crate) async fn discard(cx: &StepContext<App>, topology: &Topology) -> Resul
     if topology.cluster.pending_verification().is_none() {
         return Ok(());
     }
-    destroy::drop_own(cx, &topology.primary()?.id, UNVERIFIED_LABEL.into()).await?;
+    destroy::delete_own_directory(cx, &topology.primary()?.id, UNVERIFIED_LABEL.into()).await?;
     change_copy(&cx.app, &topology.cluster, |copy| copy.verification = None).await.map(drop)
 }

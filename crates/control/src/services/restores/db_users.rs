@@ -18,15 +18,17 @@ use sqlx::AnyConnection;
 
 /// The name of the list of deleted users. It is stored among the cluster's secrets, so that it is
 /// deleted with them.
-const DELETED: &str = "deleted_users";
+const DELETED_USERS_SECRET: &str = "deleted_users";
 const MAX_DELETED_USERS: usize = 1000;
 
-async fn deleted(
+async fn load_deleted_users(
     app: &App,
     conn: &mut AnyConnection,
     cluster: &ClusterId,
 ) -> Result<Vec<DeletedDbUser>> {
-    let stored = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), DELETED).await?;
+    let stored =
+        store::secrets::get(conn, app.store.sealer(), cluster.as_str(), DELETED_USERS_SECRET)
+            .await?;
     stored.map_or(Ok(vec![]), |list| serde_json::from_str(list.reveal()).map_err(Error::internal))
 }
 
@@ -36,14 +38,21 @@ pub(crate) async fn note_deleted(
     cluster: &ClusterId,
     user: DbUser,
 ) -> Result<()> {
-    let mut all = deleted(app, tx, cluster).await?;
+    let mut all = load_deleted_users(app, tx, cluster).await?;
     all.push(DeletedDbUser { user, at: app.now() });
     let list = serde_json::to_string(&all[all.len().saturating_sub(MAX_DELETED_USERS)..])
         .map_err(Error::internal)?;
-    store::secrets::put(tx, app.store.sealer(), cluster.as_str(), DELETED, &Secret::new(list)).await
+    store::secrets::put(
+        tx,
+        app.store.sealer(),
+        cluster.as_str(),
+        DELETED_USERS_SECRET,
+        &Secret::new(list),
+    )
+    .await
 }
 
-async fn origin(
+async fn load_origin(
     app: &App,
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -55,26 +64,26 @@ async fn origin(
     };
     Ok(Some(Origin {
         users: accounts.users.into_iter().map(|account| account.user).collect(),
-        deleted: deleted(app, conn, cluster).await?,
+        deleted: load_deleted_users(app, conn, cluster).await?,
     }))
 }
 
 /// The users of a backup, or of a later point in time, for a cluster with these accounts. A restore
 /// renames the cluster's database.
-pub(crate) async fn of_backup(
+pub(crate) async fn users_in_backup(
     app: &App,
     conn: &mut AnyConnection,
     backup: &Backup,
     until: Option<Time>,
     target: &Accounts,
 ) -> Result<Vec<DbUser>> {
-    let Some(facts) = &backup.metadata else { return Ok(vec![]) };
+    let Some(metadata) = &backup.metadata else { return Ok(vec![]) };
     let mut users = in_data(
-        origin(app, conn, &backup.cluster).await?.as_ref(),
-        &facts.users,
+        load_origin(app, conn, &backup.cluster).await?.as_ref(),
+        &metadata.users,
         until.unwrap_or(backup.data_as_of()),
     );
-    if let Some((old, new)) = facts.names.get("database").zip(target.user.database.as_ref()) {
+    if let Some((old, new)) = metadata.names.get("database").zip(target.user.database.as_ref()) {
         users
             .iter_mut()
             .flat_map(|user| &mut user.databases)
@@ -85,35 +94,41 @@ pub(crate) async fn of_backup(
 }
 
 /// Returns the users that an existing cluster would get with this backup, and does not have.
-pub(crate) async fn returning(
+pub(crate) async fn users_added_by_restore(
     app: &App,
     backup: &Backup,
     until: Option<Time>,
     target: &Accounts,
 ) -> Result<Vec<DbUser>> {
-    let mut users = of_backup(app, &mut *app.store.read().await?, backup, until, target).await?;
+    let mut users =
+        users_in_backup(app, &mut *app.store.read().await?, backup, until, target).await?;
     users.retain(|user| target.find(&user.name).is_none());
     let are_in_data = !users.is_empty()
-        && engines::facts(app, &backup.engine).await?.is_some_and(|facts| facts.users_in_data);
-    Ok(if are_in_data { disabled(users) } else { vec![] })
+        && engines::properties(app, &backup.engine)
+            .await?
+            .is_some_and(|properties| properties.users_in_data);
+    Ok(if are_in_data { mark_disabled(users) } else { vec![] })
 }
 
-/// Like [`returning`], for the cluster's own data of an earlier time.
-pub(crate) async fn returning_from(
+/// Like [`users_added_by_restore`], for the cluster's own data of an earlier time.
+pub(crate) async fn users_added_by_undo(
     app: &App,
     cluster: &ClusterId,
     engine: &str,
     at: Time,
 ) -> Result<Vec<DbUser>> {
-    let origin = origin(app, &mut *app.store.read().await?, cluster).await?.unwrap_or_default();
+    let origin =
+        load_origin(app, &mut *app.store.read().await?, cluster).await?.unwrap_or_default();
     let mut users = in_data(Some(&origin), &[], at);
     users.retain(|user| origin.users.iter().all(|known| known.name != user.name));
     let are_in_data = !users.is_empty()
-        && engines::facts(app, engine).await?.is_some_and(|facts| facts.users_in_data);
+        && engines::properties(app, engine)
+            .await?
+            .is_some_and(|properties| properties.users_in_data);
     Ok(if are_in_data { users } else { vec![] })
 }
 
-pub(crate) fn disabled(users: Vec<DbUser>) -> Vec<DbUser> {
+pub(crate) fn mark_disabled(users: Vec<DbUser>) -> Vec<DbUser> {
     users.into_iter().map(|user| DbUser { disabled: true, ..user }).collect()
 }
 
@@ -135,7 +150,7 @@ pub(crate) async fn add(
 }
 
 /// Undoes [`add`].
-pub(crate) async fn take_back(
+pub(crate) async fn undo_add(
     app: &App,
     tx: &mut Tx,
     cluster: &ClusterId,

@@ -1,5 +1,5 @@
-//! When the address or the login of a storage last changed. A kit that was saved before cannot
-//! reach the storage.
+//! Records when the address or the login of a storage last changed. A *kit*, the file with keys and
+//! logins for disaster recovery, cannot reach the storage if it was saved before then.
 
 use mainstay_model::{Result, StorageId, Time};
 use mainstay_operations::Tx;
@@ -18,22 +18,23 @@ pub(crate) async fn forget(tx: &mut Tx, storage: &StorageId) -> Result<()> {
 }
 
 /// Returns when the storage's address or login last changed. `all` are the storages of its project.
-/// A kit that names an earlier edition of the storage leads to this one too.
+/// A change of the encryption key replaces a storage by a successor (`followed_by`), which a kit
+/// finds through the predecessor, so predecessors count too.
 pub(crate) async fn changed_at(
     conn: &mut Tx,
     row: &StorageRow,
     all: &[StorageRow],
 ) -> Result<Time> {
-    let mut edition = row;
+    let mut current = row;
     loop {
         if let Some(at) =
-            store::kv::get(conn, &key(&edition.id)).await?.as_deref().and_then(Time::parse)
+            store::kv::get(conn, &key(&current.id)).await?.as_deref().and_then(Time::parse)
         {
             return Ok(at);
         }
-        match all.iter().find(|earlier| earlier.followed_by.as_ref() == Some(&edition.id)) {
-            Some(earlier) => edition = earlier,
-            None => return Ok(edition.created_at),
+        match all.iter().find(|predecessor| predecessor.followed_by.as_ref() == Some(&current.id)) {
+            Some(predecessor) => current = predecessor,
+            None => return Ok(current.created_at),
         }
     }
 }

@@ -1,4 +1,7 @@
 //! The project's recovery keys, and which of them its repositories have.
+//!
+//! A *recovery key* opens a project's backups without Mainstay's database. Users save it in a file,
+//! the *kit*. The functions named `…_entry` return keys of the store's key-value table.
 
 use crate::App;
 use mainstay_model::{Error, Name, ProjectId, RestoreId, Result, Secret, Time};
@@ -7,33 +10,35 @@ use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-pub(crate) const RECOVERY: &str = "recovery_key";
+/// The name of the secret with a project's default recovery key.
+pub(crate) const PROJECT_KEY_SECRET: &str = "recovery_key";
 
 /// All keys that can open the project's repositories, without Mainstay's own.
 pub async fn recovery_keys(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
     all(app, project).await
 }
 
-pub(crate) const KEY: &str = "recovery_key";
+/// The name of the secret with the key that a user has given for one recovery.
+pub(crate) const RESTORE_KEY_SECRET: &str = "recovery_key";
 
-/// Under this name a recovery key is stored, encrypted, for the duration of a recovery.
-pub(crate) fn key_owner(restore: &RestoreId) -> String {
+/// Returns the owner of the secret that holds the key for the duration of this recovery.
+pub(crate) fn restore_key_owner(restore: &RestoreId) -> String {
     format!("recover/{restore}")
 }
 
-pub(crate) async fn key(app: &App, restore: &RestoreId) -> Result<Secret> {
+pub(crate) async fn load_restore_key(app: &App, restore: &RestoreId) -> Result<Secret> {
     let stored = store::secrets::get(
         &mut *app.store.read().await?,
         app.store.sealer(),
-        &key_owner(restore),
-        KEY,
+        &restore_key_owner(restore),
+        RESTORE_KEY_SECRET,
     )
     .await?;
     stored.ok_or_else(|| Error::internal("the recovery has no key"))
 }
 
 /// The name of the first key, which every project has.
-pub const FIRST: &str = "default";
+pub const DEFAULT_KEY_NAME: &str = "default";
 
 /// An additional key, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,46 +47,55 @@ pub struct AdditionalKey {
     pub created_at: Time,
 }
 
-pub(crate) fn list_key(project: &ProjectId) -> String {
+pub(crate) fn additional_keys_entry(project: &ProjectId) -> String {
     format!("recovery_keys/{project}")
 }
 
-pub(crate) fn applied_key(project: &ProjectId) -> String {
+pub(crate) fn applied_fingerprint_entry(project: &ProjectId) -> String {
     format!("recovery_keys_in_place/{project}")
 }
 
-pub(crate) fn kind(name: &str) -> String {
-    if name == FIRST { RECOVERY.into() } else { format!("{RECOVERY}/{name}") }
+pub(crate) fn secret_name(name: &str) -> String {
+    if name == DEFAULT_KEY_NAME {
+        PROJECT_KEY_SECRET.into()
+    } else {
+        format!("{PROJECT_KEY_SECRET}/{name}")
+    }
 }
 
 /// Returns the project's additional keys, without their secrets.
-pub(crate) async fn further(
+pub(crate) async fn additional_keys(
     conn: &mut sqlx::AnyConnection,
     project: &ProjectId,
 ) -> Result<Vec<AdditionalKey>> {
-    let stored = store::kv::get(conn, &list_key(project)).await?;
+    let stored = store::kv::get(conn, &additional_keys_entry(project)).await?;
     stored.map_or(Ok(vec![]), |text| serde_json::from_str(&text).map_err(Error::internal))
 }
 
 /// Returns all recovery keys of the project, beginning with the default one.
 pub async fn all(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
     let mut conn = app.store.read().await?;
-    let names = further(&mut conn, project).await?;
+    let names = additional_keys(&mut conn, project).await?;
     let mut keys = Vec::new();
-    for name in std::iter::once(FIRST).chain(names.iter().map(|n| n.name.as_str())) {
-        let key = store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), &kind(name))
-            .await?;
+    for name in std::iter::once(DEFAULT_KEY_NAME).chain(names.iter().map(|n| n.name.as_str())) {
+        let key = store::secrets::get(
+            &mut conn,
+            app.store.sealer(),
+            project.as_str(),
+            &secret_name(name),
+        )
+        .await?;
         keys.push(key.ok_or_else(|| Error::internal(format!("the recovery key {name} is empty")))?);
     }
     Ok(keys)
 }
 
-pub(crate) fn changed_key(project: &ProjectId) -> String {
+pub(crate) fn changed_at_entry(project: &ProjectId) -> String {
     format!("repository_keys_changed/{project}")
 }
 
 /// Identifies a set of keys without revealing them.
-pub(crate) fn mark(keys: &[Secret]) -> String {
+pub(crate) fn fingerprint(keys: &[Secret]) -> String {
     let mut hasher = Sha256::new();
     for key in keys {
         hasher.update(Sha256::digest(key.reveal()));
@@ -89,38 +103,38 @@ pub(crate) fn mark(keys: &[Secret]) -> String {
     hex::encode(hasher.finalize())
 }
 
-/// Records that the repositories have the keys with this mark. If the keys have changed in the
-/// meantime, their mark differs and they still have to be applied.
+/// Records that the repositories have the keys with this fingerprint. If the keys have changed in
+/// the meantime, their fingerprint differs and they still have to be applied.
 pub(crate) async fn note_applied(
     tx: &mut Tx,
     project: &ProjectId,
-    mark: &str,
+    fingerprint: &str,
     now: Time,
 ) -> Result<()> {
-    store::kv::put(tx, &changed_key(project), &now.to_string()).await?;
-    store::kv::put(tx, &applied_key(project), mark).await
+    store::kv::put(tx, &changed_at_entry(project), &now.to_string()).await?;
+    store::kv::put(tx, &applied_fingerprint_entry(project), fingerprint).await
 }
 
-pub(crate) async fn current_mark(app: &App, project: &ProjectId) -> Result<String> {
-    Ok(mark(&all(app, project).await?))
+pub(crate) async fn current_fingerprint(app: &App, project: &ProjectId) -> Result<String> {
+    Ok(fingerprint(&all(app, project).await?))
 }
 
-fn kit_key(project: &ProjectId) -> String {
+fn kit_exported_entry(project: &ProjectId) -> String {
     format!("recovery_kit_exported/{project}")
 }
 
 /// When a kit with the current first key was last made. Earlier versions did not record that.
 pub(crate) async fn kit_exported_at(conn: &mut Tx, project: &ProjectId) -> Result<Option<Time>> {
-    let stored = store::kv::get(conn, &kit_key(project)).await?;
+    let stored = store::kv::get(conn, &kit_exported_entry(project)).await?;
     Ok(stored.as_deref().and_then(Time::parse))
 }
 
 pub async fn note_kit_exported(app: &App, project: &ProjectId, made_at: Time) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, &kit_key(project), &made_at.to_string()).await?;
+    store::kv::put(&mut tx, &kit_exported_entry(project), &made_at.to_string()).await?;
     store::commit(tx).await
 }
 
 pub(crate) async fn forget_kit(tx: &mut Tx, project: &ProjectId) -> Result<()> {
-    store::kv::delete(tx, &kit_key(project)).await
+    store::kv::delete(tx, &kit_exported_entry(project)).await
 }

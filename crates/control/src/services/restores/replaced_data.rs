@@ -1,5 +1,8 @@
 //! The data that a restore, an upgrade or the rebuild of a node has replaced, and that is kept for
 //! some days.
+//!
+//! The data is in a directory next to the node's data directory. Its name is called `label`, or
+//! `aside` in requests to agents.
 
 use crate::{
     App,
@@ -20,7 +23,7 @@ use mainstay_store as store;
 
 /// The prefix of the directory with the data from before a restore or an upgrade. The directory of
 /// an undo has another name.
-const PREVIOUS: &str = "previous-";
+const PREVIOUS_DATA_PREFIX: &str = "previous-";
 
 pub(crate) enum ReplacedData {
     Restore(Box<Restore>),
@@ -30,8 +33,9 @@ pub(crate) enum ReplacedData {
 
 /// Returns all replaced data that the cluster has.
 pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<ReplacedData>> {
+    let end_of_time = Time(i64::MAX);
     let restores =
-        store::restores::previous_due(&mut *app.store.read().await?, Time(i64::MAX)).await?;
+        store::restores::previous_due(&mut *app.store.read().await?, end_of_time).await?;
     let restores = restores.into_iter().filter(|restore| restore.target == cluster.id);
     let mut all: Vec<ReplacedData> =
         restores.map(|restore| ReplacedData::Restore(Box::new(restore))).collect();
@@ -42,12 +46,12 @@ pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<Repla
             .clone()
             .map(|old| ReplacedData::Upgrade(cluster.id.clone(), Box::new(old))),
     );
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     all.extend(
         stored
             .replaced_data
             .iter()
-            .filter(|aside| aside.cluster == cluster.id)
+            .filter(|old| old.cluster == cluster.id)
             .cloned()
             .map(ReplacedData::RebuiltNode),
     );
@@ -90,7 +94,7 @@ impl ReplacedData {
         match self {
             ReplacedData::Restore(restore) => &restore.target,
             ReplacedData::Upgrade(cluster, _) => cluster,
-            ReplacedData::RebuiltNode(aside) => &aside.cluster,
+            ReplacedData::RebuiltNode(old) => &old.cluster,
         }
     }
 
@@ -100,7 +104,7 @@ impl ReplacedData {
                 restore.previous_voters.iter().chain(&restore.previous_node).cloned().collect()
             }
             ReplacedData::Upgrade(_, old) => vec![old.node.clone()],
-            ReplacedData::RebuiltNode(aside) => vec![aside.node.clone()],
+            ReplacedData::RebuiltNode(old) => vec![old.node.clone()],
         }
     }
 
@@ -108,22 +112,22 @@ impl ReplacedData {
         match self {
             ReplacedData::Restore(restore) => restore.previous_label.as_deref(),
             ReplacedData::Upgrade(_, old) => Some(old.label.as_str()),
-            ReplacedData::RebuiltNode(aside) => Some(aside.label.as_str()),
+            ReplacedData::RebuiltNode(old) => Some(old.label.as_str()),
         }
     }
 
     /// Returns the consequence of deleting this data early, if Mainstay may do that. `None` if it
     /// may be the only copy of some writes.
-    pub async fn early_deletion(&self, app: &App) -> Result<Option<String>> {
-        if !self.label().is_some_and(|label| label.starts_with(PREVIOUS)) {
+    pub async fn early_deletion_consequence(&self, app: &App) -> Result<Option<String>> {
+        if !self.label().is_some_and(|label| label.starts_with(PREVIOUS_DATA_PREFIX)) {
             return Ok(None);
         }
         // The data before a restore has the writes that came after its safety backup.
         let ReplacedData::Upgrade(cluster, old) = self else { return Ok(None) };
         let newest = app.last_good_backup(cluster).await?;
-        let sentence =
+        let message =
             "the data from before the upgrade was deleted, so the upgrade cannot be undone";
-        Ok(newest.is_some_and(|backup| backup.created_at > old.since).then(|| sentence.into()))
+        Ok(newest.is_some_and(|backup| backup.created_at > old.since).then(|| message.into()))
     }
 
     /// This runs outside an operation and its lock. So it does nothing, and returns `false`, while
@@ -134,7 +138,7 @@ impl ReplacedData {
         }
         if let Some(label) = self.label() {
             for node in self.nodes() {
-                destroy::drop_expired(app, None, &node, label).await?;
+                destroy::delete_expired_data(app, None, &node, label).await?;
             }
         }
         let mut tx = app.store.begin_write().await?;
@@ -157,8 +161,8 @@ impl ReplacedData {
                 row.setup.previous_version = row.setup.previous_version.filter(|now| *now != **old);
                 store::clusters::update(tx, &row).await?;
             }
-            ReplacedData::RebuiltNode(aside) => {
-                leaders::change_in(tx, |stored| stored.replaced_data.retain(|other| other != aside))
+            ReplacedData::RebuiltNode(old) => {
+                leaders::change_in(tx, |stored| stored.replaced_data.retain(|other| other != old))
                     .await?
             }
         }

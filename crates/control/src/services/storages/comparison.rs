@@ -2,6 +2,10 @@
 //!
 //! A listing downloads no data of a backup, so it does not count against the read budget. An error
 //! means that the content is unknown, and withdraws nothing.
+//!
+//! A record whose snapshot is missing is *withdrawn*: it is marked as damaged until the snapshot
+//! returns. A snapshot without a record is *adopted*, which creates the record, or *declined*.
+//! [`Memory`] stores these findings between two comparisons.
 
 use crate::{
     App,
@@ -113,7 +117,11 @@ pub(crate) async fn forget_unused(app: &App) -> Result<()> {
 
 /// A repository that does not exist is empty. But if a directory has no repository at all and is
 /// expected to, it may only not be mounted, which is an error.
-async fn list(app: &App, repository: &RepositoryRef, is_expected: bool) -> Result<Vec<Snapshot>> {
+async fn list_snapshots(
+    app: &App,
+    repository: &RepositoryRef,
+    is_expected: bool,
+) -> Result<Vec<Snapshot>> {
     let mut repository = repository.clone();
     repository.storage.holds_backups = is_expected;
     let is_bucket = matches!(repository.storage.place, StorageLocation::S3(_));
@@ -134,19 +142,20 @@ pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bo
     let Some(last) = recorded.clone().or(withdrawn) else { return Ok(false) };
     let repository = match last.repository {
         Some(_) => Some(self_backup::repository(app, row).await?),
-        None => self_backup::earlier_repository(app, row).await?,
+        None => self_backup::legacy_repository(app, row).await?,
     };
     // After a change of the control-plane key, the next backup is due anyway.
     let is_current =
         |at: &RepositoryRef| last.repository.as_ref().is_none_or(|id| *id == at.cluster);
     let Some(repository) = repository.filter(is_current) else { return Ok(false) };
-    let listed = list(app, &repository, true).await?;
+    let is_expected = true;
+    let listed = list_snapshots(app, &repository, is_expected).await?;
     let is_missing = listed.iter().all(|snapshot| snapshot.id != last.snapshot);
     let mut tx = app.store.begin_write().await?;
-    let standing_key = self_backup::status_key(row);
-    let mut standing: SelfBackupStatus =
-        store::kv::get_json(&mut tx, &standing_key).await?.unwrap_or_default();
-    if standing.last != recorded {
+    let status_key = self_backup::status_key(row);
+    let mut status: SelfBackupStatus =
+        store::kv::get_json(&mut tx, &status_key).await?.unwrap_or_default();
+    if status.last != recorded {
         return Ok(false);
     }
     if is_missing {
@@ -154,12 +163,12 @@ pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bo
     } else {
         store::kv::delete(&mut tx, &key).await?;
     }
-    standing.last = (!is_missing).then_some(last);
-    if standing.last != recorded {
-        store::kv::put_json(&mut tx, &standing_key, &standing).await?;
+    status.last = (!is_missing).then_some(last);
+    if status.last != recorded {
+        store::kv::put_json(&mut tx, &status_key, &status).await?;
     }
     store::commit(tx).await?;
-    // An earlier edition gets no new one, so its loss is reported once.
+    // A storage that a rekey has replaced gets no new one, so its loss is reported once.
     Ok(is_missing && (recorded.is_some() || location::takes_backups(row)))
 }
 
@@ -216,7 +225,7 @@ impl Comparison<'_> {
             return Ok((vec![], 0));
         }
         let repository = repositories::repository(app, self.cluster, &self.row.id).await?;
-        let mut listed = list(app, &repository, is_expected).await?;
+        let mut listed = list_snapshots(app, &repository, is_expected).await?;
         listed.retain(|snapshot| snapshot.label.cluster == self.cluster.id);
 
         let mut tx = app.store.begin_write().await?;

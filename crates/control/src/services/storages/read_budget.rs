@@ -1,4 +1,7 @@
 //! Counts the scrubs and automatic restore tests of each storage against its read budget.
+//!
+//! A *read budget* limits how often a month Mainstay reads all of a cluster's data in a storage
+//! that charges for downloads. A *scrub* is such a read, to find damage.
 
 use crate::{
     App,
@@ -79,7 +82,7 @@ pub(crate) async fn measure(app: &App, storage: &StorageId, cluster: &Cluster) -
     let repository = repositories::repository(app, cluster, storage).await?;
     let usage = app.agent.call(&GetRepositoryUsage { repository }).await;
     let bytes = usage.as_ref().ok().map(|usage| usage.repository_bytes);
-    change(app, storage, &cluster.id, |history| {
+    update_history(app, storage, &cluster.id, |history| {
         history.measured_at = Some(app.now());
         history.stored_bytes = bytes.or(history.stored_bytes);
     })
@@ -127,7 +130,7 @@ pub(crate) async fn reserve(
     let Some(row) = row.filter(is_counted) else { return Ok(true) };
     let bytes = estimate(&mut *app.store.read().await?, &row, cluster, reader).await?;
     let at = app.now();
-    change(app, storage, cluster, |history| {
+    update_history(app, storage, cluster, |history| {
         let is_allowed = history.allows(reader, row.limits.read_budget, at);
         if is_allowed {
             history.record(FullRead { reader, at, bytes });
@@ -147,7 +150,7 @@ pub(crate) async fn release(
     if app.stored_value(&key(storage, cluster)).await?.is_none() {
         return Ok(());
     }
-    change(app, storage, cluster, |history| history.take_back(reader)).await
+    update_history(app, storage, cluster, |history| history.take_back(reader)).await
 }
 
 /// The reads of the last month, also those of clusters that were deleted since.

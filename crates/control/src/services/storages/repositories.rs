@@ -1,4 +1,7 @@
 //! The repositories of a cluster's backups, and the keys that open them.
+//!
+//! A *repository* holds the backups of one cluster in one storage. The functions named `…_entry`
+//! return keys of the store's key-value table.
 
 use crate::{
     App, app,
@@ -11,7 +14,7 @@ use mainstay_model::{
 };
 use mainstay_store as store;
 
-pub(crate) const OWN_KEY: &str = "repository_key";
+pub(crate) const OWN_KEY_SECRET: &str = "repository_key";
 pub(crate) const PRUNED_PREFIX: &str = "pruned/";
 
 /// The cluster's repository in a storage, with the keys that open it.
@@ -20,19 +23,19 @@ pub async fn repository(
     cluster: &Cluster,
     storage: &StorageId,
 ) -> Result<RepositoryRef> {
-    repository_for(app, &cluster.project, &cluster.id, &cluster.engine, storage).await
+    build_repository_ref(app, &cluster.project, &cluster.id, &cluster.engine, storage).await
 }
 
-pub async fn repository_of(
+pub async fn repository_of_backup(
     app: &App,
     backup: &Backup,
     storage: &StorageId,
 ) -> Result<RepositoryRef> {
-    repository_for(app, &backup.project, &backup.cluster, &backup.engine, storage).await
+    build_repository_ref(app, &backup.project, &backup.cluster, &backup.engine, storage).await
 }
 
 /// Like [`repository`], but returns `None` if the storage was removed from Mainstay.
-pub(crate) async fn repository_there(
+pub(crate) async fn find_repository(
     app: &App,
     cluster: &Cluster,
     storage: &StorageId,
@@ -40,34 +43,36 @@ pub(crate) async fn repository_there(
     repository(app, cluster, storage).await.optional()
 }
 
-/// Like [`repository_there`], for the cluster of a backup.
-pub(crate) async fn repository_of_there(
+/// Like [`find_repository`], for the cluster of a backup.
+pub(crate) async fn find_repository_of_backup(
     app: &App,
     backup: &Backup,
     storage: &StorageId,
 ) -> Result<Option<RepositoryRef>> {
-    repository_of(app, backup, storage).await.optional()
+    repository_of_backup(app, backup, storage).await.optional()
 }
 
-async fn repository_for(
+async fn build_repository_ref(
     app: &App,
     project: &ProjectId,
     cluster: &ClusterId,
     engine: &str,
     storage: &StorageId,
 ) -> Result<RepositoryRef> {
-    let facts = app.first_host_description().await?.engine_properties;
-    let chunking = facts
+    let properties = app.first_host_description().await?.engine_properties;
+    let chunking = properties
         .get(engine)
         .map(|f| f.chunking)
         .ok_or_else(|| Error::internal(format!("no facts of engine {engine}")))?;
     let row = app.storage(storage).await?;
     let mut recovery = recovery_keys::recovery_keys(app, project).await?;
-    recovery.extend(only_key(app, cluster, storage).await?.filter(|key| !recovery.contains(key)));
+    recovery.extend(
+        load_fallback_key(app, cluster, storage).await?.filter(|key| !recovery.contains(key)),
+    );
     let keys = RepositoryKeys { own: own_key(app, cluster).await?, recovery };
     let project = path_project(app, project, cluster).await?;
     Ok(RepositoryRef {
-        storage: storages::spec(&app.store, &row).await?,
+        storage: storages::spec_with_credentials(&app.store, &row).await?,
         project,
         cluster: cluster.clone(),
         chunking,
@@ -77,12 +82,12 @@ async fn repository_for(
 
 /// The key for the project ID in the path of the cluster's repositories, if another installation
 /// made them.
-pub(crate) fn path_of(cluster: &ClusterId) -> String {
+pub(crate) fn path_project_entry(cluster: &ClusterId) -> String {
     format!("repository/{cluster}")
 }
 
 /// The key for the time of the last daily prune of the cluster's repositories.
-pub(crate) fn pruned_at(cluster: &ClusterId) -> String {
+pub(crate) fn pruned_at_entry(cluster: &ClusterId) -> String {
     format!("{PRUNED_PREFIX}{cluster}")
 }
 
@@ -91,7 +96,7 @@ pub(crate) async fn path_project(
     project: &ProjectId,
     cluster: &ClusterId,
 ) -> Result<ProjectId> {
-    let stored = app.stored_value(&path_of(cluster)).await?;
+    let stored = app.stored_value(&path_project_entry(cluster)).await?;
     Ok(stored.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
 
@@ -100,23 +105,27 @@ pub(crate) fn keys_owner(cluster: &ClusterId) -> String {
     format!("{cluster}/repository")
 }
 
-fn only_key_name(storage: &StorageId) -> String {
+fn fallback_key_name(storage: &StorageId) -> String {
     format!("only_key/{storage}")
 }
 
-/// The only key for a repository that could not take Mainstay's own key when the cluster was
-/// recovered from it.
-async fn only_key(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<Option<Secret>> {
+/// Returns the fallback key: the only one that opens a repository which could not take Mainstay's
+/// own key when the cluster was recovered from it.
+async fn load_fallback_key(
+    app: &App,
+    cluster: &ClusterId,
+    storage: &StorageId,
+) -> Result<Option<Secret>> {
     store::secrets::get(
         &mut *app.store.read().await?,
         app.store.sealer(),
         &keys_owner(cluster),
-        &only_key_name(storage),
+        &fallback_key_name(storage),
     )
     .await
 }
 
-pub(crate) async fn keep_only_key(
+pub(crate) async fn save_fallback_key(
     app: &App,
     cluster: &ClusterId,
     storage: &StorageId,
@@ -127,7 +136,7 @@ pub(crate) async fn keep_only_key(
         &mut tx,
         app.store.sealer(),
         &keys_owner(cluster),
-        &only_key_name(storage),
+        &fallback_key_name(storage),
         key,
     )
     .await?;
@@ -138,18 +147,24 @@ pub(crate) async fn keep_only_key(
 /// the cluster is deleted, as its backups may stay.
 pub(crate) async fn own_key(app: &App, cluster: &ClusterId) -> Result<Secret> {
     let owner = keys_owner(cluster);
-    if let Some(key) =
-        store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), &owner, OWN_KEY)
-            .await?
+    if let Some(key) = store::secrets::get(
+        &mut *app.store.read().await?,
+        app.store.sealer(),
+        &owner,
+        OWN_KEY_SECRET,
+    )
+    .await?
     {
         return Ok(key);
     }
     let mut tx = app.store.begin_write().await?;
-    if let Some(key) = store::secrets::get(&mut tx, app.store.sealer(), &owner, OWN_KEY).await? {
+    if let Some(key) =
+        store::secrets::get(&mut tx, app.store.sealer(), &owner, OWN_KEY_SECRET).await?
+    {
         return Ok(key);
     }
     let key = app::new_password();
-    store::secrets::put(&mut tx, app.store.sealer(), &owner, OWN_KEY, &key).await?;
+    store::secrets::put(&mut tx, app.store.sealer(), &owner, OWN_KEY_SECRET, &key).await?;
     store::commit(tx).await?;
     Ok(key)
 }

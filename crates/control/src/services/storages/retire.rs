@@ -33,7 +33,7 @@ pub(crate) async fn forget_contents(tx: &mut Tx, row: &StorageRow) -> Result<()>
         if backup.copies.is_empty() {
             store::backups::delete(tx, &backup.id).await?;
         } else {
-            backups::settle(&mut backup);
+            backups::update_status_from_copies(&mut backup);
             store::backups::update(tx, &backup).await?;
         }
     }
@@ -62,8 +62,8 @@ pub(crate) async fn redirect(tx: &mut Tx, old: &StorageRow, new: &StorageId) -> 
         {
             schedule.copy_retention.insert(new.clone(), days);
         }
-        let storages = cluster_storages::substituted(&schedule.storages, &old.id, new);
-        cluster_storages::store_in(tx, schedule, storages).await?;
+        let storages = cluster_storages::with_substitution(&schedule.storages, &old.id, new);
+        cluster_storages::set_schedule_storages(tx, schedule, storages).await?;
     }
     for mut cluster in
         [store::clusters::all_alive(tx).await?, store::clusters::in_bin(tx).await?].concat()
@@ -72,7 +72,7 @@ pub(crate) async fn redirect(tx: &mut Tx, old: &StorageRow, new: &StorageId) -> 
         else {
             continue;
         };
-        pitr.storages = cluster_storages::substituted(&pitr.storages, &old.id, new);
+        pitr.storages = cluster_storages::with_substitution(&pitr.storages, &old.id, new);
         store::clusters::update(tx, &cluster).await?;
     }
     Ok(())

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub type Refusals = BTreeMap<StorageId, String>;
 
 /// Records the result of a deletion.
-pub(crate) fn note(refusals: &mut Refusals, storage: &StorageId, deleted: DeleteOutcome) {
+pub(crate) fn track_refusal(refusals: &mut Refusals, storage: &StorageId, deleted: DeleteOutcome) {
     match deleted.refusal {
         Some(why) => drop(refusals.insert(storage.clone(), why)),
         None => drop(refusals.remove(storage)),
@@ -25,7 +25,7 @@ pub(crate) fn note(refusals: &mut Refusals, storage: &StorageId, deleted: Delete
 }
 
 /// Removes the backup from the list, and records the snapshots that still exist.
-pub(crate) async fn forget(
+pub(crate) async fn forget_backup(
     tx: &mut Tx,
     backup: &Backup,
     refusals: &Refusals,
@@ -35,7 +35,7 @@ pub(crate) async fn forget(
         if let (Some(snapshot), Some(why)) = (&copy.snapshot, refusals.get(&copy.storage)) {
             store::undeletable_objects::put(
                 tx,
-                &of_backup(backup, &copy.storage, snapshot, why, now),
+                &backup_snapshot_record(backup, &copy.storage, snapshot, why, now),
             )
             .await?;
         }
@@ -60,8 +60,11 @@ pub(crate) async fn forget_copy(
     };
     if let (Some(snapshot), Some(why)) = (&backup.copies[position].snapshot, refusals.get(storage))
     {
-        store::undeletable_objects::put(tx, &of_backup(backup, storage, snapshot, why, now))
-            .await?;
+        store::undeletable_objects::put(
+            tx,
+            &backup_snapshot_record(backup, storage, snapshot, why, now),
+        )
+        .await?;
     }
     let copy = &mut backup.copies[position];
     copy.status = BackupStatus::Expired;
@@ -71,7 +74,7 @@ pub(crate) async fn forget_copy(
     Ok(())
 }
 
-fn of_backup(
+fn backup_snapshot_record(
     backup: &Backup,
     storage: &StorageId,
     snapshot: &str,
@@ -92,7 +95,7 @@ fn of_backup(
 }
 
 /// Records the snapshots of an unfinished backup that still exist.
-pub(crate) async fn note_published(
+pub(crate) async fn record_unfinished_snapshots(
     app: &App,
     backup: &Backup,
     storage: &StorageId,
@@ -104,15 +107,15 @@ pub(crate) async fn note_published(
     for snapshot in published {
         store::undeletable_objects::put(
             &mut tx,
-            &of_backup(backup, storage, snapshot, &why, app.now()),
+            &backup_snapshot_record(backup, storage, snapshot, &why, app.now()),
         )
         .await?;
     }
     store::commit(tx).await
 }
 
-/// A part of a WAL archive that is no longer needed.
-pub(crate) fn of_part(
+/// Builds the record of a part of a WAL archive that could not be deleted.
+pub(crate) fn wal_part_record(
     part: &WalPart,
     cluster_name: &str,
     why: &str,
@@ -133,7 +136,7 @@ pub(crate) fn of_part(
 
 /// Records whole repositories that still exist, instead of their single snapshots. `true` if there
 /// are any: then the key that opens them must be kept.
-pub(crate) async fn forget_all(
+pub(crate) async fn replace_with_repositories(
     tx: &mut Tx,
     cluster: &ClusterId,
     cluster_name: &str,
@@ -161,7 +164,7 @@ pub(crate) async fn forget_all(
 }
 
 /// Deleted backups that may still have snapshots.
-pub(crate) async fn backups(tx: &mut Tx, cluster: &ClusterId) -> Result<Vec<BackupId>> {
+pub(crate) async fn deleted_backup_ids(tx: &mut Tx, cluster: &ClusterId) -> Result<Vec<BackupId>> {
     Ok(store::undeletable_objects::of_cluster(tx, cluster)
         .await?
         .into_iter()
@@ -169,8 +172,12 @@ pub(crate) async fn backups(tx: &mut Tx, cluster: &ClusterId) -> Result<Vec<Back
         .collect())
 }
 
-/// A row about these objects for the storage's check. It is not a fault of the storage.
-pub(crate) fn row(objects: &[UndeletableObject], control_plane: Option<&str>) -> Option<Check> {
+/// Builds the line about these objects for the storage's health check. They are not a fault of the
+/// storage. `own_backup_refusal` says why old backups of Mainstay's own database were not deleted.
+pub(crate) fn leftovers_check(
+    objects: &[UndeletableObject],
+    own_backup_refusal: Option<&str>,
+) -> Option<Check> {
     let (repositories, snapshots): (Vec<&UndeletableObject>, Vec<&UndeletableObject>) =
         objects.iter().partition(|object| object.snapshot.is_none());
     let mut parts = vec![];
@@ -179,7 +186,7 @@ pub(crate) fn row(objects: &[UndeletableObject], control_plane: Option<&str>) ->
         let oldest = snapshots.iter().map(|object| object.at).min().unwrap_or_default();
         parts.push(format!(
             "{} of {bytes} bytes of data (the oldest from {oldest})",
-            count(snapshots.len(), "snapshot")
+            count_with_noun(snapshots.len(), "snapshot")
         ));
     }
     if !repositories.is_empty() {
@@ -191,14 +198,14 @@ pub(crate) fn row(objects: &[UndeletableObject], control_plane: Option<&str>) ->
             names.join(", ")
         ));
     }
-    if control_plane.is_some() {
+    if own_backup_refusal.is_some() {
         parts.push("older backups of Mainstay's own database".into());
     }
     let why = objects
         .iter()
         .max_by_key(|object| object.tried_at)
         .map(|object| object.why.as_str())
-        .or(control_plane)?;
+        .or(own_backup_refusal)?;
     Some(Check::skipped(
         "left_behind",
         format!(
@@ -208,6 +215,6 @@ pub(crate) fn row(objects: &[UndeletableObject], control_plane: Option<&str>) ->
     ))
 }
 
-fn count(n: usize, noun: &str) -> String {
+fn count_with_noun(n: usize, noun: &str) -> String {
     if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}s") }
 }

@@ -27,9 +27,9 @@ impl Drop for WritePermit {
 
 /// Waits for permission to write to all these storages. The members of a group share one
 /// permission, as they have to write at the same time.
-pub(crate) async fn take(
+pub(crate) async fn acquire_permit(
     cx: &StepContext<App>,
-    by_itself: bool,
+    is_automatic: bool,
     group: Option<&str>,
     storages: &[StorageId],
 ) -> Result<WritePermit> {
@@ -37,7 +37,10 @@ pub(crate) async fn take(
     for storage in storages {
         queue.set_limit(&cx.app.storage(storage).await?);
     }
-    let order = QueueOrder { by_itself, id: sortable_part(group.unwrap_or(cx.operation.as_str())) };
+    let order = QueueOrder {
+        by_itself: is_automatic,
+        id: sortable_part(group.unwrap_or(cx.operation.as_str())),
+    };
     queue.enter(&order, storages);
     let mut permit = WritePermit { app: cx.app.clone(), order, waited: false };
     let mut released_slot = None;
@@ -45,12 +48,12 @@ pub(crate) async fn take(
         let changed = queue.changed.notified();
         tokio::pin!(changed);
         changed.as_mut().enable();
-        let Some(sentence) = queue.state().waiting_message(&permit.order) else {
+        let Some(message) = queue.state().waiting_message(&permit.order) else {
             return Ok(permit);
         };
         permit.waited = true;
         released_slot.get_or_insert_with(|| cx.release_slot());
-        cx.progress(None, &sentence);
+        cx.progress(None, &message);
         tokio::select! {
             () = &mut changed => {}
             () = tokio::time::sleep(PROGRESS_INTERVAL) => {}

@@ -1,4 +1,9 @@
 //! Keeps the WAL archives of clusters with point-in-time recovery up to date.
+//!
+//! The primary's host collects WAL in a *spool* directory. Each upload is a *part*, and a *chain*
+//! is a sequence of parts without a gap. The newest part grows: it is replaced by a longer one
+//! until it is final, and the replaced ones (`garbage`) are deleted with the next upload. A *base*
+//! is a backup from which a chain can be replayed.
 
 use crate::{
     App,
@@ -192,7 +197,7 @@ async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
     for (storage, storage_state) in archive.storages.into_iter().filter(|(_, storage_state)| {
         !storage_state.garbage.is_empty() && storage_state.last_error.is_none()
     }) {
-        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else {
+        let Some(repository) = repositories::find_repository(app, cluster, &storage).await? else {
             continue;
         };
         let snapshots = storage_state.garbage.into_iter().map(|part| part.snapshot).collect();
@@ -326,16 +331,17 @@ async fn upload_part(
     let is_in_chain = |p: &&WalPart| &p.storage == storage && p.chain_id == chain.id;
     let (mut from, growing_part) = wal_archiver::next_part(&parts, storage, chain, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
-    let is_sound = growing_part.is_none_or(|part| part.damage.is_none());
-    let complete = parts.iter().filter(is_in_chain).filter(|p| p.to >= reached.bytes && is_sound);
+    let is_undamaged = growing_part.is_none_or(|part| part.damage.is_none());
+    let complete =
+        parts.iter().filter(is_in_chain).filter(|p| p.to >= reached.bytes && is_undamaged);
     let complete = complete.max_by_key(|p| p.until);
     if let Some(last) = complete {
-        if !offsite::needs_stored_time(app, cluster, storage).await? {
+        if !offsite::needs_idle_uploads(app, cluster, storage).await? {
             return extend_part_time(app, cluster, last, reached.at).await;
         }
         // A stopped cluster uploads nothing later, so its time is stored at once.
         if cluster.desired_state == DesiredState::Running
-            && reached.at.seconds_since(last.until) < offsite::STORED_TIME_SECONDS
+            && reached.at.seconds_since(last.until) < offsite::IDLE_UPLOAD_SECONDS
         {
             return set_storage_error(app, &cluster.id, storage, None).await;
         }
@@ -433,7 +439,7 @@ async fn record_part(
         };
         store::undeletable_objects::put(
             &mut tx,
-            &undeletable::of_part(&deleted_part, cluster.name.as_str(), why, app.now()),
+            &undeletable::wal_part_record(&deleted_part, cluster.name.as_str(), why, app.now()),
         )
         .await?;
     }
@@ -533,7 +539,7 @@ async fn ensure_base_backup(app: &App, cluster: &Cluster, config: &PitrConfig) -
     let is_needed =
         cluster.desired_state == DesiredState::Running && config.storages.iter().any(lacks);
     let mut offsite_storages =
-        cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
+        cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?;
     offsite_storages.retain(|storage| config.storages.contains(storage) && !is_failing(storage));
     let to_copy: Vec<_> = offsite_storages
         .into_iter()

@@ -12,9 +12,9 @@ use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::HashSet;
 
 /// The storages that have had an outage, and have not caught up yet.
-pub type Behind = HashSet<StorageId>;
+pub type StoragesBehind = HashSet<StorageId>;
 
-pub async fn all(app: &App, behind: &mut Behind) -> Result<()> {
+pub async fn all(app: &App, behind: &mut StoragesBehind) -> Result<()> {
     let mut rows = app.all_storages().await?;
     rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
     behind.retain(|id| rows.iter().any(|row| row.id == *id));

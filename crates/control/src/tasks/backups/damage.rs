@@ -34,7 +34,10 @@ async fn mark_dependent_data(app: &App, cluster: &ClusterId, storage: &StorageId
 async fn update_damaged_storages(app: &App) -> Result<()> {
     let mut rows = app.all_storages().await?;
     rows.retain(|row| {
-        row.last_check.iter().flat_map(|check| &check.rows).any(|row| row.name == damage::ROW)
+        row.last_check
+            .iter()
+            .flat_map(|check| &check.rows)
+            .any(|row| row.name == damage::DAMAGE_CHECK)
     });
     for row in rows {
         let mut tx = app.store.begin_write().await?;

@@ -7,7 +7,7 @@
 
 use crate::{
     App, plan::backups::retention::Clock, requests::backups::retention::sweep,
-    tasks::supervisor::activate,
+    tasks::supervisor::run_supervised,
 };
 use mainstay_model::{ClusterId, Result, Time};
 use mainstay_store::{self as store, retention::Notes};
@@ -32,12 +32,12 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            _ = hourly.tick() => activate(&app, NAME, all(&app)).await,
+            _ = hourly.tick() => run_supervised(&app, NAME, all(&app)).await,
             () = app.retention_due.wakeup.notified() => {
                 if shutdown.run_until_cancelled(tokio::time::sleep(WAKE_DELAY)).await.is_none() {
                     return;
                 }
-                activate(&app, NAME, apply_to(&app, app.retention_due.take())).await.map(drop)
+                run_supervised(&app, NAME, apply_to(&app, app.retention_due.take())).await.map(drop)
             }
         };
     }

@@ -74,7 +74,7 @@ async fn settle_alerts(app: &App) -> Result<()> {
         else {
             continue;
         };
-        let sentence = format!(
+        let message = format!(
             "{} of backups or WAL in storage {} could not be set or extended, so that data may be deleted early: {why}. Check the \
              bucket's object lock and the access key's permissions; Mainstay tries again every 10 minutes",
             pluralize(failed.len(), "lock"),
@@ -85,7 +85,7 @@ async fn settle_alerts(app: &App) -> Result<()> {
             &row.project,
             AlertKind::ObjectLockFailed,
             object,
-            sentence,
+            message,
         ));
     }
     drop(conn);
@@ -159,7 +159,7 @@ async fn lock_page(
         else {
             continue;
         };
-        if required.has_day || retained.is_kept(app, backup).await? {
+        if required.has_fixed_end || retained.is_kept(app, backup).await? {
             lock_copy(app, backup, copy, required.until).await?;
         }
     }
@@ -197,7 +197,7 @@ fn can_lock(row: &StorageRow) -> bool {
 struct RequiredLock {
     until: Time,
     /// Whether the backup has a fixed end, so that the lock is not renewed.
-    has_day: bool,
+    has_fixed_end: bool,
 }
 
 /// Returns the lock that the copy needs, if it does not have it yet.
@@ -211,13 +211,14 @@ fn required_lock(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<Requir
         return None;
     }
     match copy.expires_at.or(backup.expires_at.filter(|t| *t > now)) {
-        Some(until) => {
-            is_due(copy.lock.as_ref(), until, now).then_some(RequiredLock { until, has_day: true })
-        }
+        Some(until) => is_due(copy.lock.as_ref(), until, now)
+            .then_some(RequiredLock { until, has_fixed_end: true }),
         None => {
             let min_until = now.plus_seconds(RENEW_SECONDS);
-            is_due(copy.lock.as_ref(), min_until, now)
-                .then_some(RequiredLock { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
+            is_due(copy.lock.as_ref(), min_until, now).then_some(RequiredLock {
+                until: now.plus_seconds(SPAN_SECONDS),
+                has_fixed_end: false,
+            })
         }
     }
 }
@@ -335,7 +336,8 @@ mod tests {
         backup.expires_at = Some(Time(2000 * HOUR));
         let mut copy = good_copy(&StorageId::new());
         let until = |copy: &StoredCopy, now| {
-            required_lock(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day))
+            required_lock(&backup, copy, Time(now * HOUR))
+                .map(|d| (d.until.0 / HOUR, d.has_fixed_end))
         };
         assert_eq!(until(&copy, 100), Some((2000, true)));
         copy.expires_at = Some(Time(500 * HOUR));

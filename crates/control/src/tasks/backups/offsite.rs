@@ -33,15 +33,17 @@ pub async fn start_copies(app: &App) -> Result<()> {
 /// The entry leaves the queue together with the start of its copy, or if no copy is needed any
 /// more.
 async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
+    let (backup_id, storage_id) = entry;
     let mut tx = app.store.begin_write().await?;
-    let backup = store::backups::get(&mut tx, &entry.0).await.optional()?;
+    let backup = store::backups::get(&mut tx, backup_id).await.optional()?;
     let storage =
-        store::storages::get(&mut tx, &entry.1).await.optional()?.filter(location::takes_backups);
+        store::storages::get(&mut tx, storage_id).await.optional()?.filter(location::takes_backups);
     if backup.as_ref().is_some_and(|backup| backup.status == BackupStatus::Running) {
         return Ok(());
     }
-    if let Some((backup, storage)) =
-        backup.zip(storage).filter(|(backup, storage)| copies::may_add(backup, storage).is_ok())
+    if let Some((backup, storage)) = backup
+        .zip(storage)
+        .filter(|(backup, storage)| copies::require_can_copy_to(backup, storage).is_ok())
     {
         app.runner
             .submit_in(
@@ -68,8 +70,8 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
         }
     }
     let condition = |cluster: &&Cluster| {
-        let sentence = assessments.get(&cluster.id)?.alert(cluster, app.now())?;
-        Some(AlertCondition::for_cluster(cluster, AlertKind::OffsiteBehind, sentence))
+        let message = assessments.get(&cluster.id)?.alert(cluster, app.now())?;
+        Some(AlertCondition::for_cluster(cluster, AlertKind::OffsiteBehind, message))
     };
     let mut conditions: Vec<AlertCondition> = clusters.iter().filter_map(condition).collect();
     conditions.extend(partial_final_backups(app).await?);
@@ -83,7 +85,7 @@ async fn queue_last_backup(app: &App, cluster: &Cluster, backup: &BackupId) -> R
     let Some(backup) = store::backups::get(&mut tx, backup).await.optional()? else {
         return Ok(());
     };
-    let mut storages = last_writes::destinations(&mut tx, cluster).await?;
+    let mut storages = last_writes::offsite_destinations(&mut tx, cluster).await?;
     storages.retain(|id| backup.copies.iter().all(|copy| copy.storage != *id));
     copy_queue::push(&mut tx, &backup.id, &storages).await?;
     store::commit(tx).await
@@ -108,14 +110,13 @@ async fn partial_final_backups(app: &App) -> Result<Vec<AlertCondition>> {
         let name = &backup.cluster_name;
         let storage = &copy.storage_name;
         let copy = ActionKind::CopyBackup.target(id).with_args(format!("--storage {storage}"));
-        let sentence =
-            format!("the final backup of {name} is not in storage {storage}; run {copy}");
-        let sentence = Message::new(sentence, [copy]);
+        let message = format!("the final backup of {name} is not in storage {storage}; run {copy}");
+        let message = Message::new(message, [copy]);
         Some(AlertCondition::for_object(
             &backup.project,
             AlertKind::OffsiteBehind,
             ("backup", id.as_str(), name.as_str()),
-            sentence,
+            message,
         ))
     };
     Ok(backups.iter().filter_map(condition).collect())

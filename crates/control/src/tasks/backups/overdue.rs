@@ -51,15 +51,16 @@ pub async fn all(app: &App) -> Result<()> {
         app.now(),
     ));
     conditions.extend(alerts_of_unknown_clusters(app, &watched).await?);
-    conditions.extend(self_backup::late(app).await?);
-    conditions.extend(self_backup::unsaved_key(app).await?);
+    conditions.extend(self_backup::overdue_conditions(app).await?);
+    conditions.extend(self_backup::unsaved_key_condition(app).await?);
     let active_alerts = app.active_alerts().await?;
     let is_open = |c: &AlertCondition| {
         active_alerts.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object))
     };
     let is_decided =
         |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
-    alerts::settle_where(app, is_decided, &overdue::merge_storage_conditions(conditions, is_open)).await
+    alerts::settle_where(app, is_decided, &overdue::merge_storage_conditions(conditions, is_open))
+        .await
 }
 
 fn watched_storage(row: StorageRow) -> WatchedStorage {
@@ -93,15 +94,21 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
         good: store::backups::last_good_of_all(conn).await?.into_iter().collect(),
         bad: store::backups::newest_bad_of_all(conn).await?.into_iter().collect(),
         doubtful: store::backups::newest_doubtful_of_all(conn).await?.into_iter().collect(),
-        passed: store::restore_test_results::newest_of_all(conn, RestoreTestOutcome::Passed)
-            .await?
-            .into_iter()
-            .collect(),
-        failed: store::restore_test_results::newest_of_all(conn, RestoreTestOutcome::Failed)
-            .await?
-            .into_iter()
-            .collect(),
-        whole: store::backups::last_whole_of_schedules(conn).await?.into_iter().collect(),
+        test_passed_at: store::restore_test_results::newest_of_all(
+            conn,
+            RestoreTestOutcome::Passed,
+        )
+        .await?
+        .into_iter()
+        .collect(),
+        test_failed_at: store::restore_test_results::newest_of_all(
+            conn,
+            RestoreTestOutcome::Failed,
+        )
+        .await?
+        .into_iter()
+        .collect(),
+        complete_at: store::backups::last_whole_of_schedules(conn).await?.into_iter().collect(),
     };
     let to_watched = |cluster: Cluster| {
         let schedules = schedules.remove(&cluster.id).unwrap_or_default();
@@ -169,9 +176,10 @@ struct LatestBackups {
     good: HashMap<ClusterId, Result<Backup>>,
     bad: HashMap<ClusterId, Result<Backup>>,
     doubtful: HashMap<ClusterId, Result<Backup>>,
-    passed: HashMap<ClusterId, Time>,
-    failed: HashMap<ClusterId, Time>,
-    whole: HashMap<ScheduleId, Time>,
+    test_passed_at: HashMap<ClusterId, Time>,
+    test_failed_at: HashMap<ClusterId, Time>,
+    /// The time of the last backup of each schedule that reached all of its storages.
+    complete_at: HashMap<ScheduleId, Time>,
 }
 
 impl LatestBackups {
@@ -181,8 +189,8 @@ impl LatestBackups {
         cluster: &ClusterId,
         schedules: &[(Schedule, Option<ScheduleRun>)],
     ) -> Result<BackupSummary> {
-        let passed_at = self.passed.get(cluster).copied();
-        let failed_at = self.failed.get(cluster).copied();
+        let passed_at = self.test_passed_at.get(cluster).copied();
+        let failed_at = self.test_failed_at.get(cluster).copied();
         let failed_at = failed_at.filter(|f| passed_at.is_none_or(|p| p < *f));
         let newest = self.good.remove(cluster).transpose()?;
         // A manual backup counts for a schedule if it is in all the schedule's storages. Backups of
@@ -198,7 +206,7 @@ impl LatestBackups {
                 .as_ref()
                 .filter(|backup| counts_for(backup, schedule))
                 .map(|backup| backup.created_at);
-            Some((schedule.id.clone(), self.whole.remove(&schedule.id).max(manual_at)?))
+            Some((schedule.id.clone(), self.complete_at.remove(&schedule.id).max(manual_at)?))
         };
         Ok(BackupSummary {
             last_whole: schedules

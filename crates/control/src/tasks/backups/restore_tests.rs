@@ -5,6 +5,8 @@
 //! a failed test, a new backup is started at once, as the cluster may have none that works.
 //!
 //! A test that a storage's read budget postpones leaves no record, so it stays due.
+//!
+//! Stored names call a restore test a *drill*.
 
 use crate::{
     Actor, App, ops,
@@ -46,14 +48,17 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 
 /// Runs the three jobs of this task. Each runs even if an earlier one has failed.
 pub async fn all(app: &App) -> Result<()> {
-    replace_failed(app).await.and(once(app).await).and(store_test_results::all(app).await)
+    let backups_started = back_up_after_failed_tests(app).await;
+    let test_started = start_next_test(app).await;
+    let results_stored = store_test_results::all(app).await;
+    backups_started.and(test_started).and(results_stored)
 }
 
 // ---- new backups after failed tests ----
 
 /// Starts a backup of each cluster whose latest restore test failed and that has no good backup
 /// since.
-pub async fn replace_failed(app: &App) -> Result<()> {
+pub async fn back_up_after_failed_tests(app: &App) -> Result<()> {
     let clusters =
         store::restore_test_results::with_failures(&mut *app.store.read().await?).await?;
     for id in &clusters {
@@ -118,7 +123,7 @@ fn rules(app: &App) -> test_schedule::Rules {
 }
 
 /// Starts at most one restore test: that of the cluster whose last one is the longest ago.
-pub async fn once(app: &App) -> Result<()> {
+pub async fn start_next_test(app: &App) -> Result<()> {
     if app.options.restore_test_interval_days <= 0 || is_test_running(app).await? {
         return Ok(());
     }
@@ -244,7 +249,7 @@ async fn record_skipped(app: &App, backup: &Backup, why: String) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::restore_test_results::insert(
         &mut tx,
-        &restore_tests::record(app, backup, RestoreTestOutcome::NotDone, None, Some(why)),
+        &restore_tests::new_test_record(app, backup, RestoreTestOutcome::NotDone, None, Some(why)),
     )
     .await?;
     store::commit(tx).await

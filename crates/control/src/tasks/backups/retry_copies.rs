@@ -76,7 +76,7 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let finished_at = backup.finished_at.unwrap_or(backup.created_at);
     let mut ready_storages = app.all_storages().await?;
     ready_storages.retain(|row| is_worth_trying(row, app.now()));
-    let first_seconds = |copy: &StoredCopy| {
+    let first_delay_seconds = |copy: &StoredCopy| {
         let is_prompt =
             copy.tried_at.is_none() && ready_storages.iter().any(|row| row.id == copy.storage);
         if is_prompt { 0 } else { app.options.copy_retry_seconds }
@@ -84,7 +84,7 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let due_copies: Vec<&StoredCopy> = backup
         .copies
         .iter()
-        .filter(|c| is_due(c, finished_at, app.now(), first_seconds(c)))
+        .filter(|c| is_due(c, finished_at, app.now(), first_delay_seconds(c)))
         .collect();
     if due_copies.is_empty() {
         return Ok(());
@@ -115,8 +115,9 @@ fn is_worth_trying(row: &StorageRow, now: Time) -> bool {
         && check.is_none_or(|check| check.ok || now.seconds_since(check.at) >= CHECK_SECONDS)
 }
 
-fn is_due(copy: &StoredCopy, finished_at: Time, now: Time, first_seconds: i64) -> bool {
-    let wait_seconds = first_seconds * 4_i64.pow(copy.tries.min(MAX_TRIES));
+/// Returns whether the copy is to be retried now. The delay grows fourfold with each attempt.
+fn is_due(copy: &StoredCopy, finished_at: Time, now: Time, first_delay_seconds: i64) -> bool {
+    let wait_seconds = first_delay_seconds * 4_i64.pow(copy.tries.min(MAX_TRIES));
     let is_wanted = copy.expires_at.is_none_or(|t| t > now);
     let may_retry = is_wanted
         && copy.status == BackupStatus::Failed
@@ -157,7 +158,7 @@ async fn start_copy(
     }
     let mut tx = app.store.begin_write().await?;
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
-    services::backups::copies::may_add(&fresh, &row)?;
+    services::backups::copies::require_can_copy_to(&fresh, &row)?;
     if let Some(stored_copy) = fresh.copies.iter_mut().find(|c| c.storage == row.id) {
         stored_copy.tries += 1;
         stored_copy.tried_at = Some(app.now());

@@ -7,7 +7,7 @@ use crate::{
     App,
     plan::backups::schedule,
     requests::backups::{self, groups, schedules},
-    tasks::supervisor::activate,
+    tasks::supervisor::run_supervised,
 };
 use mainstay_model::{
     Error, ErrorKind, Message, OptionalExtension, Result, ScheduleId, Time,
@@ -35,7 +35,7 @@ const RUNS_PER_TRANSACTION: usize = 50;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     loop {
-        let wait = activate(&app, NAME, tick(&app))
+        let wait = run_supervised(&app, NAME, tick(&app))
             .await
             .map_or(PERIOD, |next| pause_until(app.now(), next));
         tokio::select! {
@@ -63,7 +63,8 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
             store::schedules::due(&mut conn, app.now(), SCHEDULES_PER_READ).await?
         };
         for batch in due_ids.chunks(RUNS_PER_TRANSACTION) {
-            if run_together(app, batch).await.unwrap_or(false) {
+            let is_batch_started = run_together(app, batch).await.unwrap_or(false);
+            if is_batch_started {
                 continue;
             }
             for id in batch {

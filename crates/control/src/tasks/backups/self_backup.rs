@@ -13,11 +13,11 @@ use crate::{
         backups::{
             control_plane_key,
             own_history::{self, OwnHistory},
-            self_backup::{self, KEEP, LastSelfBackup, SelfBackupStatus},
+            self_backup::{self, COPIES_KEPT, LastSelfBackup, SelfBackupStatus},
         },
         restores::kits,
     },
-    tasks::supervisor::activate,
+    tasks::supervisor::run_supervised,
 };
 use mainstay_drivers::storage::{CONTROL_PLANE_KIND, SnapshotLabel};
 use mainstay_model::{
@@ -55,7 +55,7 @@ const LATE_SECONDS: f64 = 3_600.0;
 const RECENT_OPERATIONS: usize = 50;
 /// A recovery without these changes would lack a cluster, bring it back in another state, or could
 /// not log in to it. So they wait for no pause.
-const URGENT: &[&str] = &[
+const URGENT_OPERATIONS: &[&str] = &[
     "delete_cluster",
     "delete_cluster_and_machines",
     "purge_cluster",
@@ -84,7 +84,7 @@ const URGENT: &[&str] = &[
     "add_host",
 ];
 /// The least time between two copies for urgent changes.
-const URGENT_SECONDS: f64 = 10.0;
+const URGENT_INTERVAL_SECONDS: f64 = 10.0;
 const URGENT_LATE_SECONDS: f64 = 60.0;
 
 /// The copies in one storage.
@@ -100,6 +100,7 @@ pub struct CopyView {
 /// The changes of the database that this task has seen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ObservedChanges {
+    /// The fingerprint of the database's state at the last check.
     mark: String,
     /// When the latest change was seen.
     at: Time,
@@ -113,7 +114,8 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
     let mut changes: Option<ObservedChanges> = None;
     if is_automatic {
         // After a recovery or take-over, the storages must learn at once which history is live.
-        activate(&app, NAME, check(&app, &dir, &mut changes, false)).await;
+        let is_requested = false;
+        run_supervised(&app, NAME, check(&app, &dir, &mut changes, is_requested)).await;
     }
     loop {
         let is_requested = tokio::select! {
@@ -121,7 +123,7 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
             () = app.signals.control_plane_changed.notified() => true,
             () = tokio::time::sleep(CHECK_PERIOD), if is_automatic => false,
         };
-        activate(&app, NAME, check(&app, &dir, &mut changes, is_requested)).await;
+        run_supervised(&app, NAME, check(&app, &dir, &mut changes, is_requested)).await;
     }
 }
 
@@ -132,7 +134,7 @@ pub async fn check(
     changes: &mut Option<ObservedChanges>,
     is_requested: bool,
 ) -> Result<()> {
-    let mark = state_mark(app).await?;
+    let mark = state_fingerprint(app).await?;
     let now = app.now();
     let last =
         changes.get_or_insert_with(|| ObservedChanges { mark: String::new(), at: now, since: now });
@@ -150,18 +152,18 @@ pub async fn check(
     for row in target_storages(app).await? {
         let status = self_backup::load_status(app, &row).await?;
         let copied_at = status.last.as_ref().map(|last| last.at);
-        let may_retry = |at: Time| now.seconds_since(at).abs() >= URGENT_SECONDS;
-        let has_returned = status.error.is_some()
+        let may_retry = |at: Time| now.seconds_since(at).abs() >= URGENT_INTERVAL_SECONDS;
+        let is_storage_back = status.error.is_some()
             && row.last_check.as_ref().is_some_and(|c| c.ok && Some(c.at) > status.tried_at);
         let is_urgent = location::is_offsite(&row)
             && (valid_since > status.tried_at
                 || urgent_at > copied_at && status.tried_at.is_none_or(may_retry));
-        let is_time =
+        let has_waited_enough =
             is_ready || status.last.is_none() && waited_seconds >= FIRST_COPY_DELAY_SECONDS;
         if is_requested
             || is_urgent
-            || has_returned
-            || (is_time && is_due(&status, &last.mark, now))
+            || is_storage_back
+            || (has_waited_enough && is_due(&status, &last.mark, now))
         {
             due_storages.push((row, status));
         }
@@ -190,7 +192,7 @@ fn is_due(status: &SelfBackupStatus, mark: &str, now: Time) -> bool {
 
 /// Returns a text that identifies the database's current state. Reads and the copies themselves do
 /// not change it.
-async fn state_mark(app: &App) -> Result<String> {
+async fn state_fingerprint(app: &App) -> Result<String> {
     let audit_rows = store::audit::head(&mut *app.store.read().await?).await?.rows;
     let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let ended = recent.iter().filter_map(|o| o.finished_at).max().map_or(0, Time::micros);
@@ -198,12 +200,13 @@ async fn state_mark(app: &App) -> Result<String> {
     Ok(format!("{audit_rows}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
 }
 
-/// Returns when an [`URGENT`] operation last succeeded, a history began, a kit was saved, or a
+/// Returns when an [`URGENT_OPERATIONS`] operation last succeeded, a history began, a kit was saved, or a
 /// storage's address or login changed.
 async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let urgent = recent.iter().filter(|operation| {
-        operation.status == ExecutionStatus::Succeeded && URGENT.contains(&operation.kind.as_str())
+        operation.status == ExecutionStatus::Succeeded
+            && URGENT_OPERATIONS.contains(&operation.kind.as_str())
     });
     let mut times: Vec<Time> = urgent.filter_map(|operation| operation.finished_at).collect();
     times.extend(control_plane_key::saved_at(app).await?);
@@ -235,7 +238,7 @@ async fn copy_to_storages(
     let id = BackupId::new();
     let made_at = app.now();
     // The keys must exist before the database is copied, so that a recovered Mainstay has them.
-    let repository = control_plane_key::keys(app).await?.repository;
+    let repository = control_plane_key::load_or_generate(app).await?.repository;
     for cluster in crate::services::clusters::topology::cached_clusters(app).await?.clusters() {
         crate::services::storages::repositories::own_key(app, &cluster.id).await?;
     }
@@ -249,7 +252,7 @@ async fn copy_to_storages(
         status.tried_at = Some(made_at);
         match stored {
             Ok(StoredControlPlane { stored, refusal }) => {
-                status.stays = refusal;
+                status.deletion_refusal = refusal;
                 let covers = mark.to_string();
                 let repository = Some(repository.clone());
                 status.last = Some(LastSelfBackup {
@@ -355,7 +358,7 @@ async fn upload(
         description: "Mainstay's own database and its key".into(),
         created_at: made_at,
     };
-    let verb = StoreControlPlane { repository, label, provenance, keep: KEEP };
+    let verb = StoreControlPlane { repository, label, provenance, keep: COPIES_KEPT };
     // The copy's own ID takes the place of an operation's, so that a repeated request stores it
     // only once.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await
@@ -363,7 +366,7 @@ async fn upload(
 
 /// Returns the state of the copies in each storage of the default project.
 pub async fn list(app: &App) -> Result<Vec<CopyView>> {
-    let mark = state_mark(app).await?;
+    let mark = state_fingerprint(app).await?;
     let now = app.now();
     let urgent_at = last_urgent_change(app).await?;
     let mut views = Vec::new();
@@ -378,11 +381,11 @@ pub async fn list(app: &App) -> Result<Vec<CopyView>> {
 }
 
 /// Returns an alert condition for each storage whose latest copy is late.
-pub(crate) async fn late(app: &App) -> Result<Vec<AlertCondition>> {
+pub(crate) async fn overdue_conditions(app: &App) -> Result<Vec<AlertCondition>> {
     if app.options.self_backup_dir.is_none() {
         return Ok(vec![]);
     }
-    let mark = state_mark(app).await?;
+    let mark = state_fingerprint(app).await?;
     let now = app.now();
     let urgent_at = last_urgent_change(app).await?;
     let mut conditions = Vec::new();
@@ -398,12 +401,12 @@ pub(crate) async fn late(app: &App) -> Result<Vec<AlertCondition>> {
 }
 
 /// Returns an alert condition while there are copies, and no administrator has saved their key.
-pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
+pub(crate) async fn unsaved_key_condition(app: &App) -> Result<Option<AlertCondition>> {
     if app.options.self_backup_dir.is_none() || control_plane_key::saved_at(app).await?.is_some() {
         return Ok(None);
     }
     let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
-    let sentence = format!(
+    let message = format!(
         "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits \
          of projects do not open new ones. If this machine is lost, Mainstay cannot be recovered \
          from them. Run {save}, and keep the file on another machine"
@@ -415,7 +418,7 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<AlertCondition>> {
                 &row.project,
                 AlertKind::ControlPlaneKeyUnsaved,
                 object,
-                Message::new(sentence, [save]),
+                Message::new(message, [save]),
             )));
         }
     }
@@ -428,7 +431,7 @@ fn late_condition(row: &StorageRow, status: &SelfBackupStatus) -> AlertCondition
         .as_ref()
         .map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
     let why = status.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
-    let sentence = format!(
+    let message = format!(
         "storage {} should have a newer backup of Mainstay's own database, but {last}{why}",
         row.name
     );
@@ -436,7 +439,7 @@ fn late_condition(row: &StorageRow, status: &SelfBackupStatus) -> AlertCondition
         &row.project,
         AlertKind::ControlPlaneLate,
         ("storage", row.id.as_str(), row.name.as_str()),
-        sentence,
+        message,
     )
 }
 
@@ -496,7 +499,7 @@ mod tests {
     #[test]
     fn urgent_operations_exist() {
         let registry = crate::ops::registry();
-        assert!(URGENT.iter().all(|kind| registry.version(kind).is_some()));
+        assert!(URGENT_OPERATIONS.iter().all(|kind| registry.version(kind).is_some()));
     }
 
     #[test]

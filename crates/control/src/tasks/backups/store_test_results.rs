@@ -90,7 +90,7 @@ async fn store_if_changed(
     if last_stored.as_ref().map_or(tests.is_empty(), |last_stored| *last_stored == text) {
         return Ok(());
     }
-    let Some(repository) = repositories::repository_there(app, cluster, storage).await? else {
+    let Some(repository) = repositories::find_repository(app, cluster, storage).await? else {
         return Ok(());
     };
     let label = SnapshotLabel {

@@ -5,6 +5,9 @@
 //! after a restart finds its database running. If that is not enough, for example because the
 //! endpoint is closed, an operation starts the cluster. It waits for other operations and replaces
 //! one that is stuck.
+//!
+//! A route is `held` while the endpoint makes new clients wait. A cluster has a `phase` while an
+//! operation creates, restores or deletes it.
 
 use crate::{
     Actor, App,
@@ -17,7 +20,7 @@ use crate::{
     },
     tasks::{
         interrupt,
-        supervisor::{activate, catch_panic},
+        supervisor::{catch_panic, run_supervised},
     },
 };
 use mainstay_model::{
@@ -40,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const NAME: &str = "keep_running";
 const PERIOD: Duration = Duration::from_secs(3);
 /// How many clusters are worked on at once.
-const AT_ONCE: usize = 256;
+const MAX_CONCURRENT_CLUSTERS: usize = 256;
 /// The pause after the first failure. It doubles after each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
@@ -51,7 +54,7 @@ struct StartAttempts(Mutex<HashMap<ClusterId, StartAttempt>>);
 
 #[derive(Default)]
 struct StartAttempt {
-    busy: bool,
+    is_running: bool,
     failures: u32,
     due: Option<Instant>,
 }
@@ -60,8 +63,8 @@ impl StartAttempts {
     fn begin(&self, cluster: &ClusterId) -> bool {
         let mut attempts = self.0.lock();
         let attempt = attempts.entry(cluster.clone()).or_default();
-        let may_begin = !attempt.busy && attempt.due.is_none_or(|due| due <= Instant::now());
-        attempt.busy |= may_begin;
+        let may_begin = !attempt.is_running && attempt.due.is_none_or(|due| due <= Instant::now());
+        attempt.is_running |= may_begin;
         may_begin
     }
 
@@ -73,7 +76,7 @@ impl StartAttempts {
             let pause =
                 FIRST_PAUSE.saturating_mul(1 << attempt.failures.min(10)).min(LONGEST_PAUSE);
             *attempt = StartAttempt {
-                busy: false,
+                is_running: false,
                 failures: attempt.failures + 1,
                 due: Some(Instant::now() + pause),
             };
@@ -82,10 +85,10 @@ impl StartAttempts {
 }
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    let permits = Arc::new(Semaphore::new(AT_ONCE));
+    let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_CLUSTERS));
     let attempts = Arc::new(StartAttempts::default());
     loop {
-        activate(&app, NAME, check_clusters(&app, &permits, &attempts)).await;
+        run_supervised(&app, NAME, check_clusters(&app, &permits, &attempts)).await;
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
@@ -107,7 +110,8 @@ async fn check_clusters(
             continue;
         }
         if needs_no_work(app, &topology, route) {
-            attempts.end(id, true);
+            let is_healthy = true;
+            attempts.end(id, is_healthy);
             continue;
         }
         let app = app.clone();
@@ -143,7 +147,7 @@ pub async fn once(app: &App) -> Result<()> {
 
 /// Works until no client waits at an endpoint any more, and the operations that paused them have
 /// ended. For a control plane that was started only for this.
-pub async fn until_let_in(app: &Arc<App>, shutdown: &CancellationToken) -> Result<()> {
+pub async fn run_until_endpoints_open(app: &Arc<App>, shutdown: &CancellationToken) -> Result<()> {
     let id_if_paused = |(id, route): (String, RouteStatus)| route.held.then_some(id);
     let paused_clusters: Vec<String> =
         app.agent.call(&ListRouteStatuses {}).await?.into_iter().filter_map(id_if_paused).collect();
@@ -184,11 +188,11 @@ async fn clusters_to_run(app: &App) -> Result<Vec<Arc<Topology>>> {
 /// Whether the latest probes show nothing for [`ensure_running`] to do.
 fn needs_no_work(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
     let is_served = !topology.cluster.is_multi_primary()
-        || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
+        || topology.nodes.iter().any(|n| multi_primary::is_serving(app, n));
     is_served
         && !is_start_due(app, &topology.cluster)
         && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held))
-        && all_run(app, topology)
+        && are_all_nodes_running(app, topology)
 }
 
 fn is_start_due(app: &App, cluster: &Cluster) -> bool {
@@ -196,7 +200,7 @@ fn is_start_due(app: &App, cluster: &Cluster) -> bool {
     cluster.setup.is_start_due || cluster.setup.missed_accounts.iter().any(has_returned)
 }
 
-fn all_run(app: &App, topology: &Topology) -> bool {
+fn are_all_nodes_running(app: &App, topology: &Topology) -> bool {
     let is_running = |observation: &NodeObservation| {
         observation.post_start_problem.is_none()
             && (observation.is_serving() || observation.state == EngineState::Starting)
@@ -213,8 +217,8 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
             return Ok(true);
         }
         if !multi_primary::needs_quorum(app, cluster).await? {
-            multi_primary::refuse_silent(app, &topology)?;
-            if is_down_for_good(app, &topology) {
+            multi_primary::require_all_answering(app, &topology)?;
+            if is_down_beyond_restart(app, &topology) {
                 interrupt::make_way_for_start(app, cluster).await?;
             }
         } else if has_active_operation(app, cluster).await? {
@@ -280,7 +284,7 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
 }
 
 /// Whether no node has served for longer than a restart or an election takes.
-fn is_down_for_good(app: &App, topology: &Topology) -> bool {
+fn is_down_beyond_restart(app: &App, topology: &Topology) -> bool {
     let timeout = app.options.node_start_timeout.as_secs_f64() / 6.0;
     topology.primary_first().all(|node| {
         app.probes
@@ -290,7 +294,7 @@ fn is_down_for_good(app: &App, topology: &Topology) -> bool {
 }
 
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
-    let any_serves = || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
+    let any_serves = || topology.nodes.iter().any(|n| multi_primary::is_serving(app, n));
     if !any_serves() {
         probe::probe_cluster(app, topology).await?;
     }
@@ -300,14 +304,15 @@ async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
 /// Returns the nodes without a process, and those with a problem that a start may fix.
 async fn nodes_to_start(app: &App, topology: &Topology) -> Result<Vec<Node>> {
     let state = |n: &Node| app.observed(&n.id).state;
-    if all_run(app, topology) {
+    if are_all_nodes_running(app, topology) {
         return Ok(vec![]);
     }
     probe::probe_cluster(app, topology).await?;
-    let has_trouble = |n: &Node| app.observed(&n.id).post_start_problem.is_some();
+    let has_start_problem = |n: &Node| app.observed(&n.id).post_start_problem.is_some();
     let needs_start = |n: &&Node| {
         !n.is_fenced()
-            && (has_trouble(n) || matches!(state(n), EngineState::Stopped | EngineState::Crashed))
+            && (has_start_problem(n)
+                || matches!(state(n), EngineState::Stopped | EngineState::Crashed))
     };
     Ok(topology.nodes.iter().filter(needs_start).cloned().collect())
 }

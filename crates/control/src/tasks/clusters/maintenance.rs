@@ -70,9 +70,9 @@ fn refusal_condition(cluster: &Cluster) -> Option<AlertCondition> {
     let name = &cluster.name;
     let problem = planned.problem.as_ref()?;
     let cancel = cancel.on(name);
-    let sentence = format!(
+    let message = format!(
         "the planned {verb} of cluster {name} could not start: {problem}. To cancel it: {cancel}"
     );
-    let sentence = Message::new(sentence, [cancel]);
-    Some(AlertCondition::for_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
+    let message = Message::new(message, [cancel]);
+    Some(AlertCondition::for_cluster(cluster, AlertKind::MaintenanceRefused, message))
 }

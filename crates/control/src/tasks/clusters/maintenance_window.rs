@@ -37,11 +37,11 @@ use std::{
 
 /// The pause after work could not start.
 const RETRY_SECONDS: i64 = 15;
-const NO_TURN: &str =
+const NOT_REACHED_REASON: &str =
     "Mainstay was not running, or the work on other clusters took the whole window";
 
 #[derive(Default)]
-pub struct Memory {
+pub struct WindowTaskState {
     /// No window is open in this time, unless a cluster changes.
     idle: Option<(Weak<ClusterCache>, Range<Time>)>,
     searches: search::Searches,
@@ -49,7 +49,7 @@ pub struct Memory {
     obstacles: HashMap<ClusterId, (String, Time)>,
 }
 
-pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
+pub async fn all(app: &App, memory: &mut WindowTaskState) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let now = app.now();
     if memory
@@ -62,25 +62,27 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     outcome::settle_alerts(app, &cache).await?;
     let (due_clusters, next_window) = clusters_in_window(&cache, now);
     if due_clusters.is_empty() {
-        *memory =
-            Memory { idle: Some((Arc::downgrade(&cache), now..next_window)), ..Memory::default() };
+        *memory = WindowTaskState {
+            idle: Some((Arc::downgrade(&cache), now..next_window)),
+            ..WindowTaskState::default()
+        };
         return Ok(());
     }
     // Packages may have been upgraded since the first host was last asked.
     if memory.idle.take().is_some() {
         app.invalidate_description();
     }
-    memory.searches.follow(app).await?;
+    memory.searches.collect_results(app).await?;
     let mut round =
         Round { app, description: app.first_host_description().await?, memory, is_busy: false };
     let mut waiting = vec![];
     for (topology, span) in due_clusters {
-        if round.follow(&topology.cluster).await? {
+        if round.check_operation(&topology.cluster).await? {
             waiting.push((topology, span));
         }
     }
     for (topology, span) in waiting {
-        if let Err(e) = round.visit(topology, span).await {
+        if let Err(e) = round.advance(topology, span).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "the maintenance of cluster {} is tried again: {e}",
@@ -92,7 +94,7 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     Ok(())
 }
 
-fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
+fn current_run(cluster: &Cluster) -> Option<&MaintenanceRun> {
     cluster.setup.maintenance_log.as_ref()?.run.as_ref()
 }
 
@@ -111,7 +113,7 @@ fn clusters_in_window(cache: &ClusterCache, now: Time) -> (Vec<(&Topology, Optio
             None
         });
         let begun = span.filter(|span| span.begins <= now);
-        if begun.is_some() || run_of(cluster).is_some() {
+        if begun.is_some() || current_run(cluster).is_some() {
             due_clusters.push((&**topology, begun));
         } else if let Some(span) = span {
             next_window = next_window.min(span.begins);
@@ -120,17 +122,18 @@ fn clusters_in_window(cache: &ClusterCache, now: Time) -> (Vec<(&Topology, Optio
     due_clusters.sort_by_key(|(topology, _)| {
         let cluster = &topology.cluster;
         (
-            run_of(cluster).is_none(),
+            current_run(cluster).is_none(),
             cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in),
         )
     });
     (due_clusters, next_window)
 }
 
+/// One run of this task over the clusters that are in their window.
 struct Round<'a> {
     app: &'a App,
     description: AgentDescription,
-    memory: &'a mut Memory,
+    memory: &'a mut WindowTaskState,
     /// Whether an operation of any cluster's window is under way.
     is_busy: bool,
 }
@@ -138,8 +141,8 @@ struct Round<'a> {
 impl Round<'_> {
     /// Checks the cluster's operation, if it has one. Returns whether the cluster waits for its
     /// next operation.
-    async fn follow(&mut self, cluster: &Cluster) -> Result<bool> {
-        let Some(run) = run_of(cluster) else { return Ok(true) };
+    async fn check_operation(&mut self, cluster: &Cluster) -> Result<bool> {
+        let Some(run) = current_run(cluster) else { return Ok(true) };
         let outcome = match self.app.runner.get(&run.operation).await.optional()? {
             None => WindowOutcome::lost(run),
             Some(operation) => match operation.status {
@@ -164,7 +167,7 @@ impl Round<'_> {
     }
 
     /// Starts the next operation of the cluster, or records the outcome of its window.
-    async fn visit(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
+    async fn advance(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
         let app = self.app;
         let cluster = &topology.cluster;
         let Some(span) = span else {
@@ -175,7 +178,7 @@ impl Round<'_> {
         let work = updates::work(cluster, &pending, span.begins);
         let obstacle = self.memory.obstacles.get(&cluster.id).cloned();
         if span.is_too_late(app.now()) {
-            let why = obstacle.map_or(NO_TURN.into(), |(why, _)| why);
+            let why = obstacle.map_or(NOT_REACHED_REASON.into(), |(why, _)| why);
             return self
                 .finish(cluster, WindowOutcome::skipped(cluster, work.as_ref(), &why), span.ends)
                 .await;
@@ -187,7 +190,9 @@ impl Round<'_> {
             self.postpone(cluster, why);
             return Ok(());
         }
-        if run_of(cluster).is_none() && !self.memory.searches.ensure(app, cluster, span).await? {
+        if current_run(cluster).is_none()
+            && !self.memory.searches.ensure_searched(app, cluster, span).await?
+        {
             self.memory.obstacles.insert(
                 cluster.id.clone(),
                 ("the search for new builds took the rest of the window".into(), app.now()),
@@ -252,7 +257,7 @@ fn why_not_ready(app: &App, topology: &Topology) -> Option<String> {
         ));
     }
     // The engine may have changed the roles in a shard.
-    let as_seen = services::nodes::shards::as_seen(app, cluster.clone());
+    let as_seen = services::nodes::shards::with_probed_primaries(app, cluster.clone());
     topology.nodes.iter().find_map(|node| {
         let role = as_seen.role_of(&node.id);
         let seen = app.observed(&node.id);

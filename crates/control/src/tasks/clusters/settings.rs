@@ -37,7 +37,7 @@ async fn return_to_previous(
     let is_set = cluster.settings == refused.refused.settings
         && cluster.setup.server_defaults == refused.refused.server_defaults;
     let state = if is_set {
-        tracing::warn!("{}", settings::refusal(cluster, &refused));
+        tracing::warn!("{}", settings::refusal_message(cluster, &refused));
         configure::State {
             settings: refused.runs_with.settings.clone(),
             server_defaults: Some(refused.runs_with.server_defaults),

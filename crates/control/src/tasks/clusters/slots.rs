@@ -31,7 +31,7 @@ const KINDS: [AlertKind; 2] = [AlertKind::SlotBehind, AlertKind::SlotLost];
 /// The result of one check of a cluster.
 #[derive(Default)]
 struct Findings {
-    listed: Vec<ReplicationSlot>,
+    current_slots: Vec<ReplicationSlot>,
     conditions: Vec<AlertCondition>,
     /// The slots that are new since the last check.
     created: Vec<String>,
@@ -49,7 +49,7 @@ pub async fn all(app: &App) -> Result<()> {
     let results = join_all(clusters.iter().map(|topology| check(app, topology))).await;
     let active_alerts = app.active_alerts().await?;
     let mut conditions = vec![];
-    let mut listed = HashMap::new();
+    let mut current_slots = HashMap::new();
     for (topology, findings) in clusters.iter().zip(&results) {
         let findings = findings.as_ref().ok();
         conditions.extend(
@@ -59,19 +59,19 @@ pub async fn all(app: &App) -> Result<()> {
                 .map(|alert| alert.condition.clone()),
         );
         conditions.extend(findings.map(|findings| findings.conditions.clone()).unwrap_or_default());
-        listed.extend(
-            findings.map(|findings| (topology.cluster.id.clone(), findings.listed.clone())),
+        current_slots.extend(
+            findings.map(|findings| (topology.cluster.id.clone(), findings.current_slots.clone())),
         );
     }
-    app.slots.replace_all(listed);
+    app.slots.replace_all(current_slots);
     // The alerts come first, so that a loss is found again after a crash.
     alerts::settle(app, &KINDS, &conditions).await?;
     for (topology, findings) in clusters.iter().zip(results) {
         if let Some(seen) = findings.ok().and_then(|findings| findings.seen) {
-            slots::remember(app, &topology.cluster.id, &seen).await?;
+            slots::save_seen(app, &topology.cluster.id, &seen).await?;
         }
     }
-    slots::remember_only(app, &clusters).await
+    slots::forget_other_clusters(app, &clusters).await
 }
 
 /// Whether this alert stays open although it was not found again. There are no findings if the
@@ -95,17 +95,18 @@ fn stays_open(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> 
 }
 
 async fn check(app: &App, topology: &Topology) -> Result<Findings> {
-    if !slots::may_have(app, topology).await? {
+    if !slots::can_have_slots(app, topology).await? {
         return Ok(Findings::default());
     }
     let cluster = &topology.cluster;
-    let listed = app.agent.call(&EnableSlotFailover { plan: topology.primary_plan()? }).await?;
+    let current_slots =
+        app.agent.call(&EnableSlotFailover { plan: topology.primary_plan()? }).await?;
     let mut conditions: Vec<AlertCondition> =
-        listed.iter().filter_map(|slot| lag_condition(cluster, slot)).collect();
+        current_slots.iter().filter_map(|slot| lag_condition(cluster, slot)).collect();
     let is_busy = app.runner.blocker(cluster.id.as_str(), LockMode::Shared).await?.is_some();
-    let current = with_data_origin(app, cluster, usable(&listed)).await?;
+    let current = with_data_origin(app, cluster, usable(&current_slots)).await?;
     let Some(before) = slots::last_seen(app, &cluster.id).await? else {
-        return Ok(Findings { listed, conditions, created: vec![], seen: Some(current) });
+        return Ok(Findings { current_slots, conditions, created: vec![], seen: Some(current) });
     };
     let has_new_primary = before.primary != current.primary && !current.names.is_empty();
     let synced = if has_new_primary {
@@ -120,12 +121,12 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     // a missing slot is not taken as dropped.
     let is_settled = !is_busy || !losses.is_empty();
     conditions.extend(
-        losses.into_iter().map(|(slot, sentence)| {
-            condition(cluster, AlertKind::SlotLost, &slot, sentence.into())
-        }),
+        losses
+            .into_iter()
+            .map(|(slot, message)| condition(cluster, AlertKind::SlotLost, &slot, message.into())),
     );
     let seen = (is_settled && current != before).then_some(current);
-    Ok(Findings { listed, conditions, created, seen })
+    Ok(Findings { current_slots, conditions, created, seen })
 }
 
 /// Adds the facts that show whether the cluster's data was replaced.
@@ -145,7 +146,7 @@ async fn with_data_origin(app: &App, cluster: &Cluster, names: Vec<String>) -> R
 fn lag_condition(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
     let name = &slot.name;
     let delete = ActionKind::DeleteSlot.on(&cluster.name).target(name);
-    let sentence = match slot.retained_bytes.zip(slot.limit_bytes) {
+    let message = match slot.retained_bytes.zip(slot.limit_bytes) {
         _ if slot.lost => format!(
             "the replication slot {name} of cluster {} is lost: changes that its consumer has not \
              read are gone. Delete it with {delete}, and start the consumer again from a new \
@@ -162,14 +163,14 @@ fn lag_condition(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondi
         ),
         _ => return None,
     };
-    Some(condition(cluster, AlertKind::SlotBehind, name, Message::new(sentence, [delete])))
+    Some(condition(cluster, AlertKind::SlotBehind, name, Message::new(message, [delete])))
 }
 
-fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: Message) -> AlertCondition {
+fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, message: Message) -> AlertCondition {
     AlertCondition {
         object_kind: "slot".into(),
         object: alert_object(cluster, slot),
-        ..AlertCondition::for_cluster(cluster, kind, sentence)
+        ..AlertCondition::for_cluster(cluster, kind, message)
     }
 }
 

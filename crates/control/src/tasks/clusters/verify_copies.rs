@@ -69,15 +69,15 @@ async fn verify(app: &App, id: &ClusterId) -> Result<()> {
 /// Without the backup, a page of zeros would pass, so the data then stays unverified.
 async fn reference_backup(app: &App, id: &BackupId) -> Result<ReferenceBackup> {
     let missing = || {
-        let sentence = format!(
+        let message = format!(
             "backup {id}, with which the data is compared, has been deleted or has failed; undelete the backup, or refresh the copy"
         );
-        Error::conflict(ErrorCode::NotRestorable, sentence)
+        Error::conflict(ErrorCode::NotRestorable, message)
     };
     let backup = app.backup(id).await.optional()?;
     let backup = backup.filter(|backup| backup.is_restorable()).ok_or_else(missing)?;
     let copy = copy_verification::comparable_copy(&backup).ok_or_else(missing)?;
-    let run = backup.metadata.as_ref().and_then(|facts| facts.incremental.as_ref());
+    let run = backup.metadata.as_ref().and_then(|metadata| metadata.incremental.as_ref());
     let began_at = run.ok_or_else(missing)?.began_at;
     let (repository, snapshot) = backups::good_copy(app, &backup, Some(&copy.storage)).await?;
     Ok(ReferenceBackup { repository, snapshot, began_at })
@@ -113,22 +113,22 @@ async fn raise_alerts(
     let name = &copy.name;
     for node in store::nodes::of_cluster(tx, &copy.id).await? {
         let refresh = ActionKind::RefreshCopy.on(name);
-        let sentence = format!(
+        let message = format!(
             "the copy {name} started from damaged data of its source: {damage}. Replace its \
              data with {refresh} or delete it, and acknowledge this alert"
         );
-        let sentence = Message::new(sentence, [refresh]);
-        alerts::raise(tx, now, &AlertCondition::for_node(copy, &node, KIND, sentence)).await?;
+        let message = Message::new(message, [refresh]);
+        alerts::raise(tx, now, &AlertCondition::for_node(copy, &node, KIND, message)).await?;
     }
     let Some(node) = store::nodes::get(tx, &verification.source_node).await.optional()? else {
         return Ok(());
     };
     let source = store::clusters::get(tx, &node.cluster).await?;
-    let sentence = format!(
+    let message = format!(
         "the copy {name} has found damage in the files of node {} of cluster {}: {damage}. \
          Rebuild the node from another one, or restore the damaged tables from a backup. Check the \
          disk and the memory of the host, and acknowledge this alert",
         node.name, source.name
     );
-    alerts::raise(tx, now, &AlertCondition::for_node(&source, &node, KIND, sentence)).await
+    alerts::raise(tx, now, &AlertCondition::for_node(&source, &node, KIND, message)).await
 }

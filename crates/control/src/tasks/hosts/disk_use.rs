@@ -17,8 +17,8 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_drivers::disk_limits::CleanupLevel;
-use mainstay_model::{ActionKind, Message, 
-    ErrorCode, HostId, NodeId, Result,
+use mainstay_model::{
+    ActionKind, ErrorCode, HostId, Message, NodeId, Result,
     alert::{AlertCondition, AlertKind},
     disk::DiskUseKind,
 };
@@ -64,12 +64,13 @@ async fn limit_if_due(
     let measure = MeasureNodes { nodes: vec![], with_traffic: false };
     let measured = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(host).call(&measure)).await;
     // A host that does not answer has an alert of its own.
-    let Some(facts) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host) else {
+    let Some(resources) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host)
+    else {
         return Ok(());
     };
     let round = LimitRound {
         at: app.now(),
-        free_bytes: facts.disk_free_bytes,
+        free_bytes: resources.disk_free_bytes,
         nodes: (cache.nodes_version, clusters.len()),
     };
     if last.is_some_and(|last| !disk_use::is_due(&last, &round)) {
@@ -96,7 +97,7 @@ async fn apply_limits(
     host: Option<&HostId>,
     goal: CleanupLevel,
 ) -> Result<Vec<NodeId>> {
-    let nodes = services::hosts::disk_use::readers(app, clusters, host).await?;
+    let nodes = services::hosts::disk_use::wal_consumers_on_host(app, clusters, host).await?;
     if nodes.is_empty() {
         return Ok(vec![]);
     }
@@ -137,7 +138,7 @@ async fn delete_replaced_data(
             else {
                 continue;
             };
-            let Some(sentence) = replaced.early_deletion(app).await? else { continue };
+            let Some(sentence) = replaced.early_deletion_consequence(app).await? else { continue };
             if replaced.delete(app).await? {
                 raise_alert(
                     app,
@@ -167,7 +168,14 @@ async fn raise_alert(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanu
     let object = format!("{}/{}", reclaimed.node, reclaimed.kind.as_str());
     let condition = AlertCondition {
         object,
-        ..AlertCondition::for_cluster(cluster, AlertKind::SpaceReclaimed, Message::quoting(sentence, &[ActionKind::ShowPitr.on(&cluster.name), ActionKind::Resync.on(&cluster.name)]))
+        ..AlertCondition::for_cluster(
+            cluster,
+            AlertKind::SpaceReclaimed,
+            Message::quoting(
+                sentence,
+                &[ActionKind::ShowPitr.on(&cluster.name), ActionKind::Resync.on(&cluster.name)],
+            ),
+        )
     };
     if let Err(e) = alerts::settle(app, &[], std::slice::from_ref(&condition)).await {
         tracing::warn!(

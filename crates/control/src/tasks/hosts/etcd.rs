@@ -4,6 +4,9 @@
 //! That needs every host, because one that is left out could act on an old leader record. First all
 //! hosts stop using etcd, so that no failover can begin. Then the leader records that they have
 //! seen are stored. Only then does the new etcd start.
+//!
+//! Each rebuild begins a new *incarnation* of etcd, with a higher number. A cluster's *leader
+//! record* in etcd names its primary.
 
 use crate::{
     App,
@@ -23,7 +26,7 @@ use std::collections::BTreeSet;
 const CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub async fn all(app: &App) -> Result<()> {
-    let mut stored = leaders::stored(app).await?;
+    let mut stored = leaders::load_state(app).await?;
     if app.agent.is_single_host() && !stored.coordination.has_etcd() {
         return Ok(());
     }
@@ -46,7 +49,7 @@ pub async fn all(app: &App) -> Result<()> {
         || current.external != external_members(app);
     if is_due && all_hosts.iter().all(|host| app.failover.etcd.lock().contains_key(&host.id)) {
         rebuild(app, &all_hosts, &hosts_with_etcd, &stored).await?;
-        stored = leaders::stored(app).await?;
+        stored = leaders::load_state(app).await?;
     }
     if stored.is_rebuilding {
         return Ok(());
@@ -182,7 +185,7 @@ async fn rebuild(
         {
             // Mainstay's own database may be an old copy, which does not have that node.
             unknown_primaries.extend(
-                leaders::record(app, &cluster.id, &value.record)
+                leaders::record_failovers(app, &cluster.id, &value.record)
                     .await
                     .optional()?
                     .is_none()

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The number of hosts that get the logins of the notification channels.
 const WATCHERS: usize = 2;
-const MOST_NAMED: usize = 20;
+const MAX_CLUSTERS_NAMED: usize = 20;
 
 /// Gives the hosts that watch the first one the channels for their alert, and takes them from all
 /// others.
@@ -144,24 +144,24 @@ fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> AlertCo
     let names: BTreeSet<&str> = clusters.iter().map(|cluster| cluster.name.as_str()).collect();
     let more = names
         .len()
-        .checked_sub(MOST_NAMED)
+        .checked_sub(MAX_CLUSTERS_NAMED)
         .filter(|more| *more > 0)
         .map(|more| format!(" and {more} more"))
         .unwrap_or_default();
     let add = ActionKind::AddStorage.action();
     let pitr = ActionKind::ChangePitr.action();
-    let sentence = format!(
+    let message = format!(
         "backups or WAL archives of {}{more} are stored only in directories of the first host, \
          {first}. If it is lost, they are lost with it, and a standby cannot continue them. Add a \
          storage elsewhere with {add}, and use it in `mainstay schedule set` and {pitr}",
-        names.into_iter().take(MOST_NAMED).collect::<Vec<_>>().join(", ")
+        names.into_iter().take(MAX_CLUSTERS_NAMED).collect::<Vec<_>>().join(", ")
     );
-    let sentence = Message::new(sentence, [add, pitr]);
+    let message = Message::new(message, [add, pitr]);
     let host_condition = AlertCondition::for_object(
         project,
         AlertKind::BackupsOnFirstHost,
         ("host", project.as_str(), first),
-        sentence,
+        message,
     );
     AlertCondition {
         clusters: clusters.iter().map(|cluster| cluster.id.clone()).collect(),

@@ -44,8 +44,9 @@ pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) ->
             .filter(|topology| topology.nodes.iter().any(|node| node.host == key))
             .map(|topology| &topology.cluster)
             .collect();
-        let is_silent = (observation.health_error.is_some() || observation.answered_at.is_some())
-            .then_some(observation.health_error.is_some());
+        let has_failed = observation.health_error.is_some();
+        let was_checked = has_failed || observation.answered_at.is_some();
+        let is_silent = was_checked.then_some(has_failed);
         let heard = (is_silent, observation.answered_at);
         conditions.extend(health::host_unreachable(
             &entry.host,
@@ -68,7 +69,7 @@ pub async fn check_clones(app: &App) -> Result<()> {
     for host in if clones.is_empty() { vec![] } else { hosts::all(app).await? } {
         let Some((address, _)) = clones.get(&host.id) else { continue };
         let project = projects::resolve(app, projects::DEFAULT).await?.id;
-        let sentence = format!(
+        let message = format!(
             "the machine at {address} runs with a copy of the data directory of host {}. It takes no part in failover, but it has the \
              data and the keys of that host. On that machine, run `mainstay down --engines` and delete the data directory",
             host.name
@@ -77,7 +78,7 @@ pub async fn check_clones(app: &App) -> Result<()> {
             &project,
             AlertKind::HostCloned,
             ("host", host.id.as_str(), &host.name),
-            sentence,
+            message,
         ));
     }
     alerts::settle(app, &[AlertKind::HostCloned], &conditions).await
@@ -105,7 +106,7 @@ pub async fn check_unknown_nodes(app: &App) -> Result<()> {
             conditions.extend(before.cloned());
             continue;
         };
-        let sentence = format!(
+        let message = format!(
             "nodes that belong to no cluster that Mainstay knows run on host {}: {}. They keep serving, without backups or failover. \
              {cause}. To save their data, run `mainstay agent open-node NODE` on the host of the primary, which prints a URL and a \
              password. Create a new cluster, and copy the data with `mainstay migration start NEW --from URL --password-file FILE --tls off \
@@ -115,7 +116,7 @@ pub async fn check_unknown_nodes(app: &App) -> Result<()> {
         );
         let object = ("host", host.id.as_str(), host.name.as_str());
         conditions.extend((!names.is_empty()).then(|| {
-            AlertCondition::for_object(&project, AlertKind::UnknownNodes, object, sentence)
+            AlertCondition::for_object(&project, AlertKind::UnknownNodes, object, message)
         }));
     }
     alerts::settle(app, &[AlertKind::UnknownNodes], &conditions).await

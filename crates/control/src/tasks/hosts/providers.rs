@@ -29,11 +29,11 @@ pub async fn sync_firewalls(app: &App) -> Result<()> {
     {
         let account = providers::resolve(app, provider.as_str()).await?;
         let project = default_project(app).await?;
-        let sentence = format!(
+        let message = format!(
             "the firewall at {} may not match the hosts and allow-lists: {e}",
             account.name
         );
-        conditions.push(condition(&project, AlertKind::FirewallOutdated, &account, sentence));
+        conditions.push(condition(&project, AlertKind::FirewallOutdated, &account, message));
     }
     conditions.dedup_by(|a, b| a.object == b.object);
     alerts::settle(app, &[AlertKind::FirewallOutdated], &conditions).await
@@ -67,17 +67,17 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
                 Message::new(format!("run {destroy}"), [destroy])
             }
         };
-        let sentence = format!(
+        let message = format!(
             "machine {} has no nodes, and costs {}; {advice}",
             machine.name,
             machine.format_cost()
         );
-        let sentence = Message::new(sentence, advice.actions);
+        let message = Message::new(message, advice.actions);
         conditions.push(AlertCondition::for_object(
             &project,
             AlertKind::MachineUnused,
             ("provider", machine.id.as_str(), &machine.name),
-            sentence,
+            message,
         ));
     }
     alerts::settle(app, &[AlertKind::MachineUnused], &conditions).await
@@ -92,31 +92,26 @@ pub async fn check_unknown_machines(app: &App) -> Result<()> {
         match unknown_resources(app, &account).await {
             Ok(listed) if listed.is_empty() => {}
             Ok(listed) => {
-                let sentence = format!(
+                let message = format!(
                     "provider {name} has {} with the label of this installation, but Mainstay has \
                      no record of them. They are paid for, and Mainstay never deletes them; delete \
                      them at the provider if they are not needed",
                     listed.join(", ")
                 );
-                conditions.push(condition(
-                    &project,
-                    AlertKind::UnknownMachines,
-                    &account,
-                    sentence,
-                ));
+                conditions.push(condition(&project, AlertKind::UnknownMachines, &account, message));
             }
             Err(e) => {
                 let before = open
                     .iter()
                     .map(|alert| &alert.condition)
                     .find(|c| c.is_about(AlertKind::UnknownMachines, account.id.as_str()));
-                let sentence = format!("the machines at {name} could not be checked: {e}");
-                let sentence = Message::new(sentence, e.actions.clone());
+                let message = format!("the machines at {name} could not be checked: {e}");
+                let message = Message::new(message, e.actions.clone());
                 conditions.extend(before.cloned().into_iter().chain([condition(
                     &project,
                     AlertKind::ProviderUnreachable,
                     &account,
-                    sentence,
+                    message,
                 )]));
             }
         }
@@ -150,12 +145,12 @@ fn condition(
     project: &ProjectId,
     kind: AlertKind,
     account: &ProviderAccount,
-    sentence: impl Into<Message>,
+    message: impl Into<Message>,
 ) -> AlertCondition {
     AlertCondition::for_object(
         project,
         kind,
         ("provider", account.id.as_str(), &account.name),
-        sentence,
+        message,
     )
 }

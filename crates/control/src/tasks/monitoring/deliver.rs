@@ -10,7 +10,7 @@ use crate::{
     plan::monitoring::delivery::{self, RetryDecision},
     requests::monitoring::notifiers,
     services::monitoring::alerts,
-    tasks::supervisor::{activate, catch_panic},
+    tasks::supervisor::{catch_panic, run_supervised},
 };
 use mainstay_model::{
     Error, ErrorKind, NotificationId, NotifierId, Result,
@@ -51,7 +51,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
             _ = tick.tick() => {}
         }
         senders.retain(|_, task| !task.is_finished());
-        for id in activate(&app, NAME, due_notifiers(&app)).await.unwrap_or_default() {
+        for id in run_supervised(&app, NAME, due_notifiers(&app)).await.unwrap_or_default() {
             senders
                 .entry(id.clone())
                 .or_insert_with(|| tokio::spawn(drain(app.clone(), unsaved.clone(), id)));
@@ -200,8 +200,9 @@ async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>)
             );
             delivery.error = Some(e.message.clone());
             row.failing = Some(FailureStreak { since, failures, error: e.message, next_at });
-            if failures >= delivery::ALERT_AFTER_FAILURES || delivery.status == DeliveryStatus::Dead {
-                alerts::raise(&mut tx, now, &unwell(&row)).await?;
+            if failures >= delivery::ALERT_AFTER_FAILURES || delivery.status == DeliveryStatus::Dead
+            {
+                alerts::raise(&mut tx, now, &failing_channel_condition(&row)).await?;
             }
         }
     }
@@ -210,16 +211,16 @@ async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>)
     store::commit(tx).await
 }
 
-pub(crate) fn unwell(row: &NotifierRow) -> AlertCondition {
+pub(crate) fn failing_channel_condition(row: &NotifierRow) -> AlertCondition {
     let failing = row.failing.as_ref();
     let since = failing.map(|f| f.since.to_string()).unwrap_or_default();
     let why = failing.map(|f| f.error.clone()).unwrap_or_default();
-    let sentence =
+    let message =
         format!("messages to notification channel {} have failed since {since}: {why}", row.name);
     AlertCondition::for_object(
         &row.project,
         AlertKind::NotifierUnwell,
         ("notifier", row.id.as_str(), row.name.as_str()),
-        sentence,
+        message,
     )
 }

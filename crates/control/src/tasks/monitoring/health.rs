@@ -88,7 +88,8 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
     .concat();
-    // The verification of a copy may have raised an alert about damage since `open` was read.
+    // The verification of a copy may have raised an alert about damage since `active_alerts`
+    // was read.
     let was_open =
         |c: &AlertCondition| active_alerts.iter().any(|a| a.condition.is_about(c.kind, &c.object));
     alerts::settle_where(
@@ -145,7 +146,7 @@ async fn lasting_conditions(
         .map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id))))
         .collect();
     let etcd = if app.agent.is_single_host() { None } else { Some(coordination::show(app).await?) };
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     let mut open_by_cluster = HashMap::<_, Vec<Alert>>::new();
     for alert in active_alerts {
         open_by_cluster.entry(alert.condition.cluster.as_ref()).or_default().push(alert.clone());
@@ -155,7 +156,7 @@ async fn lasting_conditions(
     let mut by_host = HashMap::<_, Vec<usage_alerts::Held<'_>>>::new();
     for entry in &with_thresholds {
         let health = entry.0;
-        let outlook = leaders::outlook(
+        let forecast = leaders::forecast_failover(
             app,
             &stored,
             &health.cluster,
@@ -164,7 +165,7 @@ async fn lasting_conditions(
         .await?;
         let cluster_alerts =
             open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
-        conditions.extend(cluster_conditions(entry, outlook, cluster_alerts, pending, now));
+        conditions.extend(cluster_conditions(entry, forecast, cluster_alerts, pending, now));
         for node in &health.nodes {
             let on_host = by_host.entry(node.node.host.clone()).or_default();
             if on_host.last().is_none_or(|(last, _)| last.cluster.id != health.cluster.id) {
@@ -208,7 +209,7 @@ async fn lasting_conditions(
 /// `active_alerts` has only those of this cluster, because each check of each node searches it.
 fn cluster_conditions(
     with_thresholds: &usage_alerts::Held<'_>,
-    outlook: Option<FailoverForecast>,
+    forecast: Option<FailoverForecast>,
     active_alerts: &[Alert],
     pending: &mut PendingAlerts,
     now: Time,
@@ -217,17 +218,17 @@ fn cluster_conditions(
     let cluster = &health.cluster;
     let mut conditions = health::nodes_down(slice::from_ref(health), active_alerts, pending, now);
     let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
-    match outlook
-        .filter(|outlook| !cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes))
+    match forecast
+        .filter(|forecast| !cluster.has_own_failover() && (forecast.is_blocked || !refuses_writes))
     {
-        Some(outlook) => {
+        Some(forecast) => {
             // The advice for a primary that is down would mislead.
-            if let Some(primary) = cluster.primary.as_ref().filter(|_| outlook.is_blocked) {
+            if let Some(primary) = cluster.primary.as_ref().filter(|_| forecast.is_blocked) {
                 conditions.retain(|down| down.object != primary.as_str());
             }
             conditions.extend(health::writes_blocked(
                 cluster,
-                outlook.is_blocked.then_some(&outlook.sentence),
+                forecast.is_blocked.then_some(&forecast.sentence),
                 (active_alerts, &mut *pending, now),
             ));
         }

@@ -31,7 +31,7 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
         title,
         text,
     };
-    let notice = notices::notice(&row.project, draft, app.now());
+    let notice = notices::build_notification(&row.project, draft, app.now());
     let sent = async { notifiers::open(app, &row.id).await?.send(&notice, app.now()).await }.await;
     let mut tx = app.store.begin_write().await?;
     let now = app.now();
@@ -47,7 +47,7 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
                 row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
             row.failing = Some(FailureStreak { since, failures, error: e.message, next_at: now });
             if failures >= delivery::ALERT_AFTER_FAILURES {
-                alerts::raise(&mut tx, now, &deliver::unwell(&row)).await?;
+                alerts::raise(&mut tx, now, &deliver::failing_channel_condition(&row)).await?;
             }
         }
     }

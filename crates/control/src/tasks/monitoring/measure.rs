@@ -7,7 +7,7 @@ use crate::{
     plan::monitoring::metrics::{BUCKET_SECONDS, HOUR, fine_since, hourly, stored_since},
     services::{
         clusters::topology::cached_clusters,
-        hosts::{self, Counted},
+        hosts::{self, TrafficByAddress},
     },
 };
 use mainstay_model::{HostId, Result, Time, node::Node};
@@ -16,26 +16,30 @@ use mainstay_store as store;
 use std::collections::HashMap;
 
 /// The traffic counters of each host's gateway at the last measurement.
-pub(crate) type Meters = HashMap<Option<HostId>, (Time, Counted)>;
+pub(crate) type LastTrafficCounters = HashMap<Option<HostId>, (Time, TrafficByAddress)>;
 
-pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
+pub(crate) async fn all(app: &App, last_counters: &mut LastTrafficCounters) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let nodes: Vec<&Node> = cache.not_deleting().flat_map(|topology| &topology.nodes).collect();
     if app.metrics.try_begin_step(nodes.len(), app.now()) {
         app.metrics.retain_nodes(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
         if !nodes.is_empty() {
-            measure(app, nodes, meters).await?;
+            measure(app, nodes, last_counters).await?;
         }
     }
     store_averages(app).await
 }
 
-async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()> {
+async fn measure(
+    app: &App,
+    nodes: Vec<&Node>,
+    last_counters: &mut LastTrafficCounters,
+) -> Result<()> {
     let (HostMeasurement { nodes: measured, host, .. }, traffic) =
         hosts::measure(app, nodes.clone()).await?;
     let now = app.now();
     app.host_usage.record(None, now, host);
-    let traffic = traffic_rates(meters, now, traffic);
+    let traffic = traffic_rates(last_counters, now, traffic);
     for Node { id: node, address, .. } in nodes {
         if let Some(measurement) = measured.get(node.as_str()) {
             let sample = app.with_observed(node, |seen| NodeSample::new(now, measurement, seen));
@@ -49,17 +53,18 @@ async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()
 /// Bytes received and sent in a second since the last call, by address. A gateway that has
 /// restarted since is left out.
 fn traffic_rates(
-    meters: &mut Meters,
+    last_counters: &mut LastTrafficCounters,
     now: Time,
-    hosts: Vec<(Option<HostId>, Counted)>,
+    hosts: Vec<(Option<HostId>, TrafficByAddress)>,
 ) -> HashMap<String, [f32; 2]> {
     let mut sums = HashMap::<String, [f32; 2]>::new();
-    for (host, counted) in &hosts {
-        let Some((at, before)) = meters.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5)
+    for (host, counters) in &hosts {
+        let Some((at, before)) =
+            last_counters.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5)
         else {
             continue;
         };
-        for (address, traffic) in counted {
+        for (address, traffic) in counters {
             let Some(before) = before.get(address) else { continue };
             let increase = traffic
                 .received
@@ -72,7 +77,7 @@ fn traffic_rates(
                 .for_each(|(sum, bytes)| *sum += (bytes as f64 / now.seconds_since(*at)) as f32);
         }
     }
-    *meters = hosts.into_iter().map(|(host, counted)| (host, (now, counted))).collect();
+    *last_counters = hosts.into_iter().map(|(host, counters)| (host, (now, counters))).collect();
     sums
 }
 
@@ -107,16 +112,19 @@ mod tests {
 
     #[test]
     fn the_rates_of_all_hosts_add_up_and_a_restart_is_no_traffic() {
-        let mut meters = Meters::new();
+        let mut last_counters = LastTrafficCounters::new();
         let other = Some(HostId::new());
         let mut rates = |second, counts: [u64; 2]| {
-            let counted = |received| {
-                Counted::from([("node".into(), NodeTraffic { received, sent: 2 * received })])
+            let counters = |received| {
+                TrafficByAddress::from([(
+                    "node".into(),
+                    NodeTraffic { received, sent: 2 * received },
+                )])
             };
             traffic_rates(
-                &mut meters,
+                &mut last_counters,
                 Time::default().plus_seconds(second),
-                vec![(None, counted(counts[0])), (other.clone(), counted(counts[1]))],
+                vec![(None, counters(counts[0])), (other.clone(), counters(counts[1]))],
             )
             .remove("node")
         };

@@ -18,7 +18,7 @@ use mainstay_model::{
 };
 
 pub async fn all(app: &App) -> Result<()> {
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     let cache = cached_clusters(app).await?;
     let mut conditions: Vec<AlertCondition> = vec![];
     for old_data in &stored.replaced_data {
@@ -29,7 +29,7 @@ pub async fn all(app: &App) -> Result<()> {
         let topology = cache.get(&old_data.cluster);
         let (Some(topology), Some(risk)) = (topology, &old_data.risk) else { continue };
         let Ok(node) = topology.node(&old_data.node) else { continue };
-        let sentence = format!(
+        let message = format!(
             "the old data of {risk}. It is kept in the directory {} next to the data of the node until {until}; copy what you need from it",
             old_data.label
         );
@@ -44,7 +44,7 @@ pub async fn all(app: &App) -> Result<()> {
                 &topology.cluster,
                 node,
                 AlertKind::DataKeptAside,
-                sentence,
+                message,
             )),
         }
     }
@@ -61,7 +61,7 @@ async fn delete_if_backed_up(app: &App, old_data: &ReplacedNodeData) -> Result<b
         if is_busy || newest.is_none_or(|backup| backup.created_at < old_data.since) {
             return Ok(false);
         }
-        destroy::drop_expired(app, None, &node.id, &old_data.label).await?;
+        destroy::delete_expired_data(app, None, &node.id, &old_data.label).await?;
     }
     leaders::change(app, |stored| stored.replaced_data.retain(|other| other != old_data))
         .await

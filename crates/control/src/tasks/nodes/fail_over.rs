@@ -31,14 +31,17 @@ use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 
 /// How many clusters whose primary is not known to be ready are checked at the same time.
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT_CHECKS: usize = 64;
 /// How long the alert about a failover in a shard stays open.
 const SHARD_ALERT_SECONDS: f64 = 3600.0;
 
 /// What the alerts say about a cluster's primary.
 enum PrimaryAlert {
-    Nothing,
-    AsBefore,
+    /// No alert is needed, and an open one is cleared.
+    Clear,
+    /// The outcome is not known yet, so an open alert stays.
+    Unchanged,
+    /// The primary is lost and a user has to act, as this message says.
     Lost(String),
 }
 
@@ -78,7 +81,8 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
             }));
         }
     }
-    for (cluster, alert) in stream::iter(checks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await
+    for (cluster, alert) in
+        stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS).collect::<Vec<_>>().await
     {
         let alert = alert.unwrap_or_else(|e| {
             tracing::warn!(
@@ -86,18 +90,18 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
                 "could not find out whether cluster {} needs a failover: {e}",
                 cluster.name
             );
-            PrimaryAlert::AsBefore
+            PrimaryAlert::Unchanged
         });
         match alert {
-            PrimaryAlert::Nothing => {}
-            PrimaryAlert::Lost(sentence) => conditions.push(condition(
+            PrimaryAlert::Clear => {}
+            PrimaryAlert::Lost(message) => conditions.push(condition(
                 cluster,
                 "cluster",
                 cluster.id.as_str(),
                 cluster.name.as_str(),
-                sentence,
+                message,
             )),
-            PrimaryAlert::AsBefore => {
+            PrimaryAlert::Unchanged => {
                 let before = active_alerts
                     .iter()
                     .map(|a| &a.condition)
@@ -113,6 +117,7 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
 fn doubtful_primary<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
     let primary = expected_primary(cluster).filter(|_| !cluster.is_sharded())?;
     let now = app.now();
+    // Recording a serving primary ends its outage.
     let noted = app
         .with_observed(primary, |seen| seen.is_serving().then(|| outages.note(primary, seen, now)));
     noted.is_none().then_some(primary)
@@ -126,35 +131,35 @@ async fn check_cluster(
 ) -> Result<PrimaryAlert> {
     let topology = topology::load(app, &cluster.id).await?;
     if topology.nodes.len() == 1 {
-        return Ok(PrimaryAlert::Nothing);
+        return Ok(PrimaryAlert::Clear);
     }
     probe::probe_cluster(app, &topology).await?;
     if cluster.is_multi_primary() {
-        return redirect_clients(app, &topology, primary).await.map(|()| PrimaryAlert::Nothing);
+        return redirect_clients(app, &topology, primary).await.map(|()| PrimaryAlert::Clear);
     }
     // With a leader record, the agents replace the primary.
     if app.failover.leader_record(&cluster.id).is_some_and(|value| {
         !value.record.paused
             && (value.record.allows_takeover() || value.record.last_primary != *primary)
     }) {
-        return Ok(PrimaryAlert::AsBefore);
+        return Ok(PrimaryAlert::Unchanged);
     }
     let seen = app.observed(primary);
     // A primary whose host does not answer may have started again and take writes.
     if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {
-        return Ok(PrimaryAlert::AsBefore);
+        return Ok(PrimaryAlert::Unchanged);
     }
     let facts = failover_facts(app, &topology, outages.note(primary, &seen, app.now())).await?;
     match decide(&facts) {
-        FailoverDecision::Wait if seen.is_serving() => Ok(PrimaryAlert::Nothing),
-        FailoverDecision::Wait => Ok(PrimaryAlert::AsBefore),
+        FailoverDecision::Wait if seen.is_serving() => Ok(PrimaryAlert::Clear),
+        FailoverDecision::Wait => Ok(PrimaryAlert::Unchanged),
         FailoverDecision::Promote(node) => promote(app, &topology, node, facts.outage.cause())
             .await
-            .map(|()| PrimaryAlert::AsBefore),
+            .map(|()| PrimaryAlert::Unchanged),
         FailoverDecision::NeedsUser(_) if is_failing_over(app, cluster).await? => {
-            Ok(PrimaryAlert::AsBefore)
+            Ok(PrimaryAlert::Unchanged)
         }
-        FailoverDecision::NeedsUser(sentence) => Ok(PrimaryAlert::Lost(sentence)),
+        FailoverDecision::NeedsUser(message) => Ok(PrimaryAlert::Lost(message)),
     }
 }
 
@@ -174,7 +179,7 @@ fn is_running_failover(kind: &str, status: ExecutionStatus) -> bool {
 /// the one that failed.
 async fn redirect_clients(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
     let next = multi_primary::successor(app, topology, failed)
-        .filter(|next| multi_primary::serves(app, next));
+        .filter(|next| multi_primary::is_serving(app, next));
     let Some(next) = next.filter(|_| !app.observed(failed).is_serving()) else { return Ok(()) };
     let cluster = &topology.cluster;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
@@ -191,8 +196,8 @@ async fn redirect_clients(app: &App, topology: &Topology, failed: &NodeId) -> Re
         Err(Error { kind: ErrorKind::Conflict, .. }) => return Ok(()),
         submitted => _ = submitted?,
     }
-    clusters::unchanged(&mut tx, cluster).await?;
-    multi_primary::send_to(&mut tx, &cluster.id, &next.id).await?;
+    clusters::require_unchanged(&mut tx, cluster).await?;
+    multi_primary::direct_clients_to(&mut tx, &cluster.id, &next.id).await?;
     store::commit(tx).await?;
     tracing::warn!("a node of {} does not answer: clients are sent to {}", cluster.name, next.name);
     app.runner.wake();
@@ -254,7 +259,7 @@ async fn promote(app: &App, topology: &Topology, node: &Node, cause: &str) -> Re
         Err(Error { kind: ErrorKind::Conflict, .. }) => return Ok(()),
         submitted => submitted?,
     };
-    clusters::unchanged(&mut tx, cluster).await?;
+    clusters::require_unchanged(&mut tx, cluster).await?;
     let row = store::clusters::get(&mut tx, &cluster.id).await?;
     let failover = Some(LastFailover { at: app.now(), from: old.id.clone(), outcome: None });
     store::clusters::update(&mut tx, &Cluster { failover, ..row }).await?;
@@ -281,10 +286,10 @@ fn condition(
     object_kind: &str,
     object: &str,
     name: &str,
-    sentence: String,
+    message: String,
 ) -> AlertCondition {
     // The sentence may be the stored outcome of a failover.
-    let sentence = Message::quoting(sentence, &[ActionKind::RepairCluster.on(&cluster.name)]);
+    let message = Message::quoting(message, &[ActionKind::RepairCluster.on(&cluster.name)]);
     let object_kind = object_kind.into();
     let object = object.into();
     let object_name = name.into();
@@ -292,7 +297,7 @@ fn condition(
         object_kind,
         object,
         object_name,
-        ..AlertCondition::for_cluster(cluster, AlertKind::PrimaryLost, sentence)
+        ..AlertCondition::for_cluster(cluster, AlertKind::PrimaryLost, message)
     }
 }
 

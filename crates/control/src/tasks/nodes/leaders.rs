@@ -1,5 +1,9 @@
 //! Hands control of each eligible cluster's roles to the agents, records their failovers, and keeps
 //! the endpoints on all hosts up to date.
+//!
+//! A cluster's *leader record* in etcd names its primary. While the record is *paused*, the control
+//! plane decides the roles instead of the agents. A route is `held` while its endpoint makes new
+//! clients wait.
 
 use crate::{
     App,
@@ -15,7 +19,7 @@ use crate::{
         hosts::{self, polling, shutdowns},
         nodes::{
             leaders::{self, StoredFailover},
-            replication,
+            replication::{self, ClientAccess},
         },
     },
 };
@@ -49,7 +53,7 @@ const MAX_ROUND_TIME: Duration = Duration::from_secs(3);
 const REPORTS_PER_ROUND: usize = 5_000;
 
 pub async fn all(app: &App) -> Result<()> {
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     if app.agent.is_single_host() && stored.agent_managed.is_empty() || stored.is_rebuilding {
         return Ok(());
     }
@@ -83,7 +87,7 @@ pub async fn all(app: &App) -> Result<()> {
             record,
             route: route.map(|route| (route.generation, route.held)),
             outdated: nodes_without_clients(app, topology),
-            leaving: shutdowns::leaving(app, topology),
+            leaving: shutdowns::nodes_shutting_down(app, topology),
         };
         if stored.to_back_up.contains(id)
             || app.failover.synced.lock().clusters.get(id) != Some(&cluster_state)
@@ -93,6 +97,7 @@ pub async fn all(app: &App) -> Result<()> {
     }
     // The order is random, or clusters that never get in sync could take up every round.
     to_sync.shuffle(&mut rand::rng());
+    // Clusters with a failover that is not recorded yet come first.
     to_sync.sort_by_key(|(_, _, cluster_state)| {
         cluster_state.record.as_ref().is_none_or(|record| {
             cluster_state.topology.cluster.primary.as_ref() == Some(&record.last_primary)
@@ -164,7 +169,7 @@ fn note_hosts(app: &App, all_hosts: &[Host], configured_hosts: &[&Host]) {
 
 /// Caches the leader records that a host has seen, and closes its endpoints of deleted clusters.
 async fn poll_host(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
-    polling::update_keys(app, host).await?;
+    polling::update_leader_records(app, host).await?;
     if host.id_unless_first().is_none() {
         return Ok(());
     }
@@ -208,9 +213,9 @@ async fn sync_cluster(
         .leader_record(id)
         .map(|value| value.record)
         .filter(|leader_record| !leader_record.paused);
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     if let Some(leader_record) = &leader_record {
-        leaders::record(app, id, leader_record).await?;
+        leaders::record_failovers(app, id, leader_record).await?;
         if !stored.agent_managed.contains(id) {
             leaders::change(app, |stored| _ = stored.agent_managed.insert(id.clone())).await?;
         }
@@ -237,16 +242,10 @@ async fn sync_cluster(
     } else {
         RoutingMode::Closed
     };
-    let members = Arc::new(
-        replication::members(
-            app,
-            &topology,
-            all_hosts,
-            cluster.desired_state == DesiredState::Running,
-        )
-        .await?,
-    );
-    let route = Arc::new(routes::route(&topology, &routing, generation, app.options.hold_ms));
+    let is_running = cluster.desired_state == DesiredState::Running;
+    let access = if is_running { ClientAccess::Open } else { ClientAccess::Closed };
+    let members = Arc::new(replication::build_members(app, &topology, all_hosts, access).await?);
+    let route = Arc::new(routes::build_route(&topology, &routing, generation, app.options.hold_ms));
     let are_sent = join_all(
         configured_hosts
             .iter()
@@ -261,16 +260,18 @@ async fn sync_cluster(
     {
         back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
-    let replication = leaders::replication(app, cluster).await?;
-    let is_wanted = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
+    let replication = leaders::replication_mode(app, cluster).await?;
+    let is_failover_possible = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
     match leader_record {
-        Some(leader_record) if leader_record.replication != replication || !is_wanted => {
+        Some(leader_record)
+            if leader_record.replication != replication || !is_failover_possible =>
+        {
             drop(cluster_lock);
-            leaders::pause(app, &topology, false).await.map(|()| false)
+            leaders::pause_failover_via_primary(app, &topology).await.map(|()| false)
         }
-        None if is_wanted
+        None if is_failover_possible
             && is_primary_serving(app, &topology)
             && is_configured(&topology.primary()?) =>
         {
@@ -284,7 +285,7 @@ async fn sync_cluster(
         }
         Some(_) => Ok(are_sent),
         None => Ok(are_sent
-            && !is_wanted
+            && !is_failover_possible
             && app
                 .failover
                 .leader_record(id)
@@ -319,7 +320,7 @@ async fn readmit_primary(app: &App, topology: &Topology) -> Result<()> {
 /// clients.
 fn nodes_without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
     let mut nodes = outdated_nodes(app, topology);
-    let leaving = shutdowns::leaving(app, topology);
+    let leaving = shutdowns::nodes_shutting_down(app, topology);
     if leaving.is_empty() || topology.cluster.is_sharded() {
         return nodes;
     }
@@ -405,7 +406,7 @@ async fn send_members_and_route(
     {
         match agent
             .call(&SetRoute {
-                route: routes::on_host(ClusterRoute::clone(&route.0), host),
+                route: routes::adapt_to_host(ClusterRoute::clone(&route.0), host),
                 engine: cluster.engine.clone(),
             })
             .await

@@ -22,7 +22,7 @@ use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::{ListRouteStatuses, SetRoute};
 
 pub async fn all(app: &App) -> Result<()> {
-    if !app.agent.is_single_host() || !leaders::stored(app).await?.agent_managed.is_empty() {
+    if !app.agent.is_single_host() || !leaders::load_state(app).await?.agent_managed.is_empty() {
         return Ok(());
     }
     let statuses = app.agent.call(&ListRouteStatuses {}).await?;
@@ -74,7 +74,7 @@ async fn update_route(app: &App, cached: &Topology, status: &RouteStatus) -> Res
     }
     let topology = topology::load(app, &cached.cluster.id).await?;
     let Some(without) = without_reads(app, &topology, status) else { return Ok(()) };
-    let route = routes::route(
+    let route = routes::build_route(
         &topology,
         &RoutingMode::ByRole { without },
         status.generation,

@@ -19,7 +19,7 @@ use mainstay_rpc::verbs::GetNodeUsage;
 const RETRY_SECONDS: i64 = 600;
 
 pub async fn all(app: &App) -> Result<()> {
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     for (id, _) in stored.to_rejoin.iter().filter(|(_, due)| **due <= app.now()) {
         match find_node(app, id).await?.filter(|node| node.is_fenced() || node.damage().is_some()) {
             None => leaders::change(app, |stored| _ = stored.to_rejoin.remove(id)).await?,

@@ -31,24 +31,25 @@ use std::collections::HashMap;
 /// How long a replica must have been ready before it is promoted, in case its host fails again.
 const SPREAD_DELAY_SECONDS: f64 = 30.0;
 /// The operations that move slots. They promote no node.
-const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
+const SLOT_MOVING_OPERATIONS: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 
 /// Since when a promotion would spread the primaries of each cluster better.
-pub(crate) type Unspread = HashMap<ClusterId, Time>;
+pub(crate) type ImbalancedSince = HashMap<ClusterId, Time>;
 
-pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
+pub(crate) async fn all(app: &App, imbalanced_since: &mut ImbalancedSince) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let mut conditions = vec![];
-    unspread.retain(|cluster, _| cache.get(cluster).is_some());
+    imbalanced_since.retain(|cluster, _| cache.get(cluster).is_some());
     for topology in cache.all().filter(|t| {
         t.cluster.is_sharded()
             && t.cluster.desired_state == DesiredState::Running
             && t.cluster.phase.is_none()
     }) {
-        let cluster = shards::as_seen(app, topology.cluster.clone());
+        let cluster = shards::with_probed_primaries(app, topology.cluster.clone());
         let holder = app.runner.lock_holder(cluster.id.as_str()).await?;
         let is_idle = holder.is_none();
-        if let Err(e) = reconcile(app, topology, &cluster, holder.as_ref(), unspread).await {
+        if let Err(e) = reconcile(app, topology, &cluster, holder.as_ref(), imbalanced_since).await
+        {
             tracing::warn!(
                 inside = e.internal_detail,
                 "the shards of {} are not looked after, retrying: {e}",
@@ -76,16 +77,16 @@ async fn reconcile(
     topology: &Topology,
     seen: &Cluster,
     holder: Option<&OperationView>,
-    unspread: &mut Unspread,
+    imbalanced_since: &mut ImbalancedSince,
 ) -> Result<()> {
     let is_idle = holder.is_none();
     let active_kind = holder
         .filter(|holder| holder.status != ExecutionStatus::Stuck)
         .map(|holder| holder.kind.as_str());
-    let is_moving = active_kind.is_some_and(|kind| MOVES.contains(&kind));
+    let is_moving = active_kind.is_some_and(|kind| SLOT_MOVING_OPERATIONS.contains(&kind));
     if *seen != topology.cluster {
         let may_promote = !is_moving && active_kind.is_some_and(|kind| kind != BackUp::KIND);
-        shards::record(app, &seen.id, may_promote).await?;
+        shards::record_primaries(app, &seen.id, may_promote).await?;
     }
     let probes = shards::latest_probes(app, &topology.nodes);
     let with_move_settings = probes.iter().find(|(_, seen)| {
@@ -99,12 +100,13 @@ async fn reconcile(
     }) {
         app.agent.call(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
-    let may_move = is_idle && crate::services::hosts::shutdowns::leaving(app, topology).is_empty();
+    let may_move =
+        is_idle && crate::services::hosts::shutdowns::nodes_shutting_down(app, topology).is_empty();
     let Some(node) = plan::nodes::shards::to_spread(seen, &probes).filter(|_| may_move) else {
-        unspread.remove(&seen.id);
+        imbalanced_since.remove(&seen.id);
         return Ok(());
     };
-    let since = *unspread.entry(seen.id.clone()).or_insert(app.now());
+    let since = *imbalanced_since.entry(seen.id.clone()).or_insert(app.now());
     if app.now().seconds_since(since) < SPREAD_DELAY_SECONDS {
         return Ok(());
     }
@@ -151,12 +153,12 @@ async fn crowded_host_condition(
         .find(|host| host.id_unless_first() == *key)
         .map_or("unknown".into(), |host| host.name);
     let add = ActionKind::AddNode.on(name).with_args("--shard NUMBER --host HOST");
-    let sentence = format!(
+    let message = format!(
         "host {host} has {primaries_on_host} of the {count} primaries of cluster {name}. If it is lost, no \
          replica takes over and the cluster is down. Mainstay promotes a replica as soon as one \
          runs on a host with fewer primaries; if there is none, bring the other hosts back, or add \
          one with {add}"
     );
-    let sentence = Message::new(sentence, [add]);
-    Ok(Some(AlertCondition::for_cluster(cluster, AlertKind::PrimariesOnOneHost, sentence)))
+    let message = Message::new(message, [add]);
+    Ok(Some(AlertCondition::for_cluster(cluster, AlertKind::PrimariesOnOneHost, message)))
 }

@@ -3,6 +3,10 @@
 //!
 //! The mark in the node's data directory decides, and the one in its row follows it. The progress
 //! is not stored, so a verification starts over after a restart.
+//!
+//! A node is *rewound* when a former primary becomes a replica without a full copy. It carries an
+//! "unverified" *mark* until its pages were compared with those of the *reference*, a verified
+//! node.
 
 use crate::{
     App,
@@ -53,7 +57,7 @@ struct PageVerification {
     /// while one node is behind, so they are read again after the replica has caught up.
     suspects: Vec<DoubtfulPage>,
     /// The primary's WAL position that the replica must reach before the verification goes on.
-    awaited: Option<u64>,
+    awaited_position: Option<u64>,
     /// Whether a page counts as right because the replay is going to replace it.
     relies_on_replay: bool,
     /// Whether pages were read while there was no verified node.
@@ -118,7 +122,7 @@ impl PageVerification {
             next: Some(ScanPosition::default()),
             undecided: PageDoubts::default(),
             suspects: vec![],
-            awaited: None,
+            awaited_position: None,
             relies_on_replay: false,
             lacked_reference: false,
         }
@@ -138,7 +142,7 @@ impl PageVerification {
     async fn advance(&mut self, app: &App, topology: &Topology, node: &Node) -> Result<()> {
         if node.damage().is_some() && !topology.is_primary(node) {
             // It may have been the primary when the damage was found.
-            let awaits_rejoin = leaders::stored(app).await?.to_rejoin.contains_key(&node.id);
+            let awaits_rejoin = leaders::load_state(app).await?.to_rejoin.contains_key(&node.id);
             return if awaits_rejoin { Ok(()) } else { request_copy(app, node).await };
         }
         if self.restart_if_busy(app, node).await? || app.now() < self.due || !is_ready(app, node) {
@@ -200,10 +204,13 @@ impl PageVerification {
         }
         self.lacked_reference = reference.is_none();
         let replica = if topology.is_primary(node) { reference } else { Some(node) };
-        if replica.zip(self.awaited).is_some_and(|(replica, at)| !has_replayed(app, replica, at)) {
+        if replica
+            .zip(self.awaited_position)
+            .is_some_and(|(replica, at)| !has_replayed(app, replica, at))
+        {
             return Ok(ScanOutcome::Unfinished);
         }
-        self.awaited = None;
+        self.awaited_position = None;
         let started_at = Instant::now();
         loop {
             let part = timeout(PART_TIMEOUT, self.read_part(app, topology, node, reference)).await;
@@ -216,7 +223,9 @@ impl PageVerification {
     }
 
     fn may_scan(&self) -> bool {
-        self.next.is_some() && self.awaited.is_none() && self.undecided.pages.len() < MAX_UNDECIDED
+        self.next.is_some()
+            && self.awaited_position.is_none()
+            && self.undecided.pages.len() < MAX_UNDECIDED
     }
 
     /// A part that fails is repeated, so the position changes only when it is judged.
@@ -264,7 +273,7 @@ impl PageVerification {
             if page.doubt == Doubt::Invalid || self.suspects.contains(&page) {
                 return Ok(ScanOutcome::Damaged(page.as_damage()));
             }
-            self.awaited = Some(primary_position(app, topology).await?);
+            self.awaited_position = Some(primary_position(app, topology).await?);
             self.suspects.push(page);
             self.next = first;
             self.undecided = PageDoubts::default();
@@ -279,7 +288,7 @@ impl PageVerification {
             return Ok(ScanOutcome::NotCompared);
         }
         if self.relies_on_replay {
-            self.awaited = Some(primary_position(app, topology).await?);
+            self.awaited_position = Some(primary_position(app, topology).await?);
             self.relies_on_replay = false;
             return Ok(ScanOutcome::Unfinished);
         }
@@ -324,8 +333,8 @@ async fn primary_position(app: &App, topology: &Topology) -> Result<u64> {
     probe::probe_cluster(app, topology).await?;
     let primary = topology.primary()?;
     app.observed(&primary.id).position.map(|position| position.bytes).ok_or_else(|| {
-        let sentence = format!("the WAL position of {} is unknown", primary.name);
-        Error::unavailable(ErrorCode::NodeNotRunning, sentence)
+        let message = format!("the WAL position of {} is unknown", primary.name);
+        Error::unavailable(ErrorCode::NodeNotRunning, message)
     })
 }
 
@@ -348,8 +357,8 @@ fn reference_node<'t>(app: &App, topology: &'t Topology, node: &Node) -> Result<
     let usable = others.iter().copied().find(|other| is_verified(other) && is_ready(app, other));
     usable.map(Some).ok_or_else(|| {
         let why = if is_verified(first) { "is not running" } else { "is not verified itself" };
-        let sentence = format!("it is compared with {}, which {why}", first.name);
-        Error::unavailable(ErrorCode::NodeNotRunning, sentence)
+        let message = format!("it is compared with {}, which {why}", first.name);
+        Error::unavailable(ErrorCode::NodeNotRunning, message)
     })
 }
 

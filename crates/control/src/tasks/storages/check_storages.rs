@@ -12,11 +12,11 @@ use mainstay_store::storages::StorageRow;
 use std::collections::HashMap;
 
 /// For each storage, the time of the newest failed upload whose cause was looked for.
-pub type Examined = HashMap<StorageId, Time>;
+pub type ExaminedFailures = HashMap<StorageId, Time>;
 
 /// Checks the storages one after the other, as one that does not respond takes at most some
 /// seconds.
-pub async fn all(app: &App, examined: &mut Examined) -> Result<()> {
+pub async fn all(app: &App, examined: &mut ExaminedFailures) -> Result<()> {
     let rows = app.all_storages().await?;
     let failed_at = storages::health::failed_backups(&mut *app.store.read().await?).await?;
     let with_uploads = storages::health::with_uploads(app, rows.clone()).await?;
@@ -45,7 +45,9 @@ async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
     }
     let report = app
         .agent
-        .call(&CheckStorage { storage: services::storages::spec(&app.store, row).await? })
+        .call(&CheckStorage {
+            storage: services::storages::spec_with_credentials(&app.store, row).await?,
+        })
         .await;
     Ok(report.map_or(true, |report| is_unreachable(&report.rows)))
 }

@@ -28,7 +28,7 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
-    let key = repositories::pruned_at(&cluster.id);
+    let key = repositories::pruned_at_entry(&cluster.id);
     let now = app.now();
     let last = app.stored_value(&key).await?.as_deref().and_then(Time::parse);
     if (0.0..DAY_SECONDS).contains(&now.seconds_since(last.unwrap_or(cluster.created_at))) {
@@ -36,7 +36,7 @@ async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     }
     let mut postponed = Ok(());
     for storage in backups::storages_used(app, &cluster.id).await? {
-        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else {
+        let Some(repository) = repositories::find_repository(app, cluster, &storage).await? else {
             continue;
         };
         let name = repository.storage.name.clone();

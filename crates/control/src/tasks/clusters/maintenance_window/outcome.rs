@@ -188,8 +188,12 @@ pub(super) async fn record(
     }
     // The other results are reported by alerts.
     if result == MaintenanceResult::Done {
-        notices::post(&mut tx, &notices::notice(&row.project, draft(&row, &sentence), now), None)
-            .await?;
+        notices::post(
+            &mut tx,
+            &notices::build_notification(&row.project, draft(&row, &sentence), now),
+            None,
+        )
+        .await?;
     }
     store::commit(tx).await
 }

@@ -18,7 +18,7 @@ pub(super) struct Searches {
 }
 
 struct Search {
-    began: Time,
+    started_at: Time,
     /// Set while the search runs.
     operation: Option<OperationId>,
     problem: Option<String>,
@@ -26,7 +26,7 @@ struct Search {
 
 impl Searches {
     /// Notes the end of the search that runs.
-    pub(super) async fn follow(&mut self, app: &App) -> Result<()> {
+    pub(super) async fn collect_results(&mut self, app: &App) -> Result<()> {
         for search in self.all.values_mut() {
             let Some(id) = &search.operation else { continue };
             let operation = app.runner.get(id).await?;
@@ -41,7 +41,7 @@ impl Searches {
 
     /// Returns whether the cluster needs no search in this window, or has had it. Otherwise it
     /// starts the search, unless another one runs.
-    pub(super) async fn ensure(
+    pub(super) async fn ensure_searched(
         &mut self,
         app: &App,
         cluster: &Cluster,
@@ -51,8 +51,10 @@ impl Searches {
         let Some((window, build)) = window.zip(build_ids(&cluster.version).first().copied()) else {
             return Ok(true);
         };
-        if let Some(search) =
-            self.all.get(build).filter(|search| search.began >= span.begins.max(window.done_until))
+        if let Some(search) = self
+            .all
+            .get(build)
+            .filter(|search| search.started_at >= span.begins.max(window.done_until))
         {
             return Ok(search.operation.is_none());
         }
@@ -60,12 +62,12 @@ impl Searches {
             return Ok(false);
         }
         let project = projects::resolve(app, projects::DEFAULT).await?;
-        let began = app.now();
+        let started_at = app.now();
         let search =
             match build_updates::search(app, &Actor::mainstay(), &project.id, Some(build)).await {
-                Ok(operation) => Search { began, operation: Some(operation), problem: None },
+                Ok(operation) => Search { started_at, operation: Some(operation), problem: None },
                 Err(e) if e.is_transient() => return Err(e),
-                Err(e) => Search { began, operation: None, problem: Some(e.message) },
+                Err(e) => Search { started_at, operation: None, problem: Some(e.message) },
             };
         self.all.insert(build.into(), search);
         Ok(false)

@@ -50,7 +50,7 @@ pub(super) async fn start_next(
     work: &MaintenanceWork,
 ) -> Result<MaintenanceStage> {
     let cluster = &topology.cluster;
-    check_ready(app, cluster).await?;
+    require_healthy_and_idle(app, cluster).await?;
     let last_stage = cluster
         .setup
         .maintenance_log
@@ -64,7 +64,7 @@ pub(super) async fn start_next(
     }
     let mut tx = app.store.begin_write().await?;
     let row = store::clusters::get(&mut tx, &cluster.id).await?;
-    clusters::unchanged(&mut tx, cluster).await?;
+    clusters::require_unchanged(&mut tx, cluster).await?;
     if row.version != cluster.version
         || row.setup.maintenance_window != cluster.setup.maintenance_window
         || span.is_too_late(app.now())
@@ -82,9 +82,9 @@ pub(super) async fn start_next(
             (MaintenanceStage::Restart, app.runner.submit_in(&mut tx, submit).await?)
         }
         WindowStage::Backup(storages) => {
-            let copies = backups::copies_in(&mut tx, &storages).await?;
+            let copies = backups::new_copy_records(&mut tx, &storages).await?;
             let description = "before maintenance".to_string();
-            let backup = backups::row(
+            let backup = backups::new_backup_record(
                 app,
                 cluster,
                 BackupKind::Scheduled,
@@ -134,10 +134,9 @@ pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
 
 /// Fails unless the cluster is healthy and free. A stuck operation counts too: it waits for a
 /// person, whose choice this must not take away.
-async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
+async fn require_healthy_and_idle(app: &App, cluster: &Cluster) -> Result<()> {
     if let Some(other) = app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await? {
-        let why =
-            format!("the cluster is busy with {} ({})", other.name(), other.id);
+        let why = format!("the cluster is busy with {} ({})", other.name(), other.id);
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
     let view = requests::clusters::show(app, cluster).await?;
@@ -161,7 +160,7 @@ async fn choose_stage(
     if let MaintenanceWork::NewBuild(version) = work {
         let node_hosts: Vec<Option<HostId>> =
             topology.nodes.iter().map(|node| node.host.clone()).collect();
-        match builds::require(app, version, &node_hosts).await {
+        match builds::require_installed(app, version, &node_hosts).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && last_stage.is_none() => {
                 let others = hosts::all(app)
                     .await?
@@ -236,8 +235,9 @@ async fn target_version(
         _ if is_pinned(from) => return Ok(None),
         _ => from,
     };
-    let patch_numbers =
-        engines::facts(app, &topology.cluster.engine).await?.and_then(|facts| facts.patch_numbers);
+    let patch_numbers = engines::properties(app, &topology.cluster.engine)
+        .await?
+        .and_then(|properties| properties.patch_numbers);
     let mut releases = vec![];
     for node in &topology.nodes {
         let upgrade_plan = app
